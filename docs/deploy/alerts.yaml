@@ -132,6 +132,14 @@ groups:
           summary: "A job in the queue {{ $labels.queue }} has been waiting for more than 10 minutes."
           description: Add workers, raise the queue's limits, or check whether one group is flooding it.
 
+      - alert: RustyBoatJobsCrashing
+        # One dead worker raises the counter once, by the number of jobs that it was running.
+        expr: max by (job, queue) (changes(rusty_boat_queue_crashes_total[15m])) > 1
+        labels: { severity: warning }
+        annotations:
+          summary: "Workers of the queue {{ $labels.queue }} keep dying while they run jobs."
+          description: Run `rusty-boat cluster doctor` to see whether one job is the cause.
+
       - alert: RustyBoatJobsFailing
         expr: max by (job, queue) (increase(rusty_boat_queue_failed_jobs_total[15m])) > 0
         labels: { severity: warning }

@@ -16,6 +16,7 @@ const replyKinds = {
   groups: "groups-listed",
   "sized-groups": "groups-measured",
   "largest-groups": "groups-measured",
+  suspects: "suspects-listed",
   waiting: "listed",
   delayed: "listed",
   failed: "listed",

@@ -64,6 +64,7 @@ import { type QueueRules, queueRulesAt } from "./operations/queue-rules.ts";
 import { admit } from "./operations/throttling/rate-window.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import { withExpiry } from "./operations/times.ts";
+import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { updateQueues } from "./queues/level-4/group-index.ts";
 import { planDrops } from "./queues/make-space.ts";
@@ -74,7 +75,7 @@ import { sweep } from "./queues/sweep.ts";
 import { type QueueTake, takeJobs } from "./queues/take-jobs.ts";
 import { finishJobChanges } from "./queues/transaction-end.ts";
 import { replyBytes } from "./reply-bytes.ts";
-import { applyScheduleStep } from "./schedule.ts";
+import { applyScheduleStep, type Take } from "./schedule.ts";
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
@@ -123,6 +124,7 @@ export function applyTransaction(
   if (drops.kind === "store-full") return drops;
   if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
   dropPayloadsOfAuthor(store, view);
+  for (const [queue, count] of view.crashes ?? []) addCrashes(view, queue, count);
   const revision = view.writeRevision;
   commit(store, view);
   dropData(store, drops.keys, revision);
@@ -157,6 +159,8 @@ class TransactionView implements QueueView {
   readonly jobKeys: string[] = [];
   readonly commitCalls: (() => void)[] = [];
   groupCaps: GroupCaps | null = null;
+  /** The expired job leases that the transaction has claimed, by queue. */
+  crashes: Map<string, number> | null = null;
   hasIndexWork = false;
   /**
    * True if the transaction has written a key or value that exceeds the size limit. Request
@@ -394,7 +398,7 @@ function runOperation(
       return applyScheduleStep(view, operation, leases);
     case "take": {
       const queue = view.rules.enforcesLimits ? queueOfTake(operation) : undefined;
-      if (queue === undefined) return applyScheduleStep(view, operation, leases);
+      if (queue === undefined) return runPlainTake(leases, view, operation);
       const context: QueueTake = { view, queue, admit: (step) => runAdmit(leases, view, step) };
       return applyScheduleStep(view, operation, leases, (step, now) =>
         takeJobs(context, step, now),
@@ -405,6 +409,17 @@ function runOperation(
     default:
       return unreachable(operation);
   }
+}
+
+/** Runs a "take" step that does not claim a queue's waiting jobs. */
+function runPlainTake(leases: TransactionLeases, view: TransactionView, step: Take): TimedReply {
+  const reply = applyScheduleStep(view, step, leases);
+  const count = reply.kind === "scheduled" ? reply.items.length : 0;
+  const queue = count > 0 && view.rules.countsCrashes ? queueOfExpiredLeases(step) : undefined;
+  if (queue === undefined) return reply;
+  view.crashes ??= new Map();
+  view.crashes.set(queue, (view.crashes.get(queue) ?? 0) + count);
+  return reply;
 }
 
 function runAdmit(

@@ -1,6 +1,8 @@
 /** Tests `cluster doctor` against real nodes that are healthy, killed, damaged or all stopped. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
+import { connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
 import { step } from "../harness/step.ts";
@@ -53,6 +55,31 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
     expect(stdout).toBe(
       `Node ${leader} is the leader, and nodes ${others.join(" and ")} follow.\n`,
     );
+  });
+
+  await step("a suspect job is named, without changing the exit code", async () => {
+    const boat = await connect({ nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile });
+    const queue = boat.queue("q");
+    await queue.add(0, { id: "`rusty-boat client`" });
+    for (const _ of [1, 2]) {
+      const started = Promise.withResolvers<void>();
+      const worker = await queue.work(
+        (_job, { signal }) => {
+          started.resolve();
+          return once(signal, "abort");
+        },
+        { onError() {} },
+      );
+      await started.promise;
+      await worker.stop({ timeoutMs: 0 });
+    }
+    const { exit, stdout } = await cluster.runClusterCommand("doctor", "--timeout=5s");
+    expect([exit, stdout.split("\n")[1]]).toEqual([
+      0,
+      '  job "`rusty-boat client`" in queue "q" may be a poison job: 2 interruptions',
+    ]);
+    await queue.remove();
+    boat.close();
   });
 
   await step("one node is killed, and then its journal is damaged", async () => {

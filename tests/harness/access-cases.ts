@@ -130,7 +130,7 @@ const permitted = {
     { prefix: "queue/a/q/:", action: "remove", after: "" },
     { prefix: "queue/a/q/:", action: "count", after: "", state: "failed" },
   ],
-  "queue-query": ["usage", "groups", "waiting"].map((topic) => {
+  "queue-query": ["usage", "groups", "waiting", "suspects"].map((topic) => {
     return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10 };
   }),
   "lease-grant": [{ ttlMs: 3_600_000, lease: 0 }],

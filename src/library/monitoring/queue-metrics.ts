@@ -11,7 +11,12 @@ import type { QueueTotals } from "../../store/operations/queue-totals.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../recipes/queue/job-types.ts";
 import { keysOfQueue } from "../recipes/queue/jobs.ts";
-import { type QueueSummary, readTotals, summarizeQueue } from "../recipes/queue/queue-admin.ts";
+import {
+  type QueueSummary,
+  readCrashes,
+  readTotals,
+  summarizeQueue,
+} from "../recipes/queue/queue-admin.ts";
 import { blockTexts } from "../recipes/queue/queue-texts.ts";
 import { listSchedules, type Schedule } from "../recipes/queue/schedules.ts";
 import { pageOfQueues } from "../recipes/queue-names.ts";
@@ -36,6 +41,7 @@ type Queue = QueueSummary & {
   readonly name: string;
   readonly schedules: readonly Schedule[];
   readonly totals: QueueTotals;
+  readonly crashes: number;
 };
 type Reading = { readonly queues: readonly Queue[]; readonly isComplete: boolean };
 
@@ -90,6 +96,12 @@ export const queueMetricTable: readonly QueueMetric[] = [
     type: "counter",
     help: "Jobs that failed their last attempt.",
     samples: ofEach(({ totals }) => totals.failed),
+  },
+  {
+    name: "rusty_boat_queue_crashes_total",
+    type: "counter",
+    help: "Runs that ended because the job's worker died or lost the lease. Requires feature level 6.",
+    samples: ofEach(({ crashes }) => crashes),
   },
   {
     name: "rusty_boat_queue_wait_seconds_total",
@@ -216,16 +228,17 @@ export class QueueMetrics {
     const calls = { root: this.#boat, unixMs: Date.now };
     const summarize = async (name: string): Promise<Queue> => {
       const keys = keysOfQueue(name);
-      const [summary, totals, triggerCount] = await Promise.all([
+      const [summary, totals, crashes, triggerCount] = await Promise.all([
         summarizeQueue(calls, keys, {}),
         readTotals(this.#boat, keys),
+        readCrashes(this.#boat, keys),
         this.#boat.count({ prefix: keys.groupedTrigger }),
       ]);
       // Schedule records can be large because they contain job data. Read them only if the queue
       // has a schedule that can skip runs.
       const page = { from: "", limit: queueMetricLimits.schedulesMax };
       const schedules = triggerCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
-      return { name, schedules, totals, ...summary };
+      return { name, schedules, totals, crashes, ...summary };
     };
     const queues: Queue[] = [];
     for (let at = 0; at < names.length; at += concurrentQueuesMax) {

@@ -21,6 +21,7 @@ import type {
   GroupSizesReply,
   GroupsReply,
   QueueQuery,
+  SuspectsReply,
   SweepStep,
   SweptReply,
   UsageReply,
@@ -701,6 +702,7 @@ export type Reply =
   | GroupsReply
   | GroupSizesReply
   | UsageReply
+  | SuspectsReply
   | IdentityReply
   | SizesReply
   | TimeReply

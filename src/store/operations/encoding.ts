@@ -218,6 +218,7 @@ const operationFields = {
         failed: 4,
         "sized-groups": 5,
         "largest-groups": 6,
+        suspects: 7,
       }),
       prefix: key,
       group: key,
@@ -507,6 +508,16 @@ export const replySchema: Schema<Reply> = union({
     {
       items: array(struct({ ...groupCountFields, bytes: uint }), listKeysMax),
       hasLimit: boolean,
+    },
+  ],
+  "suspects-listed": [
+    104,
+    {
+      items: array(
+        struct({ queue: key, id: key, crashes: uint, interruptions: uint }),
+        listKeysMax,
+      ),
+      total: uint,
     },
   ],
   "queues-measured": [

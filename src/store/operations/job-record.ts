@@ -144,6 +144,16 @@ export class RecordFields {
   }
 
   /**
+   * Like `number`, for an optional field that directly follows the field `previous`. If the field
+   * is missing, this method does not scan the rest of the record, which may be large.
+   */
+  numberAfter(previous: string, name: string): number | undefined {
+    const start = (this.#find(previous)?.to ?? this.#bytes.length) + 1;
+    const field = { start, from: start + name.length + 3, to: 0 };
+    return hasName(this.#bytes, field, name) ? this.number(name) : undefined;
+  }
+
+  /**
    * Returns the value of a string field as a binary string, the form in which it appears in keys.
    */
   text(name: string): string | undefined {

@@ -18,7 +18,8 @@
  * 6. The data of completed jobs is dropped only for a write that needs the space
  *    (queues/make-space.ts). The memory of queues and groups counts toward the store's quota
  *    (queues/index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
- *    in "take", and `failedAt` and end notes in "sweep".
+ *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
+ *    "queue-query", and waking workers when a group's pause expires.
  *
  * queue-rules.ts lists the rules for queues at each level.
  */
@@ -79,7 +80,11 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   "queue-query": 5,
 };
 
-const sixthLevelTopics: readonly QueueQuery["topic"][] = ["sized-groups", "largest-groups"];
+const sixthLevelTopics: readonly QueueQuery["topic"][] = [
+  "sized-groups",
+  "largest-groups",
+  "suspects",
+];
 
 export type LevelTable = {
   /** The limits for each level, starting with level 1. */

@@ -61,6 +61,12 @@
  * paused/GROUP  exists while the group is paused
  * totals        counters of finished jobs, written by the store (queue-totals.ts)
  * ```
+ *
+ * Feature level 6 adds one key. A pause with an end time is a pause key with a TTL.
+ *
+ * ```
+ * crashes  the number of job leases that have expired, written by the store
+ * ```
  */
 
 import {
@@ -115,6 +121,7 @@ const paths = {
   lastTurns: "turn",
   pausedGroup: "paused/",
   totals: "totals",
+  crashes: "crashes",
 } as const;
 
 /** Prefixes that each cover several kinds of queue key. */

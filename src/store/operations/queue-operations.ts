@@ -55,6 +55,7 @@ export const queueTopics = [
   "failed",
   "sized-groups",
   "largest-groups",
+  "suspects",
 ] as const;
 
 /**
@@ -65,11 +66,13 @@ export const queueTopics = [
  * - "groups": the counts for `group`, or for the `limit` groups with the largest backlogs.
  * - "sized-groups": the same groups with their sizes. "largest-groups" is the same, but chooses the
  *   groups by size. Both require a release that supports feature level 6.
+ * - "suspects": up to `limit` jobs that may be ending their workers' processes, in the queues whose
+ *   keys start with `prefix`. It also requires a release that supports feature level 6.
  * - A job state: a page of the jobs in that state, as a "listed" reply. "delayed" and "failed"
  *   require a `group`.
  *
- * Except for "usage", `prefix` is `queue/NAME/:`. `group` and `after` are "" when they are not
- * used.
+ * Except for "usage" and "suspects", `prefix` is `queue/NAME/:`. `group` and `after` are "" when
+ * they are not used.
  */
 export type QueueQuery = {
   readonly kind: "queue-query";
@@ -121,6 +124,18 @@ export type QueueUsage = Readonly<Record<"open" | "failed" | "completed" | "othe
 export type UsageReply = {
   readonly kind: "queues-measured";
   readonly items: readonly (QueueUsage & { readonly queue: string })[];
+};
+
+/** The reply to a "suspects" query. `total` also counts the jobs that exceed the query's limit. */
+export type SuspectsReply = {
+  readonly kind: "suspects-listed";
+  readonly items: readonly {
+    readonly queue: string;
+    readonly id: string;
+    readonly crashes: number;
+    readonly interruptions: number;
+  }[];
+  readonly total: number;
 };
 
 export const totalBytes = ({ open, failed, completed, other }: QueueUsage): number =>

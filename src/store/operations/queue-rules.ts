@@ -37,6 +37,8 @@ export type QueueRules = {
   readonly knowsShortEnds: boolean;
   /** Whether the expiry of a group's pause wakes the workers (queues/pause-expiry.ts). */
   readonly wakesAfterPause: boolean;
+  /** Whether the store counts the expired leases of jobs (queues/crash-count.ts). */
+  readonly countsCrashes: boolean;
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -50,6 +52,7 @@ const firstLevelRules: QueueRules = {
   dropsData: "never",
   chargesIndex: false,
   wakesAfterPause: false,
+  countsCrashes: false,
   limitsGroupBytes: false,
   knowsShortEnds: false,
   jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -79,6 +82,7 @@ const sixthLevelRules: QueueRules = {
   dropsData: "on-demand",
   chargesIndex: true,
   wakesAfterPause: true,
+  countsCrashes: true,
   limitsGroupBytes: true,
   knowsShortEnds: true,
 };

@@ -35,3 +35,9 @@ export const encodeTotals = ({ completed, failed, waitedMs, ranMs }: QueueTotals
       .map((sum) => Math.min(Math.round(sum), Number.MAX_SAFE_INTEGER))
       .join(" "),
   );
+
+/** Decodes the value of a `crashes` key, a decimal number. A missing or malformed value is 0. */
+export function decodeCrashes(value: Uint8Array | undefined): number {
+  const text = value === undefined || value.length > 16 ? "" : toBinaryString(value);
+  return /^\d+$/.test(text) ? Number(text) : 0;
+}

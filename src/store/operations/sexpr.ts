@@ -896,6 +896,17 @@ export function replyToSexp(reply: Reply): Sexp {
       );
       return tagged(kind, ...items);
     }
+    case "suspects-listed": {
+      const items = reply.items.map((item) =>
+        tagged(
+          "job",
+          keyToSexp(item.queue),
+          keyToSexp(item.id),
+          ...numberFields(item, ["crashes", "interruptions"]),
+        ),
+      );
+      return tagged(kind, ...numberFields(reply, ["total"]), ...items);
+    }
     case "queues-measured": {
       const parts = ["open", "failed", "completed", "other"] as const;
       const items = reply.items.map((item) =>

@@ -270,7 +270,8 @@ function validateSelection(
   if (group.length > groupBytesMax || group.includes("~")) return "invalid-queue-step";
   if (selection.kind === "queue-query") {
     const { topic, limit } = selection;
-    return isOfQueue || topic === "usage" ? validateLimit(limit, limits) : "invalid-queue-step";
+    const spansQueues = topic === "usage" || topic === "suspects";
+    return isOfQueue || spansQueues ? validateLimit(limit, limits) : "invalid-queue-step";
   }
   const { action, state, olderThanMs, untilRevision } = selection;
   const isValid =

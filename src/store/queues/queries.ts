@@ -49,6 +49,7 @@ export function answerQueueQuery(
 ): Reply {
   const { topic, after, limit } = query;
   if (topic === "usage") return measureQueues(store, query);
+  if (topic === "suspects") return store.queues.suspects.list(store.keys, query);
   const { keys: table, clock } = store;
   const keys = queueKeysOf(queueNameOf(query.prefix)!);
   const index = store.queues.indexOf(keys.name);

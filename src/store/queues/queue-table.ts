@@ -28,6 +28,7 @@ import {
   parseIndexedKey,
 } from "./indexed-keys.ts";
 import { chargeOfKey, JobIndex, type Turns } from "./job-index.ts";
+import { SuspectJobs } from "./suspect-jobs.ts";
 
 type Usage = { -readonly [Part in keyof QueueUsage]: number };
 
@@ -81,6 +82,7 @@ const isOldIndexKind: ReadonlySet<QueueKeyKind | null> = new Set(oldIndexKinds);
 export class QueueTable {
   readonly byName = new Map<string, Queue>();
   readonly droppable: DroppableJobs;
+  readonly suspects = new SuspectJobs();
   /**
    * Round-robin state read from a snapshot, held here until the snapshot's keys have been loaded
    * (turn-blocks.ts).
@@ -146,6 +148,7 @@ export class QueueTable {
     const indexed = parseIndexedKey(queue.name, kind, key, value);
     queue[usagePartOf(kind, indexed)] += by * this.#table.itemBytes(key.length, value.length);
     queue.keyCount += by;
+    this.suspects.count(kind, key, value, by);
     const bytes = jobBytes(key.length, value.length);
     if (indexed?.kind === "completed") this.#countCompleted(queue, indexed, { key, bytes, by });
     else if (indexed !== null) this.#countIndexed(queue, indexed, bytes, by);

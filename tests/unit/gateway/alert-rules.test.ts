@@ -67,6 +67,7 @@ const cases = {
     ['rusty_boat_queue_oldest_due_seconds{queue="q"}', "700x30", "700x30"],
     ['rusty_boat_queue_blocked{queue="q",reason="pause"}', "1x30", "0x30"],
   ],
+  RustyBoatJobsCrashing: [['rusty_boat_queue_crashes_total{queue="q"}', "5x20 9x10", "0+1x30"]],
   RustyBoatJobsFailing: [['rusty_boat_queue_failed_jobs_total{queue="q"}', "5x30", "5x20 6x10"]],
   RustyBoatBackupBehind: [["rusty_boat_backup_lag_seconds{}", "1x30", "90x30"]],
   RustyBoatBackupDown: [

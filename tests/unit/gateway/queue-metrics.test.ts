@@ -45,6 +45,7 @@ test("a queue's metrics report its depth, its failures and the age of its oldest
     `rusty_boat_queue_oldest_due_seconds{${label}} 3`,
     `rusty_boat_queue_completed_jobs_total{${label}} 0`,
     `rusty_boat_queue_failed_jobs_total{${label}} 1`,
+    `rusty_boat_queue_crashes_total{${label}} 0`,
     `rusty_boat_queue_wait_seconds_total{${label}} 0`,
     `rusty_boat_queue_run_seconds_total{${label}} 0`,
     `rusty_boat_queue_paused{${label}} 0`,

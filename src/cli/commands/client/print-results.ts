@@ -258,7 +258,14 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       // Replies to `sweep` and `queue-query` operations are printed as raw s-expressions. Users who
       // want readable output can run the `client queue` commands instead.
       const result = reply.kind === "transacted" ? reply.replies[0] : reply;
-      const kinds = ["swept", "listed", "groups-listed", "groups-measured", "queues-measured"];
+      const kinds = [
+        "swept",
+        "listed",
+        "groups-listed",
+        "groups-measured",
+        "queues-measured",
+        "suspects-listed",
+      ];
       if (result === undefined || !kinds.includes(result.kind)) return null;
       const text = formatSexp(replyToSexp(result));
       return { lines: [text], data: { reply: text } };

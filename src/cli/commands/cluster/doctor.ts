@@ -33,6 +33,7 @@ import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
+import { noSuspects } from "../../../library/recipes/queue/suspects.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
@@ -43,6 +44,7 @@ import { columnsOf, wrapLine } from "../../output/layout.ts";
 import { openLogs } from "../inspect/log-files.ts";
 import { type LogScan, scanAsAtStartup } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";
+import { readSuspects, suspectAdvice, suspectLines } from "./doctor-suspects.ts";
 import {
   levelJson,
   levelLines,
@@ -98,6 +100,8 @@ export const doctorCommand = command({
     // `cluster up` chooses the flags of its nodes, and starts them together.
     const bootstrapping = target.isLocalCluster ? [] : findBootstrappingMembers(statuses);
     const legacyHandshake = legacyHandshakeUse(statuses);
+    const suspects =
+      diagnosis.state === "broken" ? noSuspects : await readSuspects(target, args.timeout);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
@@ -119,7 +123,8 @@ export const doctorCommand = command({
           ...bootstrapping.map(formatBootstrapNote),
         ]
           .map((line) => withClusterFlags(line, args))
-          .concat(remedyLines(limits, args))
+          .concat(remedyLines(limits, args), suspectLines(suspects))
+          .concat(suspects.total === 0 ? [] : withClusterFlags(suspectAdvice, args))
           .map((line) => wrapLine(line, columnsOf(context, context.output)))
           .join("\n"),
       json: () => ({
@@ -134,6 +139,7 @@ export const doctorCommand = command({
         releases,
         clocks,
         clockJump,
+        suspects,
         legacyHandshake,
         bootstrapping,
       }),

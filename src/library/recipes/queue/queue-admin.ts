@@ -14,7 +14,11 @@ import {
   turnPrefix,
 } from "../../../store/operations/queue-keys.ts";
 import type { GroupsReply } from "../../../store/operations/queue-operations.ts";
-import { decodeTotals, type QueueTotals } from "../../../store/operations/queue-totals.ts";
+import {
+  decodeCrashes,
+  decodeTotals,
+  type QueueTotals,
+} from "../../../store/operations/queue-totals.ts";
 import { decodeLimits } from "../../../store/operations/throttling/queue-limits.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
@@ -176,6 +180,10 @@ export async function summarizeQueue(
 /** @internal */
 export const readTotals = async (root: KeyCalls, keys: QueueKeys): Promise<QueueTotals> =>
   decodeTotals((await root.get(keys.totals))?.bytes);
+
+/** @internal */
+export const readCrashes = async (root: KeyCalls, keys: QueueKeys): Promise<number> =>
+  decodeCrashes((await root.get(keys.crashes))?.bytes);
 
 /**
  * The number of groups that are sampled to estimate `oldestWaitingMs`. Sampling is only needed on

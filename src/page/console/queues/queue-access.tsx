@@ -64,7 +64,7 @@ export function PauseLabel({ pause }: { readonly pause: PauseState }) {
   if (pausedUntil === undefined) return <span class="queue-label">paused</span>;
   return (
     <span class="queue-label" title={`Until ${formatDateTime(pausedUntil)}`}>
-      paused for {formatSpan(Math.max(0, pausedUntil - Date.now()))}
+      paused, {formatSpan(Math.max(0, pausedUntil - Date.now()))} left
     </span>
   );
 }

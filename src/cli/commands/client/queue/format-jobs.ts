@@ -14,6 +14,7 @@ import {
   describeOverlap,
 } from "../../../../library/recipes/queue/queue-texts.ts";
 import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
+import { describeEvidence, type Suspects } from "../../../../library/recipes/queue/suspects.ts";
 import { escapeControl, pluralize, shorten, UserJson } from "../../../output/format-values.ts";
 import { formatColumns, unlimited } from "../../../output/layout.ts";
 
@@ -89,6 +90,13 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
     limits: describeLimits(summary).join(", ") || undefined,
     space: space === null ? undefined : `${formatBytes(space.bytes)}, ${space.content}`,
   });
+
+/** Formats the jobs that may be ending their workers' processes, under a heading. */
+export function formatSuspects({ jobs, total }: Suspects): string {
+  const rows = jobs.map((job) => [`  ${shorten(job.id, 100)}`, describeEvidence(job)]);
+  const more = total > jobs.length ? [`  and ${total - jobs.length} more`] : [];
+  return ["suspected poison jobs:", table(unlimited, rows), ...more].join("\n");
+}
 
 /**
  * Formats jobs as a table. The time column shows when each job finished. For an unfinished job, the

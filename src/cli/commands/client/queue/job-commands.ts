@@ -13,6 +13,7 @@ import { pause, readPause, resume } from "../../../../library/recipes/queue/paus
 import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import { readGroup, readLargestQueue } from "../../../../library/recipes/queue/queue-groups.ts";
 import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
+import { listSuspects } from "../../../../library/recipes/queue/suspects.ts";
 import {
   argument,
   countIn,
@@ -35,6 +36,7 @@ import {
   formatPause,
   formatSchedules,
   formatSummary,
+  formatSuspects,
   groupJson,
   withUserJson,
 } from "./format-jobs.ts";
@@ -115,7 +117,7 @@ export async function explainUnchanged(
 
 const showCommand = command({
   description:
-    "Show a queue's state, limits and size, a single group, or a single job with its data, progress, result and errors.",
+    "Show a queue's state, limits, size and suspected poison jobs, a single group, or a single job with its data, progress, result and errors.",
   args: {
     name,
     job: optionalArgument("Id of a job"),
@@ -148,9 +150,12 @@ const showCommand = command({
       if (id === undefined) {
         const summary = await summarizeQueue(calls, keys, {});
         const space = await readLargestQueue(calls.root, keys.all);
+        const found = await listSuspects(calls.root, keys.all);
+        const suspects = found.total === 0 ? undefined : found;
         return await output.print({
-          text: () => formatSummary(summary, space),
-          json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes }),
+          text: () =>
+            formatSummary(summary, space) + (suspects ? `\n\n${formatSuspects(suspects)}` : ""),
+          json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes, suspects }),
         });
       }
       const found = await getJob(calls, keys, id, {});
