@@ -138,6 +138,8 @@ export const hasClockFaults = ({ faultRates }: SimulationPlan): boolean =>
 /** The maximum number of servers, including spares. */
 const serversMax = 9;
 
+const growthStreamOffset = 2 ** 22 + 11;
+
 const timings: readonly RaftTiming[] = [
   { heartbeatMs: 60, electionMsMin: 600, electionMsMax: 1200 },
   { heartbeatMs: 15, electionMsMin: 150, electionMsMax: 300 },
@@ -157,7 +159,10 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
   const random = seededRandom(seed);
   const without = options.without ?? new Set<FaultKind>();
   const serverWeights = [4, 4, 40, 8, 32, 4, 8].map((weight, at) => [at + 1, weight] as const);
-  const servers = pickWeighted(random, serverWeights);
+  const drawnServers = pickWeighted(random, serverWeights);
+  const growth = seededRandom(seed + growthStreamOffset);
+  const growsFromOne = growth.below(8) === 0;
+  const servers = growsFromOne ? 1 : drawnServers;
   const timing = pick(random, timings);
   const datagramBytesMax = pickWeighted(random, [
     [1200, 60],
@@ -204,23 +209,32 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
   for (const kind of networkFaultKinds) {
     if (without.has(kind)) networkFaults[rateOfNetworkFault[kind]] = 0;
   }
-  const faultRates = drawFaultRates(random, seed, without);
+  const faultRates = drawFaultRates(random, {
+    seed,
+    without,
+    membershipMin: growsFromOne ? between(growth, { min: 60, max: 200 }) : 0,
+  });
   const leases = drawLeasePlan(random);
-  const spares = 1 + random.below(4);
+  const spares = (growsFromOne ? 2 : 1) + random.below(4);
+  const start = drawStart(seededRandom(seed + 2 ** 36));
   return {
     seed,
     servers,
+    /** Whether the cluster starts with one server, grows to three voters, and may shrink again. */
+    growsFromOne,
     /** The number of spare servers, which can be added as members. */
     spares: faultRates.membership === 0 ? 0 : Math.min(spares, serversMax - servers),
     /** Number of server steps during which faults are injected. */
     steps: options.steps ?? stepsDefault,
-    start: drawStart(seededRandom(seed + 2 ** 36)),
+    start,
     timing,
     datagramBytesMax,
     ...serverSettings,
     extensionBytes: pick(seededRandom(seed + 2 ** 45), [0, 1, 4096, 16_384]),
     hasLocationFile: faultRates["lost-end"] > 0,
     ...workload,
+    // Busier clients would use up the steps before the cluster has grown.
+    ...(growsFromOne && { thinkTimeMsMean: Math.max(50, workload.thinkTimeMsMean) }),
     leases,
     inboxMax:
       inbox === 0 || without.has("overflow") ? Number.POSITIVE_INFINITY : Math.ceil(4 + inbox * 60),
@@ -232,6 +246,11 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     /** Whether idle servers wake up less often, as real nodes do. */
     idles: seededRandom(seed + 2 ** 26).below(2) === 0,
     checksCatchUp: true,
+    /**
+     * Whether the liveness phase ends with checkers/timers.ts, which makes a run much longer.
+     * A log that is not new usually stays at the first feature level, which has only leases.
+     */
+    checksTimers: seededRandom(seed + 2 ** 23 + 1).below(start === newLog ? 2 : 8) === 0,
     /** Whether the simulated kernels report a closed port in response to a probe. */
     reportsClosedPorts:
       faultRates["forged-refusal"] > 0 || seededRandom(seed + 2 ** 27).below(3) === 0,
@@ -421,8 +440,11 @@ const ownStreamOffsets: Partial<Record<ScheduledFaultKind, number>> = {
 
 function drawFaultRates(
   random: Random,
-  seed: number,
-  without: ReadonlySet<FaultKind>,
+  {
+    seed,
+    without,
+    membershipMin,
+  }: { seed: number; without: ReadonlySet<FaultKind>; membershipMin: number },
 ): Readonly<Record<ScheduledFaultKind, number>> {
   const rates = {} as Record<ScheduledFaultKind, number>;
   for (const kind of scheduledFaultKinds) {
@@ -431,6 +453,7 @@ function drawFaultRates(
     const stream = offset === undefined ? random : seededRandom(seed + offset);
     rates[kind] = drawAmount(stream, presence, max);
   }
+  rates.membership = Math.max(rates.membership, membershipMin);
   const hasMembershipChanges = rates.membership > 0;
   for (const kind of scheduledFaultKinds) {
     const isExcluded = hasMembershipChanges && excludedWithMembershipChanges.has(kind);

@@ -24,6 +24,7 @@ import { DurableState } from "./checkers/durable-state.ts";
 import { Violation } from "./checkers/invariants.ts";
 import { MessageChecker } from "./checkers/messages.ts";
 import { SafetyChecker } from "./checkers/safety.ts";
+import { WipedServerChecker } from "./checkers/wiped-servers.ts";
 import { Coverage, type CoverageName } from "./coverage.ts";
 import { FaultyDelivery } from "./faults/network-faults.ts";
 import type { SimulationPlan } from "./plan.ts";
@@ -76,6 +77,7 @@ export class World<Model extends MachineModel = MachineModel> {
   readonly safety: SafetyChecker;
   readonly model: Model;
   readonly messages: MessageChecker;
+  readonly wiped: WipedServerChecker;
   readonly downReasons = new Map<NodeId, DownReason>();
   /** Number of server steps so far. */
   steps = 0;
@@ -107,6 +109,7 @@ export class World<Model extends MachineModel = MachineModel> {
     this.safety = new SafetyChecker(this);
     this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);
     for (const server of this.servers) this.#installHooks(server);
+    this.wiped = new WipedServerChecker(this);
   }
 
   get now() {
@@ -220,13 +223,27 @@ export class World<Model extends MachineModel = MachineModel> {
    */
   startWiped(server: SimServer): void {
     this.downReasons.set(server.id, "wiped");
-    server.start();
+    if (this.wiped.isWipedFounder(server)) {
+      const portOf = ({ id }: SimServer): number => this.cluster.addressOf(id).port;
+      this.delivery.hiddenServer = { port: portOf(server), peers: this.servers.map(portOf) };
+    }
+    try {
+      server.start();
+    } catch (error) {
+      if (!(error instanceof OperatorError && error.details.code === "node-rejected")) throw error;
+    }
     this.coverage.add("disks-wiped");
     this.recordEvent("starts-wiped", `n${server.id}`);
   }
 
+  /** Returns the servers that believe they are the leader, except for a wiped first node. */
+  leaders(): readonly SimServer[] {
+    return this.cluster.leaders().filter((server) => !this.wiped.isWipedFounder(server));
+  }
+
   newestLeader(): RaftState | null {
-    return this.cluster.leadersByTerm()[0]?.replica?.state ?? null;
+    const leader = this.cluster.leadersByTerm().find((one) => !this.wiped.isWipedFounder(one));
+    return leader?.replica?.state ?? null;
   }
 
   crash(server: SimServer, unsynced: Random | "lose-all"): void {
@@ -307,8 +324,10 @@ export class World<Model extends MachineModel = MachineModel> {
       },
       onNodeEvent: ({ code, text }) => {
         // No injected fault corrupts a server's Raft state in memory, so a rejected message
-        // indicates a bug in the sender.
-        if (code === "message-refused") throw new Violation("I12", text);
+        // indicates a bug in the sender. A wiped first node is the exception, because its terms are
+        // unrelated to the cluster's.
+        if (code === "message-refused" && !this.wiped.isWipedFounder(server))
+          throw new Violation("I12", text);
         // Injected faults never destroy every copy of a committed entry, so this event is a false
         // alarm.
         if (code === "commits-lost") throw new Violation("I22", text);
@@ -340,11 +359,12 @@ export class World<Model extends MachineModel = MachineModel> {
 
   /**
    * Checks a wiped server. It may act as a follower, but must not become leader or commit entries
-   * that differ from the committed log.
+   * that differ from the committed log. A wiped first node does both until it is rejected (see
+   * checkers/wiped-servers.ts).
    */
   #checkWiped(server: SimServer): void {
     const { replica } = server;
-    if (replica === null) return;
+    if (replica === null || this.wiped.isWipedFounder(server)) return;
     if (replica.state.role.kind === "leader") {
       throw new Violation("I1", `n${server.id} was wiped, but leads term ${replica.state.term}`);
     }
@@ -357,6 +377,7 @@ export class World<Model extends MachineModel = MachineModel> {
 function coverageForStop(code: string): CoverageName {
   if (code === "journal-unrepairable") return "repairs-refused";
   if (code === "release-too-old") return code;
+  if (code === "node-rejected") return "founders-rejected";
   return code === "disk-full" || code === "store-diverged" ? code : "sync-errors";
 }
 

@@ -5,8 +5,9 @@
 
 import { describe, expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import { type LogIndex, millis } from "../../../src/base/ids.ts";
+import { type LogIndex, millis, noDeadline } from "../../../src/base/ids.ts";
 import { LevelKeeper } from "../../../src/replica/level-keeper.ts";
+import { RejectionMonitor } from "../../../src/replica/rejection-monitor.ts";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { Replica } from "../../../src/replica/replica.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
@@ -226,6 +227,49 @@ describe("the checkers detect", () => {
       3,
     );
     expect(found.map(({ description }) => description).join()).toContain("got no read index");
+  });
+
+  /** Returns true if one of the first short runs whose plan fits violates the invariant. */
+  function isDetected(invariant: string, fits, observe: Tamper, steps = 600): boolean {
+    const without = new Set(faultKinds.filter((kind) => kind !== "membership"));
+    return Array.from({ length: 400 }, (_, at) => at + 1)
+      .filter((seed) => fits(drawPlan(seed)))
+      .slice(0, 12)
+      .some((seed) => runSeed(seed, { steps, without, observe }).failure?.invariant === invariant);
+  }
+
+  /** Stops the leader's timer once `hasSecondLife` is true. */
+  const withoutTimer = (hasSecondLife: (replica: Replica, terms: number) => boolean): Tamper =>
+    withEveryReplica((replica, server) => {
+      const terms = new Set<number>();
+      const afterStep = () => {
+        if (replica.state.role.kind === "leader") terms.add(replica.state.term);
+        if (hasSecondLife(replica, terms.size)) replica.machine.timer.dueAt = () => noDeadline;
+      };
+      server.hooks.push({ afterStep });
+    });
+
+  test("a timer that does not run if a server leads again (L6)", () => {
+    const tamper = withoutTimer((_, terms) => terms > 1);
+    expect(isDetected("L6", (plan) => plan.checksTimers && plan.servers > 1, tamper)).toBe(true);
+  });
+
+  test("a timer that does not run after a server has installed a snapshot (L6)", () => {
+    const tamper = withoutTimer(({ counters }) => counters.get("snapshots-log-discarded") > 0);
+    const fits = ({ checksTimers, servers, snapshots }) =>
+      checksTimers && servers > 2 && snapshots.costRule === null && snapshots.everyEntries < 25;
+    expect(isDetected("L6", fits, tamper)).toBe(true);
+  });
+
+  test("a wiped first node that ignores its rejection (I32)", () => {
+    const ignores = spyOn(RejectionMonitor.prototype, "onRejection").mockImplementation(() => {});
+    try {
+      // Every fourth seed changes its members at random from the start, and grows more slowly.
+      const fits = ({ growsFromOne, seed }) => growsFromOne && seed % 4 !== 0;
+      expect(isDetected("I32", fits, () => {}, steps)).toBe(true);
+    } finally {
+      ignores.mockRestore();
+    }
   });
 
   test("a missing response (L2)", () => {

@@ -31,11 +31,13 @@ export const invariants = {
   I29: "transactions of the library are serializable, a job completes once, a mirror equals the store, and a rate limit holds",
   I30: "a named key reads and writes only within its rights, and not after its revocation or expiry; a version names its author",
   I31: "real time follows true time, also with one wrong clock, so no TTL, delay or window ends early or much too late",
+  I32: "a wiped server stops serving once a leader with a quorum reaches it, also after a restart; no other server is rejected",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",
   L4: "an idle quorum holds no elections, sends few datagrams and has nothing in progress",
   L5: "watchers of a healed quorum receive all changes in time",
+  L6: "TTLs, leases and delayed jobs come due in a healed quorum, also under a leader that leads again or has installed a snapshot",
   crash: "no input causes an exception",
 } as const;
 

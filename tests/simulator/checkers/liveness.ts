@@ -24,7 +24,7 @@ import { snapshotNames } from "../../../src/storage/file-names.ts";
 import { sample } from "../chance.ts";
 import type { FaultInjector } from "../faults/injector.ts";
 import { frozenClockRate } from "../plan.ts";
-import type { SimulatedClients } from "../workload/clients.ts";
+import type { HealedCluster, SimulatedClients } from "../workload/clients.ts";
 import type { World } from "../world.ts";
 import { type Invariant, Violation } from "./invariants.ts";
 
@@ -47,6 +47,8 @@ const timeLimits = {
   /** The time during which a sync that stalled before the healing may still depose the leader. */
   stallTimeouts: 6,
   idleTimeouts: 5,
+  /** The time allowed for a wiped server to stop serving once the leader can reach it. */
+  rejectionTimeouts: 10,
   /** The time that wiped servers without a quorum are given to try to form a new cluster. */
   foundingTimeouts: 40,
 } as const;
@@ -88,6 +90,8 @@ export class LivenessChecker {
   readonly #workload: SimulatedClients;
   readonly #electionTimeoutMs: number;
   #core: readonly SimServer[] = [];
+  /** The wiped servers whose links have been healed too. */
+  #reconnected: readonly SimServer[] = [];
   #healedAt = 0;
 
   constructor(world: World, faults: FaultInjector, workload: SimulatedClients) {
@@ -107,8 +111,57 @@ export class LivenessChecker {
       for (const server of this.#coreMembers()) this.#checkStore(server);
       this.#world.coverage.add("converged");
       if (this.exemptions.length === 0) this.#checkIdle();
+      this.#checkWipedServers();
     }
     this.#workload.checkEnd();
+    if (!this.exemptions.includes("voters-lost"))
+      this.#workload.checkTimers?.(() => this.#healAll());
+  }
+
+  /** Heals the outsiders too, so that the cluster can spare a server, and waits for them. */
+  #healAll(): HealedCluster {
+    const world = this.#world;
+    const { delivery } = world;
+    const added = this.#healableServers().filter((server) => !this.#core.includes(server));
+    this.#core = [...this.#core, ...added];
+    for (const server of added) this.#healServer(server);
+    delivery.reliableEnds = new Set([...delivery.reliableEnds, ...world.addressNames(added)]);
+    this.#blockOutsiders("cut-off");
+    this.#dropInFlightDatagrams();
+    const findProblem = () =>
+      this.#syncProblem() ?? this.#leaderProblem() ?? this.#agreementProblem();
+    this.#waitFor("L3", this.#leaderMs() + this.#responseMs(), findProblem);
+    return {
+      servers: this.#coreMembers(),
+      waitFor: (invariant, ms, problem) => this.#waitFor(invariant, ms, problem),
+    };
+  }
+
+  #healableServers(): readonly SimServer[] {
+    const world = this.#world;
+    return world.servers.filter(
+      (server) =>
+        !world.isLostPermanently(server.id) && !this.#faults.disks.isCorruptedPermanently(server),
+    );
+  }
+
+  /** Lets the leader reach the wiped members, and checks that they stop serving. */
+  #checkWipedServers(): void {
+    const world = this.#world;
+    const { wiped, delivery } = world;
+    this.#reconnected = wiped.listedServers();
+    if (this.#reconnected.length === 0) return;
+    for (const server of this.#reconnected) {
+      this.#resume(server);
+      if (!server.isRunning) world.startWiped(server);
+    }
+    const names = world.addressNames(this.#reconnected);
+    delivery.reliableEnds = new Set([...delivery.reliableEnds, ...names]);
+    this.#blockOutsiders("cut-off");
+    this.#waitFor("L1", this.#leaderMs(), () => this.#leaderProblem());
+    const ms = timeLimits.rejectionTimeouts * this.#electionTimeoutMs;
+    this.#waitFor("I32", ms, () => this.#leaderProblem() ?? wiped.servingProblem());
+    world.coverage.add("wiped-reconnected", names.length);
   }
 
   /**
@@ -185,10 +238,7 @@ export class LivenessChecker {
     const world = this.#world;
     this.#faults.stop();
     this.#healedAt = world.now;
-    const candidates = world.servers.filter(
-      (server) =>
-        !world.isLostPermanently(server.id) && !this.#faults.disks.isCorruptedPermanently(server),
-    );
+    const candidates = this.#healableServers();
     // A server waits for any peers that it has not confirmed. In that case, all servers must be
     // healed.
     const areConfirmed = world.haveAllPeersConfirmed();
@@ -287,12 +337,17 @@ export class LivenessChecker {
   }
 
   #healServer(server: SimServer): void {
+    this.#resume(server);
+    this.#faults.disks.restoreDisk(server);
+    this.#restart(server);
+  }
+
+  /** Ends the faults of a server's process, clock and address. */
+  #resume(server: SimServer): void {
     this.#restoreAddress(server);
     server.inboxMax = Number.POSITIVE_INFINITY;
     server.resume();
     server.changeClock((time) => time.setRate(1));
-    this.#faults.disks.restoreDisk(server);
-    this.#restart(server);
   }
 
   /**
@@ -324,7 +379,8 @@ export class LivenessChecker {
   }
 
   #outsiders(): readonly SimServer[] {
-    return this.#world.servers.filter((server) => !this.#core.includes(server));
+    const connected = [...this.#core, ...this.#reconnected];
+    return this.#world.servers.filter((server) => !connected.includes(server));
   }
 
   #blockOutsiders(how: OutsiderLinks): void {
@@ -378,7 +434,7 @@ export class LivenessChecker {
   #outsidersDisturb(): boolean {
     if (this.exemptions.includes("outsider-without-pre-vote")) return true;
     if (!this.exemptions.includes("outsider-may-lead")) return false;
-    const leaders = this.#world.cluster.leaders();
+    const leaders = this.#world.leaders();
     return leaders.some((server) => !this.#core.includes(server));
   }
 
@@ -388,7 +444,7 @@ export class LivenessChecker {
    * term, because a paused server does not learn that it was replaced.
    */
   #leaderProblem(): string | null {
-    const leaders = this.#world.cluster.leaders().flatMap((server) => {
+    const leaders = this.#world.leaders().flatMap((server) => {
       const { replica } = server;
       if (replica?.state.role.kind !== "leader") return [];
       const { commitIndex, role, term } = replica.state;

@@ -59,8 +59,9 @@ export class RealTimeChecker {
    * Records the true time for each new entry in the server's log. This applies to every role,
    * because a leader can append an entry and step down in the same turn.
    */
-  #noteAppended({ replica }: SimServer): void {
-    if (replica === null) return;
+  #noteAppended({ id: server, replica }: SimServer): void {
+    // A wiped server may have a log of its own.
+    if (replica === null || this.#world.downReasons.get(server) === "wiped") return;
     const { log, role, membership } = replica.state;
     this.#isTrusting ||= role.kind === "leader" && membership.current.voters.length === 1;
     for (let index = log.lastIndex; index > log.base.index; index = indexBefore(index)) {

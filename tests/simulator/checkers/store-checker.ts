@@ -47,6 +47,7 @@ export class StoreChecker implements MachineModel {
   onCommand: (entry: Entry, command: StoreCommand) => void = () => {};
   readonly #limitsAt: ReturnType<typeof limitsOf>;
   readonly #coverage: Coverage;
+  #isStopped = false;
 
   constructor(plan: SimulationPlan, coverage: Coverage) {
     this.reference = new StoreModel(plan.storeLimits, coverage);
@@ -54,7 +55,13 @@ export class StoreChecker implements MachineModel {
     this.#coverage = coverage;
   }
 
+  /** Stops following the log, so that it may contain commands that the model does not implement. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
   onCommitted(entry: Entry): void {
+    if (this.#isStopped) return;
     const { reference } = this;
     if (entry.kind === "level")
       reference.raiseLevel(entry.index, entry.body, this.#limitsAt(entry.body));
@@ -82,7 +89,7 @@ export class StoreChecker implements MachineModel {
     const { store } = machine;
     if (store.keys.contentHash !== computeContentHash(store))
       return "has a hash that does not match its content";
-    return storeDifference(store, this.reference.asOf(index));
+    return this.#isStopped ? null : storeDifference(store, this.reference.asOf(index));
   }
 }
 

@@ -78,7 +78,24 @@ export class FaultInjector {
   }
 
   start(): void {
-    for (const server of this.#world.servers) this.#installHooks(server);
+    const world = this.#world;
+    for (const server of world.servers) this.#installHooks(server);
+    const { growsFromOne, faultRates, seed } = world.plan;
+    if (!growsFromOne || faultRates.membership === 0 || seed % 4 === 0) return this.#startFaults();
+    // Under faults, few clusters would reach three voters before the run ends.
+    world.delivery.fullyReliableEnds = new Set(world.addressNames(world.servers));
+    this.#growThenStartFaults(world.randomStream("growth"));
+  }
+
+  #growThenStartFaults(random: Random): void {
+    const world = this.#world;
+    if (!this.#membership.grow(random))
+      return this.#after(world.plan.timing.heartbeatMs, () => this.#growThenStartFaults(random));
+    world.delivery.fullyReliableEnds = new Set();
+    this.#startFaults();
+  }
+
+  #startFaults(): void {
     if (this.#world.plan.faultRates["wrong-time"] > 0) {
       const random = this.#world.randomStream("skew");
       for (const server of this.#world.servers)

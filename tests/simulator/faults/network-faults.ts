@@ -69,6 +69,10 @@ export class FaultyDelivery implements DeliveryModel {
   reliableEnds: ReadonlySet<string> = new Set();
   /** All links to and from these addresses are reliable. */
   fullyReliableEnds: ReadonlySet<string> = new Set();
+  /** Nothing is delivered to or from these ports. */
+  readonly disconnectedPorts = new Set<number>();
+  /** The server at this port exchanges datagrams only with the servers at the `peers` ports. */
+  hiddenServer: { readonly port: number; readonly peers: readonly number[] } | null = null;
   readonly queues: LinkQueues;
   readonly #random: Random;
   readonly #links = new Map<string, Link>();
@@ -82,6 +86,7 @@ export class FaultyDelivery implements DeliveryModel {
   }
 
   planDeliveries(sent: SentDatagram, now: Millis): readonly DatagramDelivery[] {
+    if (this.#isDisconnected(sent)) return [];
     if (this.#isReliable(sent)) return [deliverReliably(sent)];
     const { rates } = this;
     const deliveries = this.#deliver(sent, now, false);
@@ -91,6 +96,15 @@ export class FaultyDelivery implements DeliveryModel {
       deliveries.push(...this.#staleCopy(sent));
     this.#keepForReplay(sent);
     return deliveries;
+  }
+
+  #isDisconnected({ from, to }: SentDatagram): boolean {
+    const { disconnectedPorts, hiddenServer } = this;
+    if (disconnectedPorts.size === 0 && hiddenServer === null) return false;
+    const ports = [from, to].map((name) => Number(name.slice(name.lastIndexOf(":") + 1)));
+    if (ports.some((port) => disconnectedPorts.has(port))) return true;
+    if (hiddenServer === null || !ports.includes(hiddenServer.port)) return false;
+    return !ports.every((port) => hiddenServer.peers.includes(port));
   }
 
   #isReliable({ from, to }: SentDatagram): boolean {

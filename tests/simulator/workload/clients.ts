@@ -3,6 +3,18 @@
  * clients. workload.ts implements it for the key-value store.
  */
 import type { Random } from "../../../src/base/random.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
+import type { Invariant } from "../checkers/invariants.ts";
+
+/** The members that the liveness phase has healed. */
+export type HealedCluster = {
+  readonly servers: readonly SimServer[];
+  /**
+   * Advances time until `findProblem` returns null, and restarts any of the servers that is down.
+   * Throws a `Violation` after `ms`.
+   */
+  readonly waitFor: (invariant: Invariant, ms: number, findProblem: () => string | null) => void;
+};
 
 export type SimulatedClients = {
   start(): void;
@@ -31,4 +43,6 @@ export type SimulatedClients = {
    * Called at the end of a run. Throws a `Violation` if the results contradict the committed log.
    */
   checkEnd(): void;
+  /** Checks that timers fire. Called after `checkEnd`, and must first call `heal`. */
+  checkTimers?(heal: () => HealedCluster): void;
 };

@@ -45,11 +45,14 @@ export class MembershipChanger {
    */
   readonly #changeableConfigurations = new Set<number>();
   #targetVoters: number;
+  /** The size that a cluster that started with one server has reached. */
+  #growth: "alone" | "grown" | "shrunk" = "alone";
 
   constructor(world: World, disks: DiskFaultInjector) {
     this.#world = world;
     this.#disks = disks;
-    this.#targetVoters = 1 + world.randomStream("goal").below(votersMax);
+    const { growsFromOne } = world.plan;
+    this.#targetVoters = growsFromOne ? 3 : 1 + world.randomStream("goal").below(votersMax);
     const { clock, network } = world.cluster;
     this.#socket = openSocket({ clock, network, keys: world.keys }, address, (datagram) =>
       this.#onDatagram(datagram),
@@ -63,8 +66,28 @@ export class MembershipChanger {
   inject(random: Random): void {
     const leader = this.#world.newestLeader();
     if (leader === null || this.#change !== null) return;
-    if (random.below(6) === 0) return this.#loseServer(leader, random);
-    const changes = this.#drawChange(leader, random);
+    const { growsFromOne } = this.#world.plan;
+    if (growsFromOne) this.#followGrowth(leader, random);
+    if (random.below(growsFromOne ? 2 : 6) === 0) return this.#loseServer(leader, random);
+    this.#request(leader, this.#drawChange(leader, random), random);
+  }
+
+  /** Requests the next step toward three voters. Returns true once the cluster has them. */
+  grow(random: Random): boolean {
+    const leader = this.#world.newestLeader();
+    if (leader === null || this.#change !== null) return false;
+    const { voters, learners } = leader.membership.current;
+    if (voters.length >= 3) return true;
+    const [learner] = learners;
+    const change: ConfigurationChange =
+      learner === undefined
+        ? this.#add(this.#world.cluster.server(voters.length + 1))
+        : { kind: "promote", id: learner };
+    this.#request(leader, [change], random);
+    return false;
+  }
+
+  #request(leader: RaftState, changes: readonly ConfigurationChange[], random: Random): void {
     if (changes.length === 0) return;
     const { configurationIndex } = leader.membership;
     const expectedVersion = random.below(4) === 0 ? null : configurationIndex;
@@ -78,6 +101,20 @@ export class MembershipChanger {
     this.#sendRepeatedly(this.#change);
   }
 
+  /** Counts the growth of a cluster that started with one server, and sometimes shrinks it again. */
+  #followGrowth({ membership }: RaftState, random: Random): void {
+    const { voters } = membership.current;
+    if (this.#growth === "alone" && voters.length > 1) {
+      this.#growth = "grown";
+      this.#world.coverage.add("grown-from-one");
+    } else if (this.#growth === "grown" && voters.length === 1) {
+      this.#growth = "shrunk";
+      this.#world.coverage.add("shrunk-to-one");
+    }
+    if (voters.length === this.#targetVoters && random.below(12) === 0)
+      this.#targetVoters = voters.length === 1 ? 3 : 1;
+  }
+
   #drawChange(leader: RaftState, random: Random): readonly ConfigurationChange[] {
     const world = this.#world;
     const { voters, learners } = leader.membership.current;
@@ -85,7 +122,12 @@ export class MembershipChanger {
     const nonMembers = world.servers.filter(
       ({ id, replica }) => replica !== null && !all.includes(id) && !world.isLostPermanently(id),
     );
-    const lostMembers = all.filter((id) => world.isLostPermanently(id));
+    // The operator does not notice that the first node was wiped as long as that node is running.
+    const seemsHealthy = (server: SimServer): boolean =>
+      server.isRunning && world.wiped.isWipedFounder(server);
+    const lostMembers = all.filter(
+      (id) => world.isLostPermanently(id) && !seemsHealthy(world.cluster.server(id)),
+    );
     const liveLearners = learners.filter((id) => !world.isLostPermanently(id));
     const votersToAdd = votersMax - voters.length;
     const promote = (): ConfigurationChange[] =>
@@ -99,8 +141,9 @@ export class MembershipChanger {
         ? [...promote(), ...remove(lostMembers)]
         : add();
     }
-    if (random.below(2) === 0) {
-      if (random.below(8) === 0) this.#targetVoters = 1 + random.below(votersMax);
+    if (world.plan.growsFromOne ? random.below(8) > 0 : random.below(2) === 0) {
+      if (random.below(8) === 0 && !world.plan.growsFromOne)
+        this.#targetVoters = 1 + random.below(votersMax);
       if (voters.length > this.#targetVoters) return remove(voters);
       if (voters.length < this.#targetVoters) return liveLearners.length > 0 ? promote() : add();
     }
@@ -187,24 +230,28 @@ export class MembershipChanger {
     const hasNewer = ({ id }: SimServer): boolean =>
       (world.safety.stateOf(id)?.membership.configurationIndex ?? 0) > configurationIndex;
     if (!world.haveAllPeersConfirmed() || world.servers.some(hasNewer)) return;
-    const server = pick(random, world.servers);
+    const prefersFirst = world.plan.growsFromOne && random.below(4) > 0;
+    const server = prefersFirst ? world.cluster.server(1) : pick(random, world.servers);
     if (!memberIds(current).includes(server.id) || world.downReasons.has(server.id)) return;
     const left = current.voters.filter((id) => id !== server.id && !world.isLostPermanently(id));
     if (server.replica === null || left.length < majority(current.voters.length)) return;
     world.coverage.add("members-lost");
-    const how = random.below(2) === 0 && !this.#couldFoundNewCluster(server) ? "wiped" : "refused";
+    const isWiped = (random.below(2) === 0 || prefersFirst) && !this.#couldFoundNewCluster(server);
+    const how = isWiped ? "wiped" : "refused";
     world.crash(server, "lose-all");
     world.recordEvent("is-lost", `n${server.id}`, how);
     if (how === "wiped") this.#disks.startWiped(server);
     else world.downReasons.set(server.id, how);
+    if (world.wiped.isWipedFounder(server)) world.coverage.add("founders-wiped");
   }
 
   /**
-   * Returns true if wiping this server would leave all initial members wiped. They could not tell
-   * that a cluster had existed, and would form a new one (docs/verification.md, "Not covered").
+   * Returns true if wiping this server would leave all of several initial members wiped. They would
+   * confirm each other, and form a new cluster (docs/verification.md, "Not covered").
    */
   #couldFoundNewCluster({ id }: SimServer): boolean {
     const { initialMembers, downReasons } = this.#world;
+    if (initialMembers.length === 1) return false;
     return initialMembers.every((one) => one === id || downReasons.get(one) === "wiped");
   }
 }

@@ -25,6 +25,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
+import { chooseJump } from "../../../src/store/operations/jump.ts";
 import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";
@@ -73,12 +74,15 @@ export class RequestGenerator {
    * The random stream that decides which requests use the store features that support the etcd API.
    */
   readonly #etcdRandom: Random;
+  /** The random stream for the writes of imports and restores. */
+  readonly #importRandom: Random;
 
   constructor(world: StoreWorld, random: Random) {
     this.#world = world;
     this.#random = random;
     this.#updateRandom = world.randomStream("updates");
     this.#etcdRandom = world.randomStream("etcd");
+    this.#importRandom = world.randomStream("imports");
   }
 
   learn(client: ClientKnowledge, { operation, consistency, reply }: RequestRecord): void {
@@ -109,6 +113,7 @@ export class RequestGenerator {
     const linearizable = (operation: Operation) =>
       ({ operation, consistency: "linearizable" }) as const;
     if (leases.percent > 0 && random.below(100) < leases.percent) {
+      if (this.#importRandom.below(5) === 0) return linearizable(this.#importWrite());
       const operation = this.#leaseOperation();
       if (operation.kind !== "leases") return linearizable(operation);
       return { operation, consistency: pick(random, ["linearizable", "stale", "logged"] as const) };
@@ -356,6 +361,39 @@ export class RequestGenerator {
         return this.#putOrUpdate(putOperation(key, this.#value(), { condition, expiry }));
       }
     }
+  }
+
+  /** Generates a write in one of the forms that backup/batch-writer.ts and live-keys.ts send. */
+  #importWrite(): Operation {
+    const random = this.#importRandom;
+    const { cluster, coverage, plan, storeModel } = this.#world;
+    coverage.add("import-writes");
+    const unixMs = Math.floor(cluster.clock.unixMs());
+    if (random.below(12) === 0) return chooseJump({ unixMs, knownRevision: storeModel.revision });
+    // A key keeps its expiry time, which may have passed, and its TTL for later renewals.
+    const ttlMs = 100 + random.below(plan.leases.ttlMsMax);
+    const expiresAt = unixMs + random.below(ttlMs) - 50;
+    const saved: KeyExpiry = pick(random, [
+      { kind: "at", expiresAt, ttlMs },
+      { kind: "at", expiresAt },
+    ] as const);
+    const onlyAdds = random.below(2) === 0;
+    if (random.below(3) === 0) {
+      const condition = { kind: onlyAdds ? "absent" : "always" } as const;
+      return putOperation(this.#leasedKey(), this.#value(), { condition, expiry: saved });
+    }
+    const keys = [...new Set(Array.from({ length: 3 }, () => this.#leasedKey()))];
+    const success = keys.map((key): TxnOperation => {
+      if (!onlyAdds && random.below(4) === 0) return { kind: "delete", key };
+      if (random.below(3) === 0) return putOperation(key, this.#value());
+      const expiry = pick(random, [saved, { kind: "lease", lease: this.#lease() }] as const);
+      return putOperation(key, this.#value(), { expiry });
+    });
+    const operands = keys.map((key): Compare => ({ kind: "exists", keys: key }));
+    const compare: Compare = onlyAdds
+      ? { kind: "not", operand: { kind: "or", operands } }
+      : { kind: "and", operands: [] };
+    return { kind: "txn", compare, success, failure: [] };
   }
 
   /**

@@ -23,9 +23,10 @@ import {
 import { exponential } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
+import { TimerChecker } from "../checkers/timers.ts";
 import type { SimulationPlan } from "../plan.ts";
 import type { StoreWorld } from "../store-world.ts";
-import type { SimulatedClients } from "./clients.ts";
+import type { HealedCluster, SimulatedClients } from "./clients.ts";
 import { LockWorkload } from "./locks.ts";
 import { type ClientKnowledge, type DrawnRequest, RequestGenerator } from "./request-generator.ts";
 import { WatchWorkload } from "./watches.ts";
@@ -146,6 +147,16 @@ export class Workload implements SimulatedClients {
 
   checkEnd(): void {
     this.#world.oracle.checkEnd();
+  }
+
+  checkTimers(heal: () => HealedCluster): void {
+    if (!this.#plan.checksTimers) return;
+    const healed = heal();
+    // The model cannot follow the check, so the clients that are compared with it must not either.
+    const { delivery, model } = this.#world;
+    for (const { address } of this.#allClients()) delivery.disconnectedPorts.add(address.port);
+    model.stop();
+    new TimerChecker(this.#world, healed).run();
   }
 
   /** Makes every client read every key that was ever written. */
