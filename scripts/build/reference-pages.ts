@@ -12,7 +12,7 @@ import { queueMetricTable } from "../../src/library/monitoring/queue-metrics.ts"
 
 type Row = readonly string[];
 
-const table = (head: Row, rows: readonly Row[]): string =>
+export const table = (head: Row, rows: readonly Row[]): string =>
   [head, head.map(() => "---"), ...rows]
     .map((cells) => `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`)
     .join("\n");

@@ -9,12 +9,13 @@ import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
 import { libraryPages, type ReferenceEntry } from "./library-pages.ts";
+import { pagesWithTables, withCurrentTables } from "./limit-tables.ts";
 import { commandsPage, metricsPage } from "./reference-pages.ts";
 
 const { flags } = parseCommandLine({
   name: "build reference",
   description:
-    "Generates the reference of the library, the commands and the metrics in docs/reference. An export without a doc comment is an error.",
+    "Generates the reference of the library, the commands and the metrics, and the tables of limits and defaults, in docs/reference. An export without a doc comment is an error.",
   flags: {
     check: toggle("write nothing; exit code 1 if a page is outdated"),
   },
@@ -122,11 +123,16 @@ await api.close();
 rmSync(folder, { recursive: true });
 
 if (missing.length > 0) throw new Error(`these exports have no comment: ${missing.join(", ")}`);
-const pages = { ...libraryPages(entries), commands: await commandsPage(), metrics: metricsPage() };
-for (const [name, blocks] of Object.entries(pages)) {
-  const page = `docs/reference/${name}.md`;
-  const text = `${blocks.join("\n\n")}\n`;
-  if (!flags.check) writeFileSync(join(root, page), text);
-  else if (readFileSync(join(root, page), "utf8") !== text)
-    throw new Error(`${page} is outdated: bun run build reference`);
+
+const pathOf = (name: string): string => `docs/reference/${name}.md`;
+const readPage = (name: string): string => readFileSync(join(root, pathOf(name)), "utf8");
+
+function updatePage(name: string, text: string): void {
+  if (!flags.check) writeFileSync(join(root, pathOf(name)), text);
+  else if (readPage(name) !== text)
+    throw new Error(`${pathOf(name)} is outdated: bun run build reference`);
 }
+
+const pages = { ...libraryPages(entries), commands: await commandsPage(), metrics: metricsPage() };
+for (const [name, blocks] of Object.entries(pages)) updatePage(name, `${blocks.join("\n\n")}\n`);
+for (const name of pagesWithTables) updatePage(name, withCurrentTables(readPage(name)));

@@ -21,7 +21,7 @@ import { resolveAddress } from "../platform/resolve-host.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";
 import { stopTiming } from "./stop-timing.ts";
 
-const limits = {
+export const relayLimits = {
   clientsMax: 4096,
   /** Maximum number of bytes buffered for a slow client. Further datagrams are dropped. */
   waitingBytesMax: 256 << 10,
@@ -94,7 +94,7 @@ export class Relay {
    * can move.
    */
   async #refreshMembers(): Promise<void> {
-    if (performance.now() - this.#refreshedAt < limits.membersMs) return;
+    if (performance.now() - this.#refreshedAt < relayLimits.membersMs) return;
     this.#refreshedAt = performance.now();
     for (const { address } of await this.#options.findMembers()) {
       const numeric = await resolveAddress(address);
@@ -117,7 +117,7 @@ export class Relay {
 
   /** Upgrades the request to a WebSocket. Returns an error response if that is not possible. */
   async accept(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
-    if (this.#webSockets.size >= limits.clientsMax)
+    if (this.#webSockets.size >= relayLimits.clientsMax)
       return new Response("too many clients\n", { status: 503 });
     await this.#refreshMembers();
     const client: { webSocket: RelayedClient["webSocket"] } = { webSocket: null };
@@ -145,7 +145,7 @@ export class Relay {
    * client sessions ensure that a retried request is applied only once.
    */
   async drain(): Promise<void> {
-    const deadline = performance.now() + limits.drainMs;
+    const deadline = performance.now() + relayLimits.drainMs;
     let seen = -1;
     while (this.#webSockets.size > 0 && seen !== this.#frameCount && performance.now() < deadline) {
       seen = this.#frameCount;
@@ -155,8 +155,8 @@ export class Relay {
   }
 
   readonly handler: WebSocketHandler<RelayedClient> = {
-    maxPayloadLength: limits.frameBytesMax,
-    backpressureLimit: limits.waitingBytesMax,
+    maxPayloadLength: relayLimits.frameBytesMax,
+    backpressureLimit: relayLimits.waitingBytesMax,
     open: (webSocket) => {
       this.#webSockets.add(webSocket);
       webSocket.data.webSocket = webSocket;

@@ -102,7 +102,7 @@ export type GatewayOptions = {
   readonly controlsProcesses: boolean;
 };
 
-const limits = {
+export const httpLimits = {
   responseMs: 1000,
   requestMs: 5000,
   /** How often an activity feed polls each node. */
@@ -185,7 +185,7 @@ export class Gateway {
     }).then((client) => ({ cluster: new Connection(client), members: new Members(client) }));
     const read = async (operation: Operation): Promise<Committed> => {
       const { cluster } = await this.#connection;
-      const outcome = await cluster.send({ operation }, limits.requestMs);
+      const outcome = await cluster.send({ operation }, httpLimits.requestMs);
       if (outcome.kind === "committed") return outcome;
       throw requestError(outcome.failure, { hint: "" });
     };
@@ -197,7 +197,7 @@ export class Gateway {
       hostname: hostToBind(this.#options.listen.host),
       port,
       ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
-      maxRequestBodySize: limits.bodyBytesMax,
+      maxRequestBodySize: httpLimits.bodyBytesMax,
       // Feeds never hit this timeout, because they send something at least once a second.
       idleTimeout: 30,
       fetch: async (request, server) => {
@@ -280,7 +280,7 @@ export class Gateway {
       clusterId,
       keys,
       machine,
-      timeoutMs: limits.responseMs,
+      timeoutMs: httpLimits.responseMs,
       ...how,
     });
   }
@@ -373,7 +373,7 @@ export class Gateway {
    * from the oldest events that the nodes still have.
    */
   #feed(closed: AbortSignal, nodes: readonly NodeAddress[]): Response {
-    if (this.#feeds.size >= limits.feedsMax)
+    if (this.#feeds.size >= httpLimits.feedsMax)
       return errorResponse(503, "too many web UI tabs are open");
     let end = (): void => undefined;
     let timer: ReturnType<typeof setInterval> | undefined;
@@ -405,12 +405,12 @@ export class Gateway {
           const ask = (): void => {
             if ((controller.desiredSize ?? 0) > 0) void observer?.observe();
           };
-          timer = setInterval(ask, limits.feedMs);
+          timer = setInterval(ask, httpLimits.feedMs);
           ask();
         },
         cancel: stop,
       },
-      new ByteLengthQueuingStrategy({ highWaterMark: limits.feedWaitingBytesMax }),
+      new ByteLengthQueuingStrategy({ highWaterMark: httpLimits.feedWaitingBytesMax }),
     );
     return new Response(lines, { headers: feedHeaders });
   }
@@ -428,7 +428,7 @@ export class Gateway {
       return errorResponse(403, "only an operator key may manage named keys");
     const { cluster } = await this.#connection;
     const consistency = query.has("stale") ? "stale" : "linearizable";
-    const outcome = await cluster.send({ operation, consistency }, limits.requestMs);
+    const outcome = await cluster.send({ operation, consistency }, httpLimits.requestMs);
     if (outcome.kind === "committed") {
       // The timestamps of keys are only included on request, because clients written for an earlier
       // release cannot decode them.

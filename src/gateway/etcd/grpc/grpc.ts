@@ -39,7 +39,7 @@ import { NestingError } from "./protobuf.ts";
  * Maximum size of a received message. As in etcd, the limit leaves room for the largest request
  * plus overhead.
  */
-const messageBytesMax = 2 << 20;
+export const messageBytesMax = 2 << 20;
 const prefixBytes = 5;
 
 export type GrpcServerOptions = {

@@ -195,10 +195,10 @@ export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => numbe
 export const keepIdMsDefault = 300_000;
 
 /**
- * The maximum size of a job. It leaves space in a transaction for the keys, the job's errors and
- * the handler's writes.
+ * @internal The maximum size of a job. It leaves space in a transaction for the keys, the job's
+ * errors and the handler's writes.
  */
-const jobBytesMax = 1_000_000;
+export const jobBytesMax = 1_000_000;
 const jobLimit: JsonLimit = {
   lengthMax: jobBytesMax,
   rule: `at most ${jobBytesMax} bytes of JSON, with the id`,

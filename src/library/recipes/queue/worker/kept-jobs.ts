@@ -15,7 +15,11 @@ import {
 } from "../jobs.ts";
 
 const dataBytesMax = 16 << 10;
-const resultLimit: JsonLimit = { lengthMax: 262_144, rule: "at most 262144 characters of JSON" };
+/** @internal */
+export const resultLimit: JsonLimit = {
+  lengthMax: 262_144,
+  rule: "at most 262144 characters of JSON",
+};
 const encoder = new TextEncoder();
 
 /**

@@ -35,7 +35,11 @@ import {
 import { type Change, sendChange, untilAnswered } from "./completions.ts";
 import type { LongLeases } from "./long-leases.ts";
 
-const progressLimit: JsonLimit = { lengthMax: 10_000, rule: "at most 10000 characters of JSON" };
+/** @internal */
+export const progressLimit: JsonLimit = {
+  lengthMax: 10_000,
+  rule: "at most 10000 characters of JSON",
+};
 const lateText = "its lease was not renewed in time";
 /**
  * If a timer fires late by at least this fraction of the lease duration, the event loop is
