@@ -31,13 +31,26 @@ function printed(child: Child, text: string): Promise<void> {
 const firstProgramIn = async (page: string): Promise<string> =>
   /```js\n(.*?)```/s.exec(await Bun.file(join(root, page)).text())![1]!;
 
+/** The values that differ between runs. Any other number must be exactly as the page shows it. */
+const varyingValues: readonly RegExp[] = [
+  // The cluster ID, the web UI's port, and the quota, which depends on the machine.
+  /"[0-9a-f]{12}"|(?<=127\.0\.0\.1:)\d+|(?<=\(quota )[\d.]+\w*/g,
+  // Dates, times and durations.
+  /\d{4}-\d\d-\d\d|\d\d:\d\d:\d\d\.\d+|[\d.]+ m?s\b/g,
+  // The node that wins an election, and its followers.
+  /(?<=leader node|\((?:leader|voted-for) )\d+|(?<=\(node )\d+(?= \(role)|\d+(?= \(match)/g,
+  // Terms and log indexes, which grow with every extra election or entry on a busy machine.
+  /(?<=\((?:term|last|commit|committed|applied|match|next|in-flight)[ \d]* )\d+/g,
+  /(?<=^ *\()\d+(?= +(?:t\d|-))|(?<= t)\d+\b/gm,
+];
+
 /**
- * Normalizes the parts of the output that vary between runs: IDs, numbers and their padding, and
- * the extra log entries and terms that appear on a busy machine.
+ * Normalizes the parts of the output that vary between runs: the values above and their padding,
+ * and the extra log entries and terms that appear on a busy machine.
  */
 const withoutVariations = (output: string): string =>
-  output
-    .replace(/"[0-9a-f]{12}"|\d[\d.]*(?:[MG]iB)?/g, "0")
+  varyingValues
+    .reduce((text, pattern) => text.replace(pattern, "0"), output)
     .replace(/(?<=\S) +/g, " ")
     .replace(/^ *\(0 .*\((?:time|register)\)\)\n/gm, "")
     .replace(/^(\(term 0 .*\n)+(?=\(term 0 \()/gm, "")
@@ -85,7 +98,9 @@ export class UserFolder {
       await this.call(...command, "client", "put", "greeting", "hello");
       expect((await this.call(...command, "client", "get", "greeting")).trim()).toBe("hello");
       await Bun.write(join(this.path, "embedded.mjs"), await firstProgramIn("README.md"));
-      expect(await this.call(runtime, "embedded.mjs")).toContain("only this process");
+      expect(await this.call(runtime, "embedded.mjs")).toContain(
+        "sending to ann@example.org\nonly this process",
+      );
       await Bun.write(join(this.path, "example.mjs"), await firstProgramIn("docs/guides/locks.md"));
       const example = this.#start(runtime, "example.mjs");
       await printed(example, "fencing token");
