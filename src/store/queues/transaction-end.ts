@@ -87,7 +87,10 @@ function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges
   }
 }
 
-/** Returns true if the transaction frees a concurrency slot that a job is waiting for. */
+/**
+ * Returns true if the transaction frees a concurrency slot under a limit that had been reached. A
+ * group's slot counts only if the group has a queued job. A queue-wide slot always counts.
+ */
 function freesSlot(
   view: QueueView,
   keys: QueueKeys,
