@@ -35,7 +35,7 @@ describe.skipIf(lacksChromium())("the simulator's web UI", () => {
     browser.open(`${pathToFileURL(file)}#${scenario}`, width === undefined ? {} : { width });
 
   test("kills the leader, explains the election, and links to that point in time", async () => {
-    const page = await open("seed=1&nodes=5&at=3000");
+    const page = await open("seed=1&nodes=5&at=3200");
     await headline(page, /^Node 4 is the leader, and nodes 1, 2, 3 and 5 follow\.$/);
     await button(page, "Kill the leader").click();
     expect(await page.locator(".command").textContent()).toBe("$ rusty-boat cluster kill 4");
