@@ -52,7 +52,11 @@ export type Experiment = {
  */
 export const syncMs = 2.7;
 
-/** One-way delay through a gigabit switch and an RPC library, in microseconds. */
+/**
+ * One-way delay through a gigabit switch and an RPC library, in microseconds. The paper's broadcast
+ * time of "roughly 15 ms" cannot be exact: with timeouts of 12 to 24 ms, no election could then
+ * finish in less than 21 ms, but a tenth of the paper's elections did.
+ */
 const latencyUs = { min: 250, max: 750 } as const;
 
 const crashed = nodeId(5);
