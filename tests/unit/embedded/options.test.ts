@@ -106,7 +106,10 @@ test("messages that an embedded node can produce mention a CLI flag only as part
     for (const line of (await Bun.file(join(root, file)).text()).split("\n")) {
       if (/^\s*(\/?\*|\/\/)|\b(command|commandLine|flags):/.test(line)) continue;
       for (const [, quoted, template] of line.matchAll(/"([^"]*)"|`((?:\\`|[^`])*)`/g)) {
-        const text = (quoted ?? template!).replaceAll("\\`", "`");
+        // Quotes in an interpolation belong to the code. In a message, they would mark a user's text.
+        const text = (quoted ?? template!)
+          .replaceAll("\\`", "`")
+          .replaceAll(/\$\{[^}]*\}/g, (code) => code.replaceAll('"', " "));
         const outside = withOptionNames(text).replaceAll(/`[^`]*`/g, "");
         if (/(^|[ (])--[a-z]/.test(outside) && !unreachable.test(text))
           bare.push(`${file}: ${text}`);

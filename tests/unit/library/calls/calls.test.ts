@@ -39,6 +39,7 @@ function play(embedded?) {
     close: mock(),
     submitToNode: mock(),
     onStoreReplaced() {},
+    onWatchUnserved() {},
     submit: (request, respond) => requests.push({ ...request, respond }),
   };
   const target = {
