@@ -26,7 +26,7 @@ import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
  * Maximum total size of the keys and values in a batch. A single key-value pair that exceeds this
  * size is sent in a batch of its own.
  */
-const batchBytesMax = 256 * 1024;
+export const batchBytesMax = 256 * 1024;
 const inFlightMax = 4;
 
 export class Batches {

@@ -10,7 +10,6 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { Operation, Reply, TxnOperation } from "../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
 import { queueKeysOf } from "../store/operations/queue-keys.ts";
-import { queueRulesAt } from "../store/operations/queue-rules.ts";
 import type { TimeReply } from "../store/operations/time.ts";
 import type { UserAnswer } from "../store/operations/user-commands.ts";
 
@@ -61,10 +60,6 @@ export const orNoHash = (read: Promise<UserAnswer>): Promise<UserAnswer | null> 
  */
 export const enforcesQuota = (statuses: readonly NodeStatus[]): boolean =>
   statuses.some(({ level }) => level > firstLevel);
-
-/** Returns true if the store drops the data of completed jobs for a write that needs the space. */
-export const dropsJobData = (statuses: readonly NodeStatus[]): boolean =>
-  statuses.some(({ level }) => queueRulesAt(level).dropsData === "on-demand");
 
 export const canAddPrincipals = ({ connection }: Cluster): boolean =>
   connection.supports("principals");

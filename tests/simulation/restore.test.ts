@@ -22,12 +22,13 @@ import { revision } from "../../src/base/ids.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { storeOf } from "../../src/simulator/server.ts";
-import { usedBytes } from "../../src/store/keys/quota.ts";
+import { storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
 import { keysOfLease } from "../../src/store/leases/leases.ts";
 import { listAllKeys, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
 import type { UserChange } from "../../src/store/operations/user-commands.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
+import { jobs, putOf } from "../unit/store/job-keys.ts";
 
 const cleanups: (() => unknown)[] = [];
 afterEach(async () => {
@@ -538,6 +539,83 @@ test("a restore that only fits without some data of completed jobs succeeds, wit
   expect(site.content().map((line) => line.includes('"data"'))).toEqual(
     Array.from({ length: 20 }, (_, at) => at >= 3),
   );
+});
+
+/** Writes jobs with a long group name each, so that their index exceeds the part that is free. */
+async function addJobs(site: Site, queue: string, kinds = Object.values(jobs), count = 1800) {
+  for (let first = 0; first < count; first += 300) {
+    const success = Array.from({ length: 300 }, (_, at) =>
+      putOf(kinds[at % kinds.length](first + at, queue, `${"g".repeat(200)}${first + at}`, 1)),
+    );
+    await site.send({ kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] });
+  }
+}
+
+/** Restores under a quota. A restore that is refused must not have written anything. */
+async function restoreWithin(site: Site, from: BackupTarget, quota, options = {}) {
+  site.server.capacity = { diskBytes: 1 << 30, historyBytes: 1 << 20, ...quota };
+  await site.cluster.advance("3s");
+  const { revision } = site.store().keys;
+  const failure = await failureOf(site.restore(from, { batchKeysMax: 100, ...options }));
+  expect(site.store().identity.restoreMark).toBeNull();
+  if (failure !== null) expect(site.store().keys.revision).toBe(revision);
+  return failure?.message ?? "restored";
+}
+
+const doesNotFit = "the restore does not fit into the quota";
+const undroppable = [jobs.grouped, jobs.groupedDelayed, jobs.failed, jobs.paused, jobs.ranked];
+
+test("the quota check counts the queues' index to the byte, also for a prefix next to other queues", async () => {
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
+  await old.backUp(target);
+  const bytes = usedBytes(old.store());
+  expect(bytes - storedBytes(old.store())).toBeGreaterThan(1 << 20);
+  const within = (memoryBytes, options?) => restoreWithin(site, target, { memoryBytes }, options);
+  expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
+  await site.send({ kind: "delete-range", prefix: "queue/b/:failed/", from: "", to: "" });
+  const prefix = { prefix: "queue/b/" };
+  expect(await within(bytes - 1, prefix)).toBe(doesNotFit);
+  expect(await within(bytes, { overwrites: true })).toBe("restored");
+  expect(usedBytes(site.store())).toBe(bytes);
+});
+
+test("the quota check does not count an index that fits in the memory beyond a disk quota", async () => {
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  await addJobs(old, "a", undroppable);
+  await old.backUp(target);
+  expect(usedBytes(old.store())).toBeGreaterThan(storedBytes(old.store()));
+  const quota = { memoryBytes: 1 << 26, diskBytes: storedBytes(old.store()) };
+  expect(await restoreWithin(site, target, quota)).toBe("restored");
+});
+
+test("the quota check counts on the data of completed jobs that the restore does not replace", async () => {
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  await old.put("large", "v".repeat(50_000));
+  await old.backUp(target);
+  await addJobs(site, "a", [jobs.completed], 300);
+  const bytes =
+    usedBytes(site.store()) - site.store().queues.droppable.bytes + usedBytes(old.store());
+  const within = (memoryBytes) => restoreWithin(site, target, { memoryBytes }, { prefix: "l" });
+  expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
+});
+
+test("the quota check leaves space for the data of the last batch, which cannot drop its own data", async () => {
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  await addJobs(old, "a", [jobs.completed], 300);
+  await old.backUp(target);
+  const bytes = usedBytes(old.store()) - (old.store().queues.droppable.bytes * 2) / 3;
+  const within = (memoryBytes) => restoreWithin(site, target, { memoryBytes });
+  expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
+});
+
+test("the quota check leaves out keys that have expired since the backup", async () => {
+  const [old, { target }] = [await createSite(), memoryTarget()];
+  await old.put("cached", "v".repeat(50_000), { kind: "ttl", ttlMs: 2000 });
+  await old.put("kept", "v");
+  await old.backUp(target);
+  expect(await restoreWithin(old, target, { memoryBytes: 1000 }, { prefix: "c" })).toBe("restored");
+  expect(old.content()).toEqual(["kept=v"]);
 });
 
 // Users and named keys

@@ -23,7 +23,7 @@ import {
   restoreIncompleteError,
   shortenForMark,
 } from "../../client/restore-mark.ts";
-import { clusterSpace } from "../../client/status/cluster-space.ts";
+import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import { readPages } from "../../connection/pages.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
 import { systemRandom } from "../../platform/system.ts";
@@ -34,9 +34,7 @@ import {
   noLease,
 } from "../../store/operations/command.ts";
 import type { StoreIdentity } from "../../store/operations/identity.ts";
-import { droppableBytesOf } from "../../store/operations/job-record.ts";
 import { chooseSuccessor } from "../../store/operations/jump.ts";
-import { itemBytesAt, leaseBytes, ttlBytes } from "../../store/operations/limits.ts";
 import { isTurnKey, queuesPrefix } from "../../store/operations/queue-keys.ts";
 import { Batches, BatchWriter } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
@@ -45,11 +43,12 @@ import { savedLeaseOf } from "../export-format.ts";
 import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, type KeyChange, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
-import { dropsJobData, enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
+import { enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
 import type { RestorePoint } from "../restore-point.ts";
 import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
+import { type Fit, predictFit, Size } from "./fit.ts";
 
 export type RestoreProgress = {
   readonly stage: "read" | "compared" | "restored";
@@ -328,7 +327,7 @@ class Restore {
     const { copy } = work.loaded;
     const statuses = await this.#destination.source.statuses();
     const level = Math.max(firstLevel, ...statuses.map((status) => status.level));
-    const saved = new Size(level, work.store.identity.id !== noStore);
+    const saved = new Size({ level, becomesTtl: () => work.store.identity.id !== noStore });
     const unknownTtls = new UnknownTtls();
     for (const page of copy.pages()) {
       saved.add(page);
@@ -336,13 +335,14 @@ class Restore {
     }
     await this.#warn(...unknownTtls.warnings);
     const space = clusterSpace(statuses);
-    if (space === null || space.usedBytes + saved.bytes <= space.quotaBytes) return;
-    const replaced = new Size(level, false);
-    for await (const { items } of this.#listCurrent(work)) replaced.add(items);
-    const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
+    if (space === null) return;
+    // Listing the store's keys is only necessary if the saved keys do not fit next to them.
+    const replaced = new Size({ level, becomesTtl: () => false });
+    if (predictFit(space, { saved, replaced }).neededBytes <= space.quotaBytes) return;
+    const { currentBytes, neededBytes, neededBytesMin } = await this.#predict(work, space, level);
     // A store that is over its quota still accepts writes that do not increase its size.
-    if (neededBytes <= space.quotaBytes || saved.bytes <= replaced.bytes) return;
-    if (dropsJobData(statuses) && neededBytes - saved.droppableBytes <= space.quotaBytes) {
+    if (neededBytes <= Math.max(space.quotaBytes, currentBytes)) return;
+    if (neededBytesMin <= space.quotaBytes) {
       const size = formatBytes(neededBytes - space.quotaBytes);
       return this.#warn(
         `to fit into the quota, the oldest completed jobs lose about ${size} of their data`,
@@ -365,6 +365,28 @@ class Restore {
       exitCode: exitCodes.negative,
       effect: "nothing was written",
     });
+  }
+
+  /** Predicts the store's size, allowing for the keys that are replaced or have expired. */
+  async #predict(work: Work, space: ClusterSpace, level: number): Promise<Fit> {
+    const replaced = new Size({ level, becomesTtl: () => false });
+    for await (const { items } of this.#listCurrent(work)) replaced.add(items);
+    const isAlive = (lease: LeaseId): boolean =>
+      work.cluster !== null && replaced.leases.has(lease);
+    const saved = new Size({
+      level,
+      becomesTtl: (lease) => work.store.identity.id !== noStore && !isAlive(lease),
+      batchKeysMax: this.#batchKeysMax(work.writer),
+    });
+    for await (const added of compareKeys(work.loaded.copy.pages(), [])) {
+      const remaining = await withoutExpired(added, work, false);
+      saved.add(remaining.map(({ version }) => version));
+    }
+    return predictFit(space, { saved, replaced });
+  }
+
+  #batchKeysMax(writer: BatchWriter): number {
+    return Math.min(writer.batchKeysMax, this.#options.batchKeysMax ?? writer.batchKeysMax);
   }
 
   /**
@@ -526,8 +548,7 @@ class Restore {
     compared: AsyncIterable<readonly Difference[]>,
     isWanted: (difference: Difference) => boolean,
   ): Promise<void> {
-    const { batchKeysMax = writer.batchKeysMax } = this.#options;
-    const batches = new Batches(Math.min(writer.batchKeysMax, batchKeysMax));
+    const batches = new Batches(this.#batchKeysMax(writer));
     const from = { cluster, revision: loaded.copy.revision, leadMs: loaded.leadMs };
     for await (const group of compared) {
       for (const difference of group) {
@@ -595,40 +616,6 @@ type Work = {
    */
   readonly cluster: number | null;
 };
-
-/** Adds up the size of keys and their leases the same way as the quota does. */
-class Size {
-  /** The part of `bytes` that is data of completed jobs, which a full store can drop. */
-  droppableBytes = 0;
-  #keyBytes = 0;
-  readonly #leases = new Set<LeaseId>();
-  readonly #becomeTtls: boolean;
-  readonly #itemBytes: ReturnType<typeof itemBytesAt>;
-
-  /**
-   * Pass true for `becomeTtls` if the destination cluster is at feature level 3 or higher. At those
-   * levels, a saved lease is restored as a TTL, which the quota counts per key instead of per
-   * lease.
-   */
-  constructor(level: number, becomeTtls: boolean) {
-    this.#itemBytes = itemBytesAt(level);
-    this.#becomeTtls = becomeTtls;
-  }
-
-  get bytes(): number {
-    return this.#keyBytes + this.#leases.size * leaseBytes;
-  }
-
-  add(items: readonly KeyVersion[]): void {
-    for (const { key, value, lease, expiresAt } of items) {
-      this.#keyBytes += this.#itemBytes(key.length, value!.length);
-      this.droppableBytes += droppableBytesOf(key, value!);
-      if (lease === noLease) continue;
-      if (expiresAt !== undefined || this.#becomeTtls) this.#keyBytes += ttlBytes;
-      else this.#leases.add(lease);
-    }
-  }
-}
 
 const notEmptyCode = "cluster-not-empty";
 

@@ -7,11 +7,12 @@ import {
   quotaBytesOf,
   quotaWarningShare,
   type Resource,
+  type StateCapacity,
   scarceResource,
 } from "../../machine/quota.ts";
 import type { TopUser } from "../../machine/shared-limits.ts";
 import { mostUpToDate } from "./cluster-status.ts";
-import type { NodeStatus } from "./node-status.ts";
+import type { NodeStatus, SpaceBreakdown } from "./node-status.ts";
 
 export type ClusterSpace = {
   readonly usedBytes: number;
@@ -33,6 +34,9 @@ export type ClusterSpace = {
    * callers that may read all keys.
    */
   readonly top?: TopUser;
+  /** The quota for each resource, which determines how much of the queues' index is charged. */
+  readonly quota: StateCapacity;
+  readonly breakdown?: SpaceBreakdown;
 };
 
 /**
@@ -63,10 +67,12 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   const limiting = members.filter(({ memoryBytes, diskBytes }) =>
     resource === "memory" ? memoryBytes <= quotaBytes : diskBytes <= diskSpread * quotaBytes,
   );
-  const { usedBytes } = newest.space;
+  const { usedBytes, breakdown } = newest.space;
   const top = newest.limits.find(({ limit }) => limit === "bytes")?.top;
   return {
     ...(top && { top }),
+    ...(breakdown && { breakdown }),
+    quota,
     usedBytes,
     quotaBytes,
     resource,

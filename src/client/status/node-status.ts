@@ -139,6 +139,19 @@ export type NodeSpace = {
   readonly capacity: StateCapacity;
   /** The number of completed jobs whose data the node has dropped. Absent if there are none. */
   readonly droppedJobs?: number;
+  /** Absent below feature level 6, and if the store has no queues. */
+  readonly breakdown?: SpaceBreakdown;
+};
+
+/** The parts of the store's size. Unlike `usedBytes`, they include all data that can be dropped. */
+export type SpaceBreakdown = {
+  /** The size of the keys and leases. */
+  readonly storedBytes: number;
+  /** The size of the queues' index, including the part that is free of charge. */
+  readonly indexBytes: number;
+  /** The parts of these two sizes that dropping the data of all completed jobs would free. */
+  readonly droppableBytes: number;
+  readonly droppableIndexBytes: number;
 };
 
 /**
@@ -259,7 +272,25 @@ function spaceOf(space: Sexp): NodeSpace | null {
   if (usedBytes === null || capacity === null) return null;
   const droppedJobs = getIntegerField(space, "dropped-job-data");
   const dropped = droppedJobs === null ? {} : { droppedJobs };
-  return { usedBytes, quota: roomOf("quota"), capacity, ...dropped };
+  const breakdown = breakdownOf(getListField(space, "breakdown"));
+  return {
+    usedBytes,
+    quota: roomOf("quota"),
+    capacity,
+    ...dropped,
+    ...(breakdown && { breakdown }),
+  };
+}
+
+function breakdownOf(value: Sexp): SpaceBreakdown | null {
+  const storedBytes = getIntegerField(value, "stored");
+  if (storedBytes === null) return null;
+  return {
+    storedBytes,
+    indexBytes: getIntegerField(value, "index") ?? 0,
+    droppableBytes: getIntegerField(value, "droppable") ?? 0,
+    droppableIndexBytes: getIntegerField(value, "droppable-index") ?? 0,
+  };
 }
 
 function clientUrlsOf(value: Sexp): NodeStatus["clientUrls"] {

@@ -14,7 +14,9 @@ import { type Capacity, diskBytesOfMajority, scarceResource } from "../../machin
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
+import { type SizedKeys, storedBytes } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
+import { queueRulesAt } from "../operations/queue-rules.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { DropLog } from "./drop-log.ts";
@@ -93,9 +95,25 @@ export function capacityFact(
       const used = tagged("used", reportedStoreBytes(store));
       const { jobs } = store.queues.droppable.dropped;
       const dropped = jobs === 0 ? [] : [tagged("dropped-job-data", jobs)];
-      return [tagged("space", used, ...quota, describeCapacity("capacity", capacity), ...dropped)];
+      const own = describeCapacity("capacity", capacity);
+      return [tagged("space", used, ...quota, own, ...dropped, ...describeBreakdown(store))];
     },
   };
+}
+
+/** Describes the parts of the store's size, if its queues make that size more than a simple sum. */
+function describeBreakdown(store: SizedKeys): readonly Sexp[] {
+  const { indexBytes, droppable, droppableIndexBytes } = store.queues;
+  if (indexBytes === 0 || !queueRulesAt(store.level).chargesIndex) return [];
+  return [
+    tagged(
+      "breakdown",
+      tagged("stored", storedBytes(store)),
+      tagged("index", indexBytes),
+      tagged("droppable", droppable.bytes),
+      tagged("droppable-index", droppableIndexBytes),
+    ),
+  ];
 }
 
 const isSimilar = (a: Capacity, b: Capacity): boolean =>

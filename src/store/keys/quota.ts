@@ -12,6 +12,7 @@ import type { FeatureLevel } from "../../base/ids.ts";
 import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";
 import type { Leases } from "../leases/leases.ts";
 import { type LeaseId, noLease, type Reply } from "../operations/command.ts";
+import { chargedIndexBytes, freeIndexBytes, indexChargeMax } from "../operations/index-charges.ts";
 import {
   attachedKeyBytes,
   authorBytes,
@@ -29,7 +30,6 @@ import {
 import { queuesPrefix } from "../operations/queue-keys.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { type Intervals, intersect } from "../operations/rights.ts";
-import { freeIndexBytes, indexChargeMax } from "../queues/index-charges.ts";
 import type { QueueTable } from "../queues/queue-table.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
@@ -100,11 +100,9 @@ export const usedBytes = (store: SizedKeys): number => storedBytes(store) + inde
  * has grown by `growthBytes`. It never counts toward the quota of a named key.
  */
 export function indexCharge({ queues, quota, level }: SizedKeys, growthBytes = 0): number {
-  const bytes = queues.indexBytes + growthBytes - freeIndexBytes;
-  if (bytes <= 0 || !queueRulesAt(level).chargesIndex) return 0;
-  // The index needs no disk space. If the disk sets the quota, the index first uses the memory that
-  // the keys cannot use.
-  return Math.max(0, bytes - (quota === null ? 0 : quota.memoryBytes - quotaBytesOf(quota)));
+  const indexBytes = queues.indexBytes + growthBytes;
+  if (indexBytes <= freeIndexBytes || !queueRulesAt(level).chargesIndex) return 0;
+  return chargedIndexBytes(indexBytes, quota);
 }
 
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;

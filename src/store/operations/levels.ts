@@ -17,7 +17,7 @@
  *    (queues/).
  * 6. The data of completed jobs is dropped only for a write that needs the space
  *    (queues/make-space.ts). The memory of queues and groups counts toward the store's quota
- *    (queues/index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
+ *    (index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
  *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
  *    "queue-query", and waking workers when a group's pause expires.
  *

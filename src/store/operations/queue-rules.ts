@@ -26,7 +26,7 @@ export type QueueRules = {
    * (queues/payloads.ts), or only for a write that needs the space (queues/make-space.ts).
    */
   readonly dropsData: "never" | "above-threshold" | "on-demand";
-  /** Whether the queues' memory counts toward the store's quota (queues/index-charges.ts). */
+  /** Whether the queues' memory counts toward the store's quota (index-charges.ts). */
   readonly chargesIndex: boolean;
   /** Whether the store enforces `bytesPerGroup` (queues/group-cap.ts). */
   readonly limitsGroupBytes: boolean;

@@ -2,6 +2,8 @@
  * Enforces the limits on what a group may add to a queue: `waitingPerGroup` at feature level 5 and
  * above, and `bytesPerGroup` at level 6 and above.
  */
+
+import { jobBytes } from "../operations/indexed-keys.ts";
 import { RecordFields } from "../operations/job-record.ts";
 import {
   isGroupOfSchedule,
@@ -12,7 +14,6 @@ import {
 } from "../operations/queue-keys.ts";
 import { decodeLimits, type QueueLimits } from "../operations/throttling/queue-limits.ts";
 import type { TimedStep } from "../operations/timed-command.ts";
-import { jobBytes } from "./indexed-keys.ts";
 import type { QueueView } from "./queue-view.ts";
 
 /** The length of `ready/~RANK-STAMP`, the rest of a job's key besides its prefix and group. */

@@ -19,6 +19,8 @@ import { unreachable } from "../../base/assert.ts";
 import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import { mergeKeys, type OrderedKeys } from "../keys/ordered-keys.ts";
+import { chargeOfKey, indexCharges } from "../operations/index-charges.ts";
+import { type IndexedKey, noGroup, type QueuedKey } from "../operations/indexed-keys.ts";
 import {
   isGroupOfSchedule,
   isLaterKey,
@@ -27,10 +29,8 @@ import {
   timeOfStamp,
 } from "../operations/queue-keys.ts";
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
-import { digits, rankedLater, rankedReady } from "../operations/timed-command.ts";
-import { indexCharges } from "./index-charges.ts";
+import { rankedLater, rankedReady } from "../operations/timed-command.ts";
 import type { IndexSets } from "./index-sets.ts";
-import { type IndexedKey, noGroup, type QueuedKey } from "./indexed-keys.ts";
 
 /**
  * Identifies the jobs that share a group and a rank. `rank` is in the hexadecimal form used in
@@ -132,13 +132,6 @@ const formatLane = ({ group, rank }: Lane): string => `${group}~${rank}`;
 
 /** Returns the time at which a group's next job became due. Valid only after `refresh`. */
 export const dueAtOf = ({ next }: Group): number => timeOfStamp(next.slice(rankLength));
-
-/** Returns the charge for a key itself, without the lane and the group that it may create. */
-export function chargeOfKey(indexed: IndexedKey): number {
-  if (indexed.kind === "paused") return 0;
-  const idLength = indexed.kind === "failed" ? indexed.failure.length - digits - 1 : 0;
-  return indexCharges.job(indexed.group.length, idLength);
-}
 
 function firstBelow(keys: Pick<OrderedKeys, "keysFrom">, prefix: string): string | undefined {
   const first = keys.keysFrom(prefix).next().value;

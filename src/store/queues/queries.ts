@@ -4,6 +4,7 @@ import { ownSlice } from "../../base/bytes.ts";
 import { type Millis, noRevision } from "../../base/ids.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { type KeyVersion, type ListOperation, noLease, type Reply } from "../operations/command.ts";
+import { noGroup } from "../operations/indexed-keys.ts";
 import {
   formatTurn,
   isGroupOfSchedule,
@@ -26,7 +27,6 @@ import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { formatDue, readClock } from "../operations/timed-command.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
-import { noGroup } from "./indexed-keys.ts";
 import { dueAtOf, type Group, type JobIndex } from "./job-index.ts";
 import { selectJobs } from "./select-jobs.ts";
 

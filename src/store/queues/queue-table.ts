@@ -8,6 +8,14 @@ import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyWrites } from "../keys/reserve.ts";
 import type { Slices } from "../keys/slices.ts";
+import { IndexGrowth, indexCharges } from "../operations/index-charges.ts";
+import {
+  type CompletedKey,
+  type IndexedKey,
+  jobBytes,
+  noGroup,
+  parseIndexedKey,
+} from "../operations/indexed-keys.ts";
 import {
   type QueueKeyKind,
   queueKindOf,
@@ -18,16 +26,8 @@ import {
 import type { QueueUsage } from "../operations/queue-operations.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { DroppableJobs } from "./droppable-jobs.ts";
-import { indexCharges } from "./index-charges.ts";
 import { IndexSets } from "./index-sets.ts";
-import {
-  type CompletedKey,
-  type IndexedKey,
-  jobBytes,
-  noGroup,
-  parseIndexedKey,
-} from "./indexed-keys.ts";
-import { chargeOfKey, JobIndex, type Turns } from "./job-index.ts";
+import { JobIndex, type Turns } from "./job-index.ts";
 import { SuspectJobs } from "./suspect-jobs.ts";
 
 type Usage = { -readonly [Part in keyof QueueUsage]: number };
@@ -88,6 +88,8 @@ export class QueueTable {
    * (turn-blocks.ts).
    */
   readonly loadedTurns: (Turns & { readonly queue: string })[] = [];
+  /** The part of `indexBytes` that is freed when the data of all completed jobs is dropped. */
+  droppableIndexBytes = 0;
   readonly #table: KeyTable;
   /**
    * The most recently changed queue. It is cached because consecutive changes usually affect the
@@ -96,7 +98,7 @@ export class QueueTable {
   #last: Queue | null = null;
   #lastPrefix = "";
   readonly #sets = new IndexSets();
-  /** The charges for everything except the contents of the job indexes. */
+  /** The charges for everything except the contents of the job indexes and of `droppable`. */
   #chargedBytes = 0;
 
   constructor(table: KeyTable) {
@@ -111,7 +113,7 @@ export class QueueTable {
 
   /** The memory that this table takes, by the charges in index-charges.ts. */
   get indexBytes(): number {
-    return this.#chargedBytes + this.#sets.chargedBytes;
+    return this.#chargedBytes + this.droppableIndexBytes + this.#sets.chargedBytes;
   }
 
   /** Returns the size of a group's jobs in all states, as the `bytesPerGroup` limit counts it. */
@@ -218,7 +220,7 @@ export class QueueTable {
   ): void {
     if (droppableBytes > 0) {
       this.droppable.count({ key, record, bytes: droppableBytes }, by);
-      this.#chargedBytes += by * indexCharges.droppable(key.length);
+      this.droppableIndexBytes += by * indexCharges.droppable(key.length);
     }
     if (group === noGroup) return;
     if (queue.completedGroups === null) this.#chargedBytes += indexCharges.completedGroups;
@@ -241,36 +243,11 @@ export class QueueTable {
    */
   indexGrowth(writes: KeyWrites): number {
     let growthBytes = 0;
-    const created = new Set<string>();
-    /** Charges for a structure once, however many of the writes need it. */
-    const create = (name: string, bytes: number): void => {
-      if (!created.has(name)) growthBytes += bytes;
-      created.add(name);
-    };
+    const growth = new IndexGrowth();
     for (const [key, write] of writes) {
       const name = write === null ? undefined : queueNameOf(key);
       if (name === undefined || this.#table.has(key)) continue;
-      const prefix = queuePrefixOf(name);
-      const queue = this.byName.get(name);
-      if (queue === undefined) create(prefix, indexCharges.queue(name.length));
-      const indexed = parseIndexedKey(name, queueKindOf(key, prefix.length), key, write!.value);
-      if (indexed === null) continue;
-      const { group } = indexed;
-      if (indexed.kind === "completed") {
-        if (indexed.droppableBytes > 0) growthBytes += indexCharges.droppable(key.length);
-        if (group === noGroup || queue?.completedGroups?.has(group)) continue;
-        if (!queue?.completedGroups) create(`${prefix}completed`, indexCharges.completedGroups);
-        create(`${prefix}completed/${group}`, indexCharges.completedGroup(group.length));
-        continue;
-      }
-      const index = queue?.index;
-      growthBytes += chargeOfKey(indexed);
-      if (!index) create(`${prefix}index`, indexCharges.index);
-      if (indexed.kind === "queued" && !index?.hasLane(indexed))
-        create(`${prefix}lane/${indexed.rank}${group}`, indexCharges.lane(group.length));
-      if (group === noGroup || index?.group(group) !== undefined) continue;
-      if (!index?.hasNamedGroups) create(`${prefix}groups`, indexCharges.groups);
-      create(`${prefix}group/${group}`, indexCharges.group(group.length));
+      growthBytes += growth.add({ name, key, value: write!.value }, this.byName.get(name));
     }
     return growthBytes;
   }

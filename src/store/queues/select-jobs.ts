@@ -3,11 +3,11 @@
  * are read.
  */
 import type { KeyTable } from "../keys/key-table.ts";
+import { noGroup } from "../operations/indexed-keys.ts";
 import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queue-keys.ts";
 import type { SweptState } from "../operations/queue-operations.ts";
 import { formatDue, formatRank, plainRank } from "../operations/timed-command.ts";
 import { laterTime, type Now, stampRanges } from "../schedule.ts";
-import { noGroup } from "./indexed-keys.ts";
 import { formatListedLane, type JobIndex, parseListedLane } from "./job-index.ts";
 
 export type Selection = {

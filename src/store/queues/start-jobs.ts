@@ -8,6 +8,7 @@
  */
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
+import { noGroup } from "../operations/indexed-keys.ts";
 import { RecordFields } from "../operations/job-record.ts";
 import { groupedRunningKey, isLaterKey, timeOfStamp } from "../operations/queue-keys.ts";
 import type { QueueLimits } from "../operations/throttling/queue-limits.ts";
@@ -24,7 +25,6 @@ import {
   type Take,
   waitMs,
 } from "../schedule.ts";
-import { noGroup } from "./indexed-keys.ts";
 import { type Group, type IndexedJob, type JobIndex, turnOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";

@@ -255,7 +255,19 @@ test("the quota check counts keys, TTLs and leases, minus the keys that are repl
   const saved = [version("a", "v", { lease: 4 }), version("b", "v", { lease: 4 })];
   const keys = 2 * itemBytes(1, 1);
   const within = (quotaBytes, given = {}, options = overwrites) =>
-    restore({ saved, space: { usedBytes: 900, quotaBytes, resource: "disk" }, ...given }, options);
+    restore(
+      {
+        saved,
+        space: {
+          usedBytes: 900,
+          quotaBytes,
+          quota: { memoryBytes: 1 << 20, diskBytes: quotaBytes },
+          resource: "disk",
+        },
+        ...given,
+      },
+      options,
+    );
   for (const [needed, given] of [
     [900 + keys + 80, {}],
     [900 + keys + 512, { identity: { id: 0 } }],

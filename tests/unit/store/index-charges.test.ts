@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
-import { freeIndexBytes } from "../../../src/store/queues/index-charges.ts";
+import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 import { createKey, put } from "./session-store.ts";

@@ -1,10 +1,5 @@
 /** Reads from a queue's key and its value what the in-memory metadata needs to know about them. */
-import {
-  droppableBytesIn,
-  finishedAtOf,
-  isCompletedRecord,
-  RecordFields,
-} from "../operations/job-record.ts";
+import { droppableBytesIn, finishedAtOf, isCompletedRecord, RecordFields } from "./job-record.ts";
 import {
   formatGroup,
   isLaterKey,
@@ -13,8 +8,8 @@ import {
   type QueueKeyKind,
   queueKeysOf,
   timedNameKey,
-} from "../operations/queue-keys.ts";
-import { formatRank } from "../operations/timed-command.ts";
+} from "./queue-keys.ts";
+import { formatRank } from "./timed-command.ts";
 
 /** The group name used for jobs that do not belong to a group. */
 export const noGroup = "";

@@ -1,0 +1,140 @@
+/**
+ * Predicts the size of the store after a restore, as the quota counts it (store/keys/quota.ts).
+ */
+import type { ClusterSpace } from "../../client/status/cluster-space.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
+import {
+  chargedIndexBytes,
+  IndexGrowth,
+  indexCharges,
+} from "../../store/operations/index-charges.ts";
+import { droppableBytesOf } from "../../store/operations/job-record.ts";
+import {
+  attachedKeyBytes,
+  compactKeysLevel,
+  itemBytesAt,
+  leaseBytes,
+  ttlBytes,
+} from "../../store/operations/limits.ts";
+import { queueNameOf } from "../../store/operations/queue-keys.ts";
+import { queueRulesAt } from "../../store/operations/queue-rules.ts";
+import { Batches, batchBytesMax } from "../batch-writer.ts";
+
+export type SizeRules = {
+  readonly level: number;
+  /**
+   * Returns true if a lease's keys get TTLs instead, which the quota counts per key and not per
+   * lease. At feature level 3 and above, this is how a lease that has ended is restored.
+   */
+  readonly becomesTtl: (lease: LeaseId) => boolean;
+  /** The number of keys that are written together. */
+  readonly batchKeysMax?: number;
+};
+
+/** Adds up the size of keys, their leases and their queues' index. Add the keys in sorted order. */
+export class Size {
+  /** The part of `bytes` that is data of completed jobs, which a full store can drop. */
+  droppableBytes = 0;
+  indexBytes = 0;
+  /** The part of `indexBytes` that is freed when all that data is dropped. */
+  droppableIndexBytes = 0;
+  readonly leases = new Set<LeaseId>();
+  #keyBytes = 0;
+  readonly #rules: SizeRules;
+  /** Sorted keys arrive queue by queue, so only the current queue's groups are remembered. */
+  #queue: { readonly name: string; readonly index: IndexGrowth } | null = null;
+  readonly #batches: Batches;
+  #droppableBytesBeforeBatch = 0;
+  #peakBytes = 0;
+
+  constructor(rules: SizeRules) {
+    this.#rules = rules;
+    this.#batches = new Batches(rules.batchKeysMax);
+  }
+
+  /** The size without the index. */
+  get bytes(): number {
+    return this.#keyBytes + this.leases.size * leaseBytes;
+  }
+
+  /**
+   * The least space in which these keys can be written, without the index. A write can only drop
+   * the data of jobs that are already in the store, so each batch must fit with its own data.
+   */
+  get bytesMin(): number {
+    return this.#peakBytes;
+  }
+
+  add(items: readonly KeyVersion[]): void {
+    const { level, becomesTtl } = this.#rules;
+    const itemBytes = itemBytesAt(level);
+    const { chargesIndex, dropsData } = queueRulesAt(level);
+    for (const item of items) {
+      const { key, lease, expiresAt } = item;
+      const value = item.value!;
+      if (this.#batches.add({ key, value }) !== null)
+        this.#droppableBytesBeforeBatch = this.droppableBytes;
+      this.#keyBytes += itemBytes(key.length, value.length);
+      if (lease !== noLease && (expiresAt !== undefined || becomesTtl(lease)))
+        this.#keyBytes += ttlBytes;
+      else if (lease !== noLease) {
+        this.leases.add(lease);
+        if (level >= compactKeysLevel) this.#keyBytes += attachedKeyBytes(key.length);
+      }
+      if (chargesIndex) this.#addToIndex(key, value);
+      if (dropsData === "on-demand") this.#addDroppable(key, value);
+      this.#peakBytes = Math.max(this.#peakBytes, this.bytes - this.#droppableBytesBeforeBatch);
+    }
+  }
+
+  #addToIndex(key: string, value: Uint8Array): void {
+    const name = queueNameOf(key);
+    if (name === undefined) return;
+    if (this.#queue?.name !== name) this.#queue = { name, index: new IndexGrowth() };
+    this.indexBytes += this.#queue.index.add({ name, key, value }, undefined);
+  }
+
+  #addDroppable(key: string, value: Uint8Array): void {
+    const bytes = droppableBytesOf(key, value);
+    this.droppableBytes += bytes;
+    if (bytes > 0) this.droppableIndexBytes += indexCharges.droppable(key.length);
+  }
+}
+
+export type Fit = {
+  readonly currentBytes: number;
+  /** The size of the restored store if it keeps all data. */
+  readonly neededBytes: number;
+  /** The smallest quota that the restore needs if the store drops the data of completed jobs. */
+  readonly neededBytesMin: number;
+};
+
+/** Predicts the store's size after the keys of `saved` have taken the place of `replaced`. */
+export function predictFit(
+  space: ClusterSpace,
+  { saved, replaced }: Readonly<Record<"saved" | "replaced", Size>>,
+): Fit {
+  const current = space.breakdown ?? {
+    storedBytes: space.usedBytes,
+    indexBytes: 0,
+    droppableBytes: 0,
+    droppableIndexBytes: 0,
+  };
+  const charged = (bytes: number): number => chargedIndexBytes(bytes, space.quota);
+  const keptBytes = Math.max(0, current.storedBytes - replaced.bytes);
+  const kept = (part: "indexBytes" | "droppableBytes" | "droppableIndexBytes"): number =>
+    Math.max(0, current[part] - replaced[part]);
+  const indexBytes = kept("indexBytes") + saved.indexBytes;
+  // The store accepts a write only if the data alone makes enough space, so the index of the jobs
+  // that the last batch drops does not help. That index is smaller than a batch.
+  const freedIndexBytes = Math.max(
+    0,
+    kept("droppableIndexBytes") + saved.droppableIndexBytes - batchBytesMax,
+  );
+  return {
+    currentBytes: current.storedBytes + charged(current.indexBytes),
+    neededBytes: keptBytes + saved.bytes + charged(indexBytes),
+    neededBytesMin:
+      keptBytes - kept("droppableBytes") + saved.bytesMin + charged(indexBytes - freedIndexBytes),
+  };
+}
