@@ -383,3 +383,12 @@ test("`stop` requeues running jobs without waiting for its last take, then relea
   await give("b");
   expect([returnedIds(), stopped]).toStrictEqual([["a", "b"], { value: undefined }]);
 });
+
+test("a cancelled handler that hangs leaves no timer that would keep the process alive", async () => {
+  const { worker } = await start({});
+  await give("a");
+  await signal({ cancelled: ["a"] });
+  const stopped = observe(worker.stop({ timeoutMs: 0 }));
+  await s.advance(1000);
+  expect([stopped, s.timers()]).toStrictEqual([{ value: undefined }, []]);
+});
