@@ -62,12 +62,12 @@ test("every document that the code mentions exists", () => {
   expect(missing).toEqual([]);
 });
 
-test("only docs/compatibility.md mentions commit hashes", () => {
+test("only docs/old-releases.md mentions commit hashes", () => {
   // A commit hash is a hex string with at least one digit and one letter. Hex strings at the start
   // of a table cell are skipped, because they are bytes of a binary format.
   const commit = /(?<!\| `)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g;
   const found = documents
-    .filter((document) => document !== "docs/compatibility.md")
+    .filter((document) => document !== "docs/old-releases.md")
     .flatMap((document) =>
       (proseOf(document).match(commit) ?? []).map((name) => `${document}: ${name}`),
     );

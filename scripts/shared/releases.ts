@@ -1,4 +1,4 @@
-/** Builds released commits from this repository's history (see docs/compatibility.md). */
+/** Builds released commits from this repository's history (see docs/old-releases.md). */
 import {
   existsSync,
   mkdirSync,

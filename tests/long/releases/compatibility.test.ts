@@ -45,7 +45,7 @@ const root = join(import.meta.dir, "../../..");
 const basePort = await freePorts();
 const listingPath = join(import.meta.dir, "public-surface.txt");
 const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(Boolean);
-const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
+const document = readFileSync(join(root, "docs/old-releases.md"), "utf8");
 
 const isUpdate = process.env["UPDATE_SURFACE"] === "1";
 /**
@@ -84,7 +84,7 @@ test("every command line produces the expected exit code and output", () => {
 
 /**
  * Returns the fields that c388a25 printed with a different type, or that cannot be derived.
- * docs/compatibility.md must mention each of them.
+ * docs/old-releases.md must mention each of them.
  */
 const lostFieldsOf = (release: ReleaseName): readonly string[] =>
   release === "c388a25" ? ["condition"] : [];
