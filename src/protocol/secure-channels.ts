@@ -173,10 +173,9 @@ export class SecureChannels {
       removeStream: (stream) => this.#streams.remove(stream),
     });
     const host = createHost(options, this.#table, (datagram) => this.#outgoing.push(datagram));
-    this.#initiator = new Initiator(host, {
-      onChannel: (link, channel) => this.#use(link, this.#table.add(this.#now, channel)),
-      onRejected: (reason, destination) => options.onDropped?.(reason, destination),
-    });
+    this.#initiator = new Initiator(host, (link, channel) =>
+      this.#use(link, this.#table.add(this.#now, channel)),
+    );
     this.#responder = new Responder(host);
     this.#sourceBudget = new SourceBudget(options.random.below(2 ** 32));
     this.#streams = new Streams({
@@ -200,11 +199,11 @@ export class SecureChannels {
   }
 
   /**
-   * The time at which `send` must next be called so that the streams' timers run. The call is
-   * needed even if there are no datagrams to send.
+   * The time at which `send` must next be called so that the streams' timers run and queued
+   * handshakes continue. The call is needed even if there are no datagrams to send.
    */
   get nextDeadline(): Millis {
-    return this.#streams.nextDeadline;
+    return this.#responder.hasQueue ? this.#now : this.#streams.nextDeadline;
   }
 
   /** The number of destinations being tracked. Used only by tests. */
@@ -229,6 +228,7 @@ export class SecureChannels {
   send(now: Millis, datagrams: readonly DatagramToSend[]): void {
     this.#advanceTo(now);
     for (let at = 0; at < datagrams.length; at++) this.#send(datagrams[at]!);
+    this.#responder.startTurn(this.#now);
     this.#transmit();
   }
 
@@ -668,6 +668,7 @@ function createHost(
     keys,
     table,
     send,
+    onDropped: (reason, address) => options.onDropped?.(reason, address),
     randomBytes,
     supportsNoise,
     supportsStreams: options.streams !== undefined,

@@ -4,6 +4,7 @@ import type { Address } from "../../base/address.ts";
 import type { OutgoingDatagram } from "../../base/network.ts";
 import type { Endpoint, Sender } from "../datagram.ts";
 import type { RoleKeys } from "../encryption.ts";
+import type { DropReason } from "./limits.ts";
 import type { ChannelTable } from "./table.ts";
 import type { EphemeralKey } from "./x25519.ts";
 
@@ -32,5 +33,6 @@ export type HandshakeHost = {
   readonly newEphemeralKey: () => EphemeralKey;
   /** Returns whether the peer may use the legacy handshake, and reports the peer if it may not. */
   readonly admitLegacy: (peer: LegacyPeer) => boolean;
+  readonly onDropped: (reason: DropReason, address: Address) => void;
   readonly send: (datagram: OutgoingDatagram) => void;
 };

@@ -49,24 +49,20 @@ type Attempt = {
   sentAt: Millis;
 };
 
-type InitiatorEvents = {
-  /** Called when the handshake with a destination has produced a channel. */
-  readonly onChannel: (link: Link, channel: NewChannel) => void;
-  /** Called when a destination's answer is rejected. */
-  readonly onRejected: (reason: DropReason, destination: Address) => void;
-};
+/** Called when the handshake with a destination has produced a channel. */
+type OnChannel = (link: Link, channel: NewChannel) => void;
 
 export class Initiator {
   /** The kind of key that this process uses for the channels that it initiates. */
   readonly keyKind: Secret["kind"];
   readonly #role: Role;
   readonly #host: HandshakeHost;
-  readonly #events: InitiatorEvents;
+  readonly #onChannel: OnChannel;
   readonly #attempts = new Map<Link, Attempt>();
   readonly #attemptsByNonce = new Map<string, Attempt>();
   readonly #attemptsByChannelId = new Map<number, Attempt>();
 
-  constructor(host: HandshakeHost, events: InitiatorEvents) {
+  constructor(host: HandshakeHost, onChannel: OnChannel) {
     const isServer = host.me.node !== 0;
     const keyKind = keyKinds.find(
       (kind) => (kind === "peer") === isServer && host.keys.of(kind).length > 0,
@@ -75,7 +71,7 @@ export class Initiator {
     this.keyKind = keyKind;
     this.#role = keyKind === "named" ? roleOfNamedKeys : keyKind;
     this.#host = host;
-    this.#events = events;
+    this.#onChannel = onChannel;
   }
 
   /** Starts a handshake with the link's destination, or repeats the last message if it is due. */
@@ -97,7 +93,7 @@ export class Initiator {
 
   #writeHello(now: Millis, attempt: Attempt): Uint8Array {
     const { keys, randomBytes, supportsStreams: hasStream } = this.#host;
-    if (attempt.hello === null || now - attempt.hello.startedAt >= channelLimits.cookieMs) {
+    if (attempt.hello === null || now - attempt.hello.startedAt >= channelLimits.nonceMs) {
       this.#dropHello(attempt);
       attempt.hello = { nonce: randomBytes(nonceBytes), startedAt: now };
       this.#attemptsByNonce.set(toBinaryString(attempt.hello.nonce), attempt);
@@ -127,11 +123,10 @@ export class Initiator {
 
   onChallenge(now: Millis, from: Address, bytes: Uint8Array): DropReason | null {
     const attempt = this.#attemptsByNonce.get(toBinaryString(decodeChallenge(bytes).nonce));
-    // A nonce expires so that a challenge cannot be held back until its sender has been upgraded.
-    if (attempt?.hello == null || now - attempt.hello.startedAt >= 2 * channelLimits.cookieMs)
+    if (attempt?.hello == null || now - attempt.hello.startedAt >= channelLimits.nonceMs)
       return "late-challenge";
     const dropped = this.#answerChallenge(now, attempt, { from, bytes });
-    if (dropped !== null) this.#events.onRejected(dropped, attempt.link.to);
+    if (dropped !== null) this.#host.onDropped(dropped, attempt.link.to);
     return null;
   }
 
@@ -195,7 +190,7 @@ export class Initiator {
     if (this.#host.table.has(id)) return "repeated";
     const { toResponder: send, toInitiator: receive } = finished.session;
     const introduction = this.#introduce(responder.roleKey, finished);
-    this.#events.onChannel(attempt.link, {
+    this.#onChannel(attempt.link, {
       ...responder,
       id,
       holder: null,
@@ -218,7 +213,7 @@ export class Initiator {
     const introduction = this.#introduce(roleKey, challenge);
     const keys = deriveLegacyKeys(roleKey, challenge, introduction);
     const bytes = encodeOpen(keys, { ...challenge, role: this.#role }, introduction);
-    this.#events.onChannel(link, {
+    this.#onChannel(link, {
       ...responder,
       id: keys.id,
       holder: null,

@@ -38,7 +38,15 @@ export const channelLimits = {
    * idle for twice `cookieMs`.
    */
   channelsMax: 8192,
-  /** Maximum number of channels that are waiting for a `confirm`. The oldest is dropped first. */
+  /**
+   * Maximum number of key exchanges that a responder computes for clients before it lets the
+   * process do other work. Each takes about 0.2 ms.
+   */
+  exchangesPerTurn: 32,
+  /**
+   * Maximum number of handshakes that are waiting for their key exchange, and of channels that are
+   * waiting for a `confirm`.
+   */
   halfOpenMax: 8192,
   /**
    * Maximum number of datagrams queued per destination while a handshake is in progress. On
@@ -57,6 +65,11 @@ export const channelLimits = {
    * handshake starts over.
    */
   openMs: 500,
+  /**
+   * Lifetime of the nonce in a `hello`. It limits how long an attacker can hold back a challenge,
+   * for example until its sender has been upgraded.
+   */
+  nonceMs: 10_000,
   /** Rotation interval for the cookie key. The previous key stays valid for one more interval. */
   cookieMs: 5000,
   /** Interval between checks for role keys that are no longer accepted and keys due for renewal. */

@@ -6,6 +6,9 @@
  * - An `initiate` is checked for a valid cookie and then for a valid key. Only if it has both does
  *   the responder compute a key exchange, once per cookie, and store a half-open channel.
  * - A `confirm` proves that the initiator has the channel's keys, and opens the channel.
+ *
+ * A thousand clients that reconnect at once must not keep a node from sending its heartbeats. Their
+ * key exchanges therefore wait in a queue, and are computed a few at a time.
  */
 
 import type { Address } from "../../base/address.ts";
@@ -40,11 +43,20 @@ type Authenticated = Pick<NewChannel, "id" | "roleKey" | "cipher"> & {
 /** A Noise channel that is waiting for its `confirm`. */
 type HalfOpen = Authenticated & { readonly respond: Uint8Array; readonly createdAt: Millis };
 
+/** An `initiate` message with a valid cookie. */
+type Initiate = Pick<Authenticated, "id" | "role" | "ticket"> & {
+  readonly from: Address;
+  readonly bytes: Uint8Array;
+};
+
 export class Responder {
   readonly #host: HandshakeHost;
   readonly #cookies: Cookies;
   /** The half-open channels by ID, oldest first. */
   readonly #halfOpen = new Map<number, HalfOpen>();
+  /** The clients' `initiate` messages that are waiting for a later turn, by channel ID. */
+  readonly #queue = new Map<number, Initiate>();
+  #exchangesInTurn = 0;
 
   constructor(host: HandshakeHost) {
     this.#host = host;
@@ -78,20 +90,39 @@ export class Responder {
     if (!this.#cookies.isValid(now, from, initiate)) return "wrong-cookie";
     const id = channelIdOf(initiate.cookie);
     if (table.has(id)) return "repeated";
-    const halfOpen = this.#halfOpen.get(id) ?? this.#exchangeKeys(now, { id, role, ticket }, bytes);
-    if (halfOpen === null) return "wrong-key";
-    this.#host.send({ to: from, bytes: halfOpen.respond });
+    const halfOpen = this.#halfOpen.get(id);
+    const message = { id, role, ticket, from, bytes };
+    if (halfOpen !== undefined) this.#host.send({ to: from, bytes: halfOpen.respond });
+    else if (role === "peer" || this.#exchangesInTurn < channelLimits.exchangesPerTurn)
+      return this.#exchangeKeys(now, message);
+    else if (this.#queue.has(id)) return "repeated";
+    else if (this.#queue.size >= channelLimits.halfOpenMax) return "too-many-channels";
+    else this.#queue.set(id, { ...message, bytes: Uint8Array.from(bytes) });
     return null;
   }
 
-  #exchangeKeys(
-    now: Millis,
-    claimed: Pick<Authenticated, "id" | "role" | "ticket">,
-    initiate: Uint8Array,
-  ): HalfOpen | null {
+  /** True if `startTurn` should be called again as soon as the process has done its other work. */
+  get hasQueue(): boolean {
+    return this.#queue.size > 0;
+  }
+
+  /** Renews the allowance of key exchanges, and spends it on the queue first. */
+  startTurn(now: Millis): void {
+    this.#exchangesInTurn = 0;
+    if (!this.hasQueue) return;
+    for (const initiate of this.#queue.values()) {
+      if (this.#exchangesInTurn >= channelLimits.exchangesPerTurn) return;
+      this.#queue.delete(initiate.id);
+      const dropped = this.#exchangeKeys(now, initiate);
+      if (dropped !== null) this.#host.onDropped(dropped, initiate.from);
+    }
+  }
+
+  #exchangeKeys(now: Millis, { from, bytes, ...claimed }: Initiate): DropReason | null {
     const { me, supportsStreams: hasStream, newEphemeralKey } = this.#host;
+    this.#exchangesInTurn += 1;
     for (const { key, roleKey } of this.#candidateKeys(claimed)) {
-      const answer = writeRespond(initiate, { me, key, hasStream }, newEphemeralKey);
+      const answer = writeRespond(bytes, { me, key, hasStream }, newEphemeralKey);
       if (answer === null) continue;
       const { toInitiator: send, toResponder: receive } = answer.session;
       const cipher = new ChannelCipher("noise", { send, receive }, now);
@@ -99,9 +130,11 @@ export class Responder {
       if (this.#halfOpen.size >= channelLimits.halfOpenMax)
         this.#halfOpen.delete(this.#halfOpen.keys().next().value!);
       this.#halfOpen.set(claimed.id, halfOpen);
-      return halfOpen;
+      this.#queue.delete(claimed.id);
+      this.#host.send({ to: from, bytes: answer.bytes });
+      return null;
     }
-    return null;
+    return "wrong-key";
   }
 
   /** Handles a `confirm` for a channel that is not in the table yet, and adds the channel. */

@@ -146,7 +146,7 @@ describe("two processes that support Noise never use the legacy handshake", () =
     const held = [];
     beat(1, (sent) => sent.bytes[3] === codes.challengeWithStream && held.push(sent) > 0);
     wire.start(2, { node: 2, hasStreams: true });
-    wire.wait(asks ? cookieMs : 2 * cookieMs);
+    wire.wait(channelLimits.nonceMs);
     if (asks) beat(2, () => true);
     one.receive(held[0]);
     beat(3);
@@ -273,6 +273,24 @@ describe("a key exchange", () => {
       return false;
     });
     expect([exchanges, two.contents]).toEqual([1, [1]]);
+  });
+
+  test("waits its turn if many clients connect at once, while a node's handshake does not", () => {
+    const { exchangesPerTurn } = channelLimits;
+    const { wire, two, beat } = twoServers();
+    const count = 2 * exchangesPerTurn + 5;
+    for (let host = 10; host < 10 + count; host++)
+      wire.start(host).send(addressOf(2), 0, "request-batch", host);
+    wire.deliver();
+    for (const sent of withCode(wire.recorded, codes.initiate)) two.receive(sent);
+    beat();
+    const served = [two.received.length];
+    while (two.channel.nextDeadline <= wire.now) {
+      two.channel.send(wire.now, []);
+      wire.deliver();
+      served.push(two.received.length);
+    }
+    expect(served).toEqual([exchangesPerTurn + 1, 2 * exchangesPerTurn + 1, count + 1]);
   });
 
   test("that is not confirmed in time is forgotten", () => {

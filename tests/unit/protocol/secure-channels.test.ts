@@ -318,6 +318,7 @@ describe("replayed datagrams", () => {
       for (let client = 0; client <= channelsMax; client++) {
         wire.start(10 + (client % 100)).send(addressOf(1), 0, "request-batch");
         wire.deliver();
+        server.channel.send(wire.now, []);
         if (client % 100 === 0) wire.wait(1);
       }
       expect(server.dropped).toContain("too-many-channels");
