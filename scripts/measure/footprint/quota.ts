@@ -4,6 +4,7 @@
  * in a memory cgroup of that size. This process generates the load. For embedded nodes, the memory
  * of an idle application is added to the limit and subtracted from the peak. Linux only.
  */
+import { randomBytes } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../../src/base/assert.ts";
@@ -24,9 +25,8 @@ const watchCount = 200_000;
 const pauseMsMin = 3000;
 
 /**
- * The fraction of the data that is replaced in one phase. It is more than the history holds, and
- * more than a leader keeps in its log for a paused follower. Half as many jobs are enough, because
- * a job is written three times.
+ * The fraction of the data that is replaced in one phase. It is more than the history holds. Half
+ * as many jobs are enough, because a job is written three times.
  */
 const turnoverShare = 1 / 4;
 
@@ -108,6 +108,9 @@ export async function quotaRows({ only, withPeaks, basePort }: Choice): Promise<
 
 const sized = (value: number): string => `${number(value / mib)} MiB`;
 
+const isStoreFull = (error: unknown): boolean =>
+  error instanceof BoatError && error.code === "store-full";
+
 class Run {
   readonly #rows: Row[] = [];
   readonly #program: Site & Program;
@@ -179,10 +182,12 @@ class Run {
       const child = must(this.#processes.get(follower), "the follower runs");
       child.kill("SIGSTOP");
       await Promise.all([this.#replace(boat), Bun.sleep(pauseMsMin)]);
+      await this.#lengthenLog(boat);
       child.kill("SIGCONT");
       await Promise.all([this.#replace(boat), this.#catchUp(boat)]);
-      const log = readFileSync(join(this.#folder, `${follower}.log`), "utf8");
-      if (!log.includes("installed the snapshot")) say("  the follower needed no snapshot");
+      const show = [executable, "cluster", "show", `${follower}`, "--full", "--nodes"];
+      const state = await output([...show, this.#addresses.join(","), "--timeout", "20s"]);
+      if (!/snapshot-receives [1-9]/.test(state)) throw new Error("no snapshot was transferred");
     });
     await this.#peak("at a start", async () => {
       const child = must(this.#processes.get(follower), "the follower runs");
@@ -238,7 +243,7 @@ class Run {
           await this.#shape.add(boat, batch);
           this.#stored.push(batch);
         } catch (error) {
-          if (error instanceof BoatError && error.code === "store-full") return;
+          if (isStoreFull(error)) return;
           throw error;
         }
       }
@@ -259,6 +264,23 @@ class Run {
       });
     }
     if (turnover !== "overwrite") await this.#fill(boat);
+  }
+
+  /**
+   * Sends large puts until the log is longer than a leader keeps for a paused follower. The full
+   * store refuses them, but they still pass through the streams and the log.
+   */
+  #lengthenLog(boat: Boat): Promise<void> {
+    const value = randomBytes(mib);
+    let leftBytes = this.#program.limitBytes / 24;
+    return this.#withWriters(async () => {
+      while (leftBytes > 0) {
+        leftBytes -= value.length;
+        await boat.put("large", value, callOptions).catch((error: unknown) => {
+          if (!isStoreFull(error)) throw error;
+        });
+      }
+    });
   }
 
   async #withWriters(write: () => Promise<void>): Promise<void> {
