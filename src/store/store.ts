@@ -450,8 +450,10 @@ function applyConditionalPut(
   context: EntryContext,
   { key, value, condition, expiry }: Extract<Operation, { kind: "put" }>,
 ): Reply {
-  const current = store.keys.revisionOf(key);
-  if (!isConditionMet(condition, current)) return { kind: "condition-failed", revision: current };
+  if (condition.kind !== "always") {
+    const current = store.keys.revisionOf(key);
+    if (!isConditionMet(condition, current)) return { kind: "condition-failed", revision: current };
+  }
   const lease = leaseForPut(store, context, { key, value, expiry });
   if (typeof lease !== "number") return lease;
   const { revision } = context;

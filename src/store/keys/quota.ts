@@ -265,7 +265,8 @@ function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
     bytes += itemBytes(key.length, write.value.length);
     if (key.startsWith(queuesPrefix)) indexBytes += indexChargeMax(key.length);
   }
-  const storeBytes = bytes + indexCharge(store, indexBytes) - indexCharge(store);
+  const storeBytes =
+    indexBytes === 0 ? bytes : bytes + indexCharge(store, indexBytes) - indexCharge(store);
   return overrunOfKey(store, bytes) === null && overrunOfStore(store, storeBytes) === null;
 }
 

@@ -124,7 +124,8 @@ export class TtlTable {
 
   get(lease: LeaseId): Ttl | undefined {
     if (!this.has(lease)) return undefined;
-    return unpackTtl(this.#cell(atDeadline), this.#cell(atTtl));
+    const { rows } = this.#blocks[this.#blockAt]!;
+    return unpackTtl(rows[this.#rowAt * columns + atDeadline]!, rows[this.#rowAt * columns + atTtl]!);
   }
 
   /**
@@ -280,7 +281,7 @@ export class TtlTable {
   }
 
   #cell(column: number): number {
-    return this.#block.rows[this.#rowAt * columns + column]!;
+    return this.#blocks[this.#blockAt]!.rows[this.#rowAt * columns + column]!;
   }
 
   /**
@@ -295,6 +296,11 @@ export class TtlTable {
     // A new lease ID is usually higher than all existing IDs, so checking the last row first often
     // avoids the binary search.
     if (last === undefined || isLess(last.rows, last.count - 1, lease, hash)) return false;
+    // The newest TTL is looked up several times while its key is written.
+    if (last.count > 1 && isLess(last.rows, last.count - 2, lease, hash)) {
+      this.#rowAt = last.count - 1;
+      return true;
+    }
     let low = 0;
     for (let high = blocks.length - 1, middle = high - 1; low < high; middle = (low + high) >>> 1) {
       const { rows, count } = blocks[middle]!;
