@@ -55,6 +55,16 @@ const optionTable = (rows: readonly (readonly string[])[]): string =>
   table(["Option", "Default", "Description"], rows);
 
 /** Returns a table of the quota for each memory size. `setting` is the name of the memory limit. */
+/** The size of a job with 100 bytes of data. */
+const typicalJobBytes = 495;
+
+/** Returns the number of typical jobs that fit in a quota, rounded down to two digits. */
+function jobsIn(quotaBytes: number): string {
+  const jobs = quotaBytes / typicalJobBytes;
+  const unit = 10 ** (Math.floor(Math.log10(jobs)) - 1);
+  return count(Math.floor(jobs / unit) * unit);
+}
+
 function quotaTable(setting: "--memory-max" | "memoryBytes", sizesMib: readonly number[]): string {
   const sizes = sizesMib.map((size) => size * 2 ** 20);
   const machine = {
@@ -65,7 +75,10 @@ function quotaTable(setting: "--memory-max" | "memoryBytes", sizesMib: readonly 
   const quotas = sizes.map((memoryBytes) => budgetsFor({ ...machine, memoryBytes }).storeBytes);
   return table(
     [`\`${setting}\``, ...sizes.map(formatBytes)],
-    [["quota", ...quotas.map(formatBytes)]],
+    [
+      ["quota", ...quotas.map(formatBytes)],
+      ["typical jobs", ...quotas.map(jobsIn)],
+    ],
   );
 }
 

@@ -20,8 +20,8 @@ const mib = 2 ** 20;
  * less than a separate process, because the application has already loaded most of the runtime.
  */
 const overheads = {
-  process: { bytesMin: 152 * mib, baseBytes: 116 * mib },
-  thread: { bytesMin: 65 * mib, baseBytes: 48 * mib },
+  process: { bytesMin: 152 * mib, baseBytes: 108 * mib },
+  thread: { bytesMin: 67 * mib, baseBytes: 67 * mib },
 } as const;
 const overheadPerStoreByte = 1 / 5;
 /** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
@@ -129,7 +129,8 @@ export function budgetsFor(machine: {
     // The segment size also depends on the available memory, because a node reads each journal
     // segment into memory in full at startup.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
-    storeBytes: quotaWithin(roomBytes),
+    // Raising the level must never lower the quota.
+    storeBytes: quotaWithin(Math.max(roomBytes, earlierRoomBytes)),
     earlierStoreBytes: quotaWithin(earlierRoomBytes),
   };
 }

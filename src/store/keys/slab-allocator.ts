@@ -270,9 +270,10 @@ export class SlabAllocator {
 
 /**
  * Returns the slot size for a record. The quota charges a record's exact size, so the classes are
- * fine: a slot wastes less than 16 bytes, or at most 6% if the record has 512 bytes or more.
+ * fine: a slot wastes less than 16 bytes, or at most 6% and 4 KiB if the record has 512 bytes or
+ * more.
  */
 export function sizeClass(bytes: number): number {
-  const step = 1 << Math.max(4, 27 - Math.clz32(bytes));
+  const step = 1 << Math.min(12, Math.max(4, 27 - Math.clz32(bytes)));
   return (bytes + step - 1) & -step;
 }

@@ -125,7 +125,10 @@ export class TtlTable {
   get(lease: LeaseId): Ttl | undefined {
     if (!this.has(lease)) return undefined;
     const { rows } = this.#blocks[this.#blockAt]!;
-    return unpackTtl(rows[this.#rowAt * columns + atDeadline]!, rows[this.#rowAt * columns + atTtl]!);
+    return unpackTtl(
+      rows[this.#rowAt * columns + atDeadline]!,
+      rows[this.#rowAt * columns + atTtl]!,
+    );
   }
 
   /**

@@ -105,20 +105,20 @@ test.each([
 });
 
 test.each([
-  [25, 5, true],
-  [26, 5, false],
-  [26, 6, true],
-  [36, 6, false],
+  [25, 6, 128, true],
+  [26, 6, 128, false],
+  [90, 6, 256, true],
+  [90, 5, 256, false],
 ])(
-  "with a store of %d MiB at level %d, a client can lower the memory limit to 128 MiB: %p",
-  async (storeMib, level, isLowered) => {
+  "with a store of %d MiB at level %d, a client can lower the memory limit to %d MiB: %p",
+  async (storeMib, level, limitMib, isLowered) => {
     const { node, log } = hold();
     await node.start();
     Object.assign(node.run, {
       config: { memoryBytesMax: 1 << 30, segmentBytesMax: 1 << 20, isEmbedded: true },
       admission: { level, storeBytes: () => storeMib << 20 },
     });
-    expect(await node.adopt(memory(128 << 20), {})).toBe(isLowered);
+    expect(await node.adopt(memory(limitMib << 20), {})).toBe(isLowered);
     expect(log.warn).toHaveBeenCalledTimes(isLowered ? 0 : 1);
   },
 );

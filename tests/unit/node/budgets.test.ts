@@ -170,3 +170,10 @@ function readFromFiles(files: Record<string, string>, read: (root: string) => nu
   rmSync(root, { recursive: true });
   return result;
 }
+
+test.each([
+  [256, 102_000],
+  [512, 499_000],
+])("a node with %d MiB has space for %d typical jobs", (memoryMib, jobs) => {
+  expect(budgets(memoryMib).storeBytes / 495).toBeGreaterThan(jobs);
+});

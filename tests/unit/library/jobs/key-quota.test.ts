@@ -73,3 +73,11 @@ test("a worker can drain a queue even if another client has pushed its named key
     { waiting: 0, delayed: 0, running: 0, failed: 0 },
   ]);
 });
+
+test("a typical job takes about 500 bytes, as the manual's table of quotas assumes", async () => {
+  const secret = await t.boat.createKey("app", { write: "hooks", quotaBytes });
+  const queue = (await t.cluster.connect({ secret })).queue("hooks");
+  const data = { text: "x".repeat(89) };
+  await queue.addMany(times(100, () => ({ data })));
+  expect((await usedBytes()) / 100).toBeWithin(450, 496);
+});
