@@ -36,7 +36,7 @@ const otherWords: Readonly<Record<string, string>> = {
   up: "start run init create",
   down: "shutdown",
   resume: "unpause continue",
-  status: "info health member members nodes ps",
+  status: "info health leader master member members nodes ps",
   doctor: "check diagnose",
   add: "join",
   remove: "delete del rm leave",

@@ -13,13 +13,31 @@ const helpCommand = ({ name }: NamedCommand): string => `${name} --help`;
 export const placeholder = (name: string, { valueHint }: ArgDef): string =>
   (valueHint ?? name).toUpperCase();
 
+/**
+ * Flags of etcdctl or of our other commands, with the command line that does the same job. The most
+ * similar flag would be a wrong suggestion for these.
+ */
+const meantUsages: readonly (readonly [command: string, flags: string, usage: string])[] = [
+  ["client watch", "--rev --revision --at --since", "client watch PREFIX --from REVISION"],
+  ["client watch", "--prefix", "client watch PREFIX"],
+  ["client get", "--prefix", "client ls PREFIX --values"],
+  ["client get", "--keys-only", "client ls PREFIX"],
+  ["client get", "--count-only", "client ls PREFIX --count-only"],
+  ["client get", "--from-key --from", "client ls --from KEY --values"],
+  ["client ls", "--prefix", "client ls PREFIX"],
+  ["client ls", "--rev --revision", "client ls PREFIX --at REVISION"],
+];
+
 export function unknownFlag(typed: string, args: ArgsDef, command: NamedCommand): OperatorError {
   const names = flagsOf(args).map(([name]) => `--${name}`);
   const closest = closestMatch(typed, names);
   const longFlagWithOneDash = /^-[a-zA-Z]{2,}$/.test(typed)
     ? closestMatch(`-${typed}`, names)
     : null;
-  const suggestion = closest ?? longFlagWithOneDash;
+  const usage = meantUsages.find(
+    ([name, flags]) => command.name.endsWith(name) && flags.split(" ").includes(typed),
+  )?.[2];
+  const suggestion = usage === undefined ? (closest ?? longFlagWithOneDash) : null;
   return usageError({
     code: "unknown-flag",
     message: `${command.name}: unknown flag ${typed}`,
@@ -28,7 +46,7 @@ export function unknownFlag(typed: string, args: ArgsDef, command: NamedCommand)
         ? `valid flags are ${names.join(" ")}`
         : `the most similar flag is ${suggestion}`,
     suggestions: [
-      suggestion ?? helpCommand(command),
+      usage === undefined ? (suggestion ?? helpCommand(command)) : `rusty-boat ${usage}`,
       `to pass it as a value, put it after --: -- ${typed}`,
     ],
   });

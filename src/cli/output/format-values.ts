@@ -90,6 +90,13 @@ export function formatKey(key: string): string {
 const shownCharactersMax = 60;
 const shownBytesMax = 16;
 
+/** Like `stringOrBytes`, but text that starts with a byte order mark stays text. */
+function quoteValue(value: Uint8Array, text: string): Sexp {
+  const isMarkedText =
+    text.startsWith("\ufeff") && stringOrBytes(value.subarray(3)).kind === "string";
+  return isMarkedText ? string(text) : stringOrBytes(value);
+}
+
 /** Formats a value on one line, truncating it if it is long. */
 export function formatValue(value: Uint8Array): string {
   const text = decodeUtf8(value);
@@ -97,7 +104,7 @@ export function formatValue(value: Uint8Array): string {
     if (value.length <= shownBytesMax) return formatSexp(stringOrBytes(value));
     return `${formatSexp(stringOrBytes(value.subarray(0, shownBytesMax)))}… (${value.length} bytes)`;
   }
-  const formatted = needsNoQuotes(text) ? text : formatSexp(stringOrBytes(value));
+  const formatted = needsNoQuotes(text) ? text : formatSexp(quoteValue(value, text));
   const shown = shorten(formatted, shownCharactersMax);
   return shown === formatted ? formatted : `${shown} (${value.length} bytes)`;
 }

@@ -33,6 +33,8 @@ export type NodeStatusReport = NodeTarget & {
   readonly status: NodeStatus | null;
   /** The s-expression from which `status` was parsed. */
   readonly snapshot?: string;
+  /** The ID of the node's cluster, if the node responded. */
+  readonly cluster?: number;
   /** The reason that `status` is missing, or null on success. */
   readonly error: string | null;
 };
@@ -65,7 +67,14 @@ export function toNodeStatusReport(
   if (target.id !== null && status.id !== target.id) {
     return { ...failed, error: `node${status.id} answers there` };
   }
-  return { ...target, id: status.id, status, snapshot: result.text, error: null };
+  return {
+    ...target,
+    id: status.id,
+    status,
+    snapshot: result.text,
+    cluster: result.cluster,
+    error: null,
+  };
 }
 
 export type ClusterStatus = {

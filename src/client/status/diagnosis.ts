@@ -400,4 +400,10 @@ const silentText = (ids: readonly number[]): string =>
 
 /** Joins the nodes' error messages, omitting duplicates. */
 const formatErrors = (nodes: readonly ObservedNode[]): string =>
-  [...new Set(nodes.flatMap(({ message }) => message.error ?? []))].join("; ");
+  [...new Set(nodes.flatMap(({ message }) => errorWithSubject(message) ?? []))].join("; ");
+
+/** Adds the node as the subject of an error that starts with a verb (see `formatReachability`). */
+function errorWithSubject({ error, node, address }: FeedMessage): string | null {
+  if (error === null || !/^(is|has|belongs|leads|follows|knows)\b/.test(error)) return error;
+  return `${node === null ? `the node at ${address}` : `node ${node}`} ${error}`;
+}

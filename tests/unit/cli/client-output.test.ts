@@ -371,3 +371,12 @@ test("status prints the nodes, and its exit code reflects their state", async ()
   expect(single.exit).toBe(0);
   expect(JSON.parse(single.stdout)).toMatchObject({ leader: 1, term: 7, quorum: true });
 });
+
+test("ls --values prints text that starts with a byte order mark as text", async () => {
+  const cluster = new FakeCluster();
+  cluster.write("a", "\ufeffid,name");
+  cluster.write("b", "\ufeff\x00");
+  expect((await client(["ls", "--values"], { cluster })).stdout).toBe(
+    'a = "\\u{feff}id,name"\nb = #x"efbbbf00"\n',
+  );
+});

@@ -1,5 +1,6 @@
 /** Tests `client queue`. */
 import { expect, test } from "bun:test";
+import { labelOfError } from "../../../src/library/recipes/queue/queue-texts.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 function clusterWithJobs(error = "no\x1broute"): FakeCluster {
@@ -64,4 +65,26 @@ test("queue lists all queues, even if reading their counts takes several request
   const { stdout, stderr } = await client(["queue"], { cluster });
   expect(stderr).toBe("");
   expect(stdout.match(/ {2}\d{3}\b/g)).toHaveLength(120);
+});
+
+test("queue failed explains a job whose last error was not stored, and a job that only crashed", async () => {
+  const cluster = new FakeCluster();
+  const errors = [{ attempt: 1, name: "Error", message: "no route" }];
+  for (const job of [
+    { id: "a", failures: 2, errors },
+    { id: "b", failures: 1 },
+    { id: "c", failures: 0, error: "its worker died" },
+  ])
+    cluster.write(`queue/mail/:failed/${job.id}`, JSON.stringify({ ...job, expiries: 0, data: 1 }));
+  expect((await client(["queue", "failed", "mail"], { cluster })).stdout).toBe(
+    "a  2 attempts  the last error was not stored; attempt 1: no route  1\n" +
+      "b  1 attempt  the last error was not stored  1\n" +
+      "c  its worker died  1\n",
+  );
+});
+
+test("the error of a job that crashed too often is not labeled as an attempt", () => {
+  expect(labelOfError({ attempt: 0, code: "job-lost" })).toBe("too many crashes");
+  expect(labelOfError({ attempt: 2, code: "job-lost" })).toBe("too many crashes");
+  expect(labelOfError({ attempt: 2, code: "job-lost", stack: "at handler" })).toBe("attempt 2");
 });

@@ -76,6 +76,7 @@ test.each([
   ["client up", ["cluster up"]],
   ["cluster get", ["client get"]],
   ["cluster start", ["cluster up"]],
+  ["cluster leader", ["cluster status"]],
   ["cluster stauts", ["cluster status"]],
   ["cluster revoke", ["client lease revoke", "cluster key revoke"]],
   ["cluster key rm", ["cluster key revoke"]],
@@ -85,4 +86,14 @@ test.each([
 ])('the unknown command "%s" suggests %j', async (typed, meant) => {
   const { error } = await parseCommandLine(rootCommand, typed.split(" "), {});
   expect(error.details.suggestions.slice(0, -1)).toEqual(meant.map((one) => `rusty-boat ${one}`));
+});
+
+test.each([
+  ["client watch --rev 5", "client watch PREFIX --from REVISION"],
+  ["client get --prefix a", "client ls PREFIX --values"],
+  ["client ls --rev=5", "client ls PREFIX --at REVISION"],
+])('the unknown flag in "%s" suggests "%s"', async (typed, meant) => {
+  const { error } = await parseCommandLine(rootCommand, typed.split(" "), {});
+  expect(error.details.suggestions[0]).toBe(`rusty-boat ${meant}`);
+  expect(error.details.reason).toStartWith("valid flags are");
 });

@@ -486,3 +486,11 @@ test("nodes that reject the credential are not reported as unreachable", async (
   expect((await detailsOf(refused, silent)).code).toBe("no-cluster");
   expect((await detailsOf(follower(1, "none"), denied)).code).toBe("no-quorum");
 });
+
+test("without a configured cluster ID, the status shows the ID that the nodes agree on", () => {
+  const shown = (...answers: StatusResult[]) =>
+    statusResult({ status: cluster(...answers), clusterId: 0, colors: noColors });
+  expect(shown(leader(1), follower(2, 1), refused).text()).toContain("cluster 000000000abc");
+  expect(shown(leader(1), { ...follower(2, 1), cluster: 0xdef }).json().cluster).toBeNull();
+  expect(shown(refused).json().cluster).toBeNull();
+});

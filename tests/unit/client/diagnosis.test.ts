@@ -198,6 +198,7 @@ describe("diagnosis of a cluster with a leader", () => {
 
 const electing = "are electing one, which usually takes a second or two";
 test.each([
+  [1, [down(1, "is replaying its log")], "No node responds: node 1 is replaying its log"],
   [2, [down(1), down(2, "silent")], "No node responds: stopped; silent"],
   [1, [allSay({ members: "" })], "No leader: the nodes are waiting to be added to a cluster"],
   [

@@ -192,10 +192,16 @@ type StatusView = {
   readonly flags?: TargetFlags;
 };
 
-export const statusResult = (view: StatusView): CommandResult => ({
-  text: () => statusText(view),
-  json: () => statusJson(view),
-});
+export function statusResult(given: StatusView): CommandResult {
+  const view = { ...given, clusterId: given.clusterId || reportedClusterId(given.status) };
+  return { text: () => statusText(view), json: () => statusJson(view) };
+}
+
+/** Returns the cluster ID that the responding nodes agree on, or 0 if there is none. */
+function reportedClusterId({ nodes }: ClusterStatus): number {
+  const [id = 0, ...others] = new Set(nodes.flatMap(({ cluster }) => cluster ?? []));
+  return others.length === 0 ? id : 0;
+}
 
 /**
  * Returns the JSON form of the status. Scripts depend on it, so fields may be added but never

@@ -47,6 +47,20 @@ export async function failedJobs(
   keys: QueueKeys,
   options: FailedOptions,
 ): Promise<FailedJob[]> {
+  return (await failedRecords(boat, keys, options)).map(toFailedJob);
+}
+
+/** @internal */
+export function toFailedJob({ id, data, failures, error = "" }: JobRecord): FailedJob {
+  return { id, data, attempts: failures, error };
+}
+
+/** @internal Returns the records of a queue's failed jobs, sorted by ID. */
+export async function failedRecords(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  options: FailedOptions,
+): Promise<JobRecord[]> {
   checkOptions(options, ["limit", "after", ...callOptions], "failed");
   const { after, limit, ...limits } = options;
   const count = checkCount(limit, { call: "failed", name: "limit" });
@@ -56,10 +70,7 @@ export async function failedJobs(
   return entries
     .filter(({ key }) => key !== from)
     .slice(0, count)
-    .map((entry) => {
-      const { id, data, failures, error = "" } = failedJob(keys, entry).record;
-      return { id, data, attempts: failures, error };
-    });
+    .map((entry) => failedJob(keys, entry).record);
 }
 
 /**

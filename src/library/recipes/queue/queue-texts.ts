@@ -2,8 +2,10 @@
  * Text shared by the web UI and `client queue` for describing limits, blocked queues, job
  * selections and schedules.
  */
+
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration } from "../../../base/duration.ts";
+import type { JobError } from "./job-errors.ts";
 import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
 import type { Schedule } from "./schedules.ts";
@@ -89,4 +91,13 @@ export function describeOverlap({ overlap, skipped = 0 }: Schedule): string | un
   const rule = overlap === "skip" ? "skips a scheduled run" : "delays its next job";
   const count = skipped === 0 && overlap === "wait" ? "" : `; ${skipped} skipped`;
   return `${rule} while a run is unfinished${count}`;
+}
+
+/**
+ * @internal Returns the heading for one of a job's errors. The error of a job that crashed too often
+ * belongs to no attempt. It has no stack trace, because no handler threw it.
+ */
+export function labelOfError({ attempt, code, stack }: JobError): string {
+  if (code === "job-lost" && stack === undefined) return "too many crashes";
+  return attempt === 0 ? "error" : `attempt ${attempt}`;
 }

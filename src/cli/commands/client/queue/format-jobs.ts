@@ -12,6 +12,7 @@ import {
   describeBlock,
   describeLimits,
   describeOverlap,
+  labelOfError,
 } from "../../../../library/recipes/queue/queue-texts.ts";
 import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
 import { describeEvidence, type Suspects } from "../../../../library/recipes/queue/suspects.ts";
@@ -151,8 +152,9 @@ export function formatJob(job: JobInfo): string {
     progress: formatJson(job.progress),
     result: formatJson(job.result),
   });
-  const errors = job.errors.map(({ attempt, at, name, message, code, stack, cause }) => {
-    const title = [`attempt ${attempt}`, formatTimestamp(at), code].filter(Boolean).join("  ");
+  const errors = job.errors.map((error) => {
+    const { at, name, message, code, stack, cause } = error;
+    const title = [labelOfError(error), formatTimestamp(at), code].filter(Boolean).join("  ");
     const heading = `${name}: ${message}`;
     const text = [stack?.includes(message) ? null : heading, stack, cause && `caused by: ${cause}`]
       .filter(Boolean)

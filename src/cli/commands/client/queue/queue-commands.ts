@@ -3,10 +3,10 @@
  * the library's queue code in library/recipes/queue/.
  */
 
-import { type FailedJob, failedJobs } from "../../../../library/recipes/queue/failed-jobs.ts";
-import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
+import { failedRecords, toFailedJob } from "../../../../library/recipes/queue/failed-jobs.ts";
+import { type JobRecord, keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
 import { queueNames, summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
-import { labelOfQueue } from "../../../../library/recipes/queue/queue-texts.ts";
+import { labelOfError, labelOfQueue } from "../../../../library/recipes/queue/queue-texts.ts";
 import { countIn, option, optionalArgument, text } from "../../../args/flag-values.ts";
 import { command, group } from "../../../command.ts";
 import { escapeControl, pluralize, shellQuote, shorten } from "../../../output/format-values.ts";
@@ -66,12 +66,21 @@ const listCommand = command({
     }),
 });
 
-const formatJob = ({ id, attempts, error, data }: FailedJob): string =>
+/** Returns a failed job's last error. A full store has no space for it, but keeps earlier errors. */
+function lastErrorOf({ error, errors }: JobRecord): string {
+  if (error !== undefined) return error;
+  const earlier = Array.isArray(errors) ? errors.at(-1) : undefined;
+  const note = "the last error was not stored";
+  return earlier == null ? note : `${note}; ${labelOfError(earlier)}: ${earlier.message}`;
+}
+
+const formatJob = (job: JobRecord): string =>
   [
-    id,
-    pluralize(attempts, "attempt"),
-    shorten(error, 200),
-    shorten(JSON.stringify(data ?? null), 80),
+    job.id,
+    // A job that only ever crashed has no failed attempts.
+    ...(job.failures === 0 ? [] : [pluralize(job.failures, "attempt")]),
+    shorten(lastErrorOf(job), 200),
+    shorten(JSON.stringify(job.data ?? null), 80),
   ]
     .map(escapeControl)
     .join("  ");
@@ -95,7 +104,7 @@ const failedCommand = command({
       const { output, messages } = call.context;
       const { name: queue, limit, after } = call.args;
       const options = { limit: limit + 1, ...(after === undefined ? {} : { after }) };
-      const jobs = await failedJobs(boat, keysOfQueue(queue), options);
+      const jobs = await failedRecords(boat, keysOfQueue(queue), options);
       const more = jobs.splice(limit).length > 0;
       const missing = jobs.length > 0 ? {} : await warnIfMissing(call.context, boat, queue);
       if (jobs.length === 0 && output.format === "text")
@@ -103,7 +112,13 @@ const failedCommand = command({
       await output.print({
         text: () =>
           jobs.map((job) => wrapLine(formatJob(job), columnsOf(call.context, output))).join("\n"),
-        json: () => ({ ok: true, name: queue, jobs: jobs.map(withUserJson), more, ...missing }),
+        json: () => ({
+          ok: true,
+          name: queue,
+          jobs: jobs.map(toFailedJob).map(withUserJson),
+          more,
+          ...missing,
+        }),
       });
       if (more && output.format === "text")
         await messages.printLine(
