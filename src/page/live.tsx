@@ -89,7 +89,8 @@ function KeyForm() {
     <form class="key-form" onSubmit={submit}>
       <h1>You need a key to use the web UI.</h1>
       <p>
-        Open the address that <code>cluster up</code> printed, or print a key with{" "}
+        Open the address that <code>cluster up</code> or <code>cluster gateway</code> printed with{" "}
+        <code>#key=</code> in it. If the cluster has a secret, you can also print a key with{" "}
         <code>rusty-boat cluster client-secret --role reader</code>. The key determines what you can
         see and do here.
       </p>

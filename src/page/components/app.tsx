@@ -12,6 +12,7 @@ import { ClusterEvents } from "./cluster-events.tsx";
 import { Write } from "./journey-view.tsx";
 import { Links } from "./links.tsx";
 import { Nodes } from "./nodes.tsx";
+import { WithCommands } from "./stored-text.tsx";
 import { TimeBar } from "./time-bar.tsx";
 
 export function App(props: {
@@ -100,7 +101,9 @@ function Headline() {
   return (
     <div class="headline" data-state={state}>
       <StateBadge state={state} />
-      <h1 aria-live="polite">{text}</h1>
+      <h1 aria-live="polite">
+        <WithCommands text={text} />
+      </h1>
     </div>
   );
 }

@@ -12,6 +12,8 @@ export type Question = {
   readonly text: ComponentChildren;
   /** Label of the confirm button. */
   readonly action: string;
+  /** Label of the button that closes the dialog without acting. Defaults to "Cancel". */
+  readonly dismissal?: string;
 };
 
 const open = signal<(Question & { readonly answer: (isConfirmed: boolean) => void }) | null>(null);
@@ -38,7 +40,7 @@ export function Confirmation() {
       <p>{question.text}</p>
       <div class="actions">
         <button type="button" onClick={() => close(false)}>
-          Cancel
+          {question.dismissal ?? "Cancel"}
         </button>
         <button type="button" class="danger" onClick={() => close(true)}>
           {question.action}

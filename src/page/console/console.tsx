@@ -7,6 +7,7 @@ import type { Diagnosis } from "../../client/status/diagnosis.ts";
 import { App, diagnose, StateBadge } from "../components/app.tsx";
 import { Confirmation } from "../components/confirmation.tsx";
 import { Keys } from "../components/keys.tsx";
+import { WithCommands } from "../components/stored-text.tsx";
 import { clusterAt } from "../model/cluster-view.ts";
 import { currentSource } from "../state.ts";
 import { Link, Message, useShortcuts } from "./controls.tsx";
@@ -16,6 +17,7 @@ import { OperationView } from "./operation-view.tsx";
 import { QueuesView } from "./queues/queues-view.tsx";
 import { navigate, type Route, route, routeTo, routeToKey, views } from "./route.ts";
 import { liveCluster } from "./store.ts";
+import { FullStoreNotice } from "./store-space.tsx";
 
 const titles: Readonly<Record<Route["view"], string>> = {
   cluster: "Cluster",
@@ -98,15 +100,16 @@ function State() {
 
 /**
  * Banner that reports a cluster problem. The banner pushes the rest of the page down, so minor
- * problems are reported only in the "Operation" view.
+ * problems are reported only in the "Operation" view, except for a store that is nearly full.
  */
 function Trouble({ view }: Pick<Route, "view">) {
-  const { state = "well", text } = diagnoseNow() ?? {};
-  if (state === "well" || (state === "degraded" && view !== "operation")) return null;
+  const { state = "well", text = "" } = diagnoseNow() ?? {};
+  if (state === "well") return null;
+  if (state === "degraded" && view !== "operation") return <FullStoreNotice />;
   const isStale = state === "broken" && view !== "operation";
   return (
     <p class="notice trouble" data-state={state} role="status">
-      {text}
+      <WithCommands text={text} />
       {isStale ? " What you see here may be out of date." : ""}
     </p>
   );

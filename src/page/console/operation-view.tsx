@@ -6,18 +6,18 @@ import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
 import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
-import { clusterSpace, formatLargest, formatUsage } from "../../client/status/cluster-space.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
-import { formatSpaceAdvice, uptimeMs } from "../../client/status/diagnosis.ts";
+import { uptimeMs } from "../../client/status/diagnosis.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { WithCommands } from "../components/stored-text.tsx";
-import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
+import { formatCount, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
 import { columnHeader } from "./controls.tsx";
-import { Limits, Meter, Remedy, Sizes } from "./limits-view.tsx";
+import { Limits, Meter, Sizes } from "./limits-view.tsx";
 import { NamedKeys, OwnKey } from "./named-keys-view.tsx";
 import { liveCluster } from "./store.ts";
+import { StoreSpace } from "./store-space.tsx";
 
 export function OperationView() {
   return (
@@ -36,7 +36,7 @@ function Nodes() {
   return (
     <>
       <Members messages={messages} statuses={statuses} />
-      <Space statuses={statuses} />
+      <StoreSpace statuses={statuses} />
       <LastBackup messages={messages} statuses={statuses} />
       <Limits statuses={statuses} />
     </>
@@ -131,14 +131,12 @@ function MemberCells(props: {
   const room = (bytes: number, isLowerBound: boolean) =>
     space === null ? (
       <span class="note">not reported</span>
+    ) : isLowerBound ? (
+      <span class="note">at least {formatBytes(bytes)}</span>
     ) : (
       <>
         <Meter used={space.usedBytes} of={bytes} />
-        {formatBytes(space.usedBytes)}{" "}
-        <span class="note">
-          of {isLowerBound ? "at least " : ""}
-          {formatBytes(bytes)}
-        </span>
+        {formatBytes(space.usedBytes)} <span class="note">of {formatBytes(bytes)}</span>
       </>
     );
   return (
@@ -152,33 +150,6 @@ function MemberCells(props: {
       {/* A node never reports more disk capacity than memory capacity, so the actual disk capacity may be higher. */}
       <td data-title="Disk capacity">{room(diskBytes, diskBytes >= memoryBytes)}</td>
     </>
-  );
-}
-
-function Space({ statuses }: Pick<Reports, "statuses">) {
-  const space = clusterSpace(statuses);
-  return (
-    <section class="panel" aria-labelledby="space-title">
-      <header>
-        <h2 id="space-title">Store</h2>
-      </header>
-      {space === null ? (
-        <p class="note">No node has reported its size.</p>
-      ) : (
-        <>
-          <p class="figure">{formatUsage(space)}</p>
-          <Meter used={space.usedBytes} of={space.quotaBytes} />
-          <p class={space.isNearlyFull ? "error" : "note"}>
-            {space.limitedBy.length === 0
-              ? ""
-              : `The quota is set by the ${space.resource} of ${formatNodes(space.limitedBy)}. `}
-            {formatLargest(space)}
-            <Remedy top={space.top} />
-            <WithCommands text={formatSpaceAdvice(space)} />
-          </p>
-        </>
-      )}
-    </section>
   );
 }
 

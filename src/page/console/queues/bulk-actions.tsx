@@ -49,6 +49,7 @@ export function BulkActions(props: {
           title: `${upperFirst(call)} ${describeSelection(checkSelector(selector, call), count)}?`,
           text: "This deletes the jobs and their data. Their ids can then be reused.",
           action: call === "cancel" ? "Cancel the jobs" : "Discard",
+          dismissal: "Keep the jobs",
         };
         if (!(await askForConfirmation(question))) return null;
       }

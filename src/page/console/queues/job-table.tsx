@@ -215,7 +215,8 @@ function useJobActions(queue: string) {
   const cancel = async (id: string): Promise<void> => {
     const text =
       "This deletes the job. If it is running, its handler's signal is aborted and its writes are not committed.";
-    if (await askForConfirmation({ title: titleOf("Cancel", id), text, action: "Cancel the job" }))
+    const buttons = { action: "Cancel the job", dismissal: "Keep the job" };
+    if (await askForConfirmation({ title: titleOf("Cancel", id), text, ...buttons }))
       await change("The job was cancelled.", () => cancelJob(writingCalls(), keys, id, {}));
   };
   const start = (id: string) =>

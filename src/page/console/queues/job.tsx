@@ -2,12 +2,14 @@
  * Components that display a job, either as a summary in a list or in full detail. Data written by
  * applications is always rendered as plain text.
  */
+
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { JobInfo } from "../../../library/recipes/queue/job-types.ts";
+import { labelOfError } from "../../../library/recipes/queue/queue-texts.ts";
 import { Name, Pieces, ValuePreview } from "../../components/stored-text.tsx";
-import { formatCount, formatDateTime, formatMs, toKey } from "../../format.ts";
+import { formatCount, formatDateTime, formatMs, toKey, upperFirst } from "../../format.ts";
 import { previewOf } from "../../model/folders.ts";
 import { textPieces } from "../../model/value-text.ts";
 import { Value } from "../value.tsx";
@@ -147,10 +149,11 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
       </dl>
       {errorsOf(job)
         .toReversed()
-        .map(({ attempt, at, name, message, code, stack, cause }, position) => (
+        .map((error) => ({ ...error, label: upperFirst(labelOfError(error)) }))
+        .map(({ label, at, name, message, code, stack, cause }, position) => (
           <section key={position}>
             <h3>
-              Attempt {`${attempt}`}{" "}
+              {label}{" "}
               {at === undefined ? null : <span class="note">failed at {formatDateTime(at)}</span>}
             </h3>
             <p class="error stored">
