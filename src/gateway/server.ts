@@ -426,9 +426,13 @@ export class Gateway {
       return errorResponse(403, "a reader cannot write");
     if (needsOperator(operation) && role !== "operator")
       return errorResponse(403, "only an operator key may manage named keys");
+    const timeout = query.get("timeout") ?? `${httpLimits.requestMs}`;
+    if (!/^[1-9]\d*$/.test(timeout))
+      return errorResponse(400, "the timeout must be a positive number of milliseconds");
+    const timeoutMs = Math.min(Number(timeout), httpLimits.requestMs);
     const { cluster } = await this.#connection;
     const consistency = query.has("stale") ? "stale" : "linearizable";
-    const outcome = await cluster.send({ operation, consistency }, httpLimits.requestMs);
+    const outcome = await cluster.send({ operation, consistency }, timeoutMs);
     if (outcome.kind === "committed") {
       // The timestamps of keys are only included on request, because clients written for an earlier
       // release cannot decode them.

@@ -5,12 +5,13 @@
  *     (node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))
  */
 
-import { indexAfter, type NodeId } from "../base/ids.ts";
+import { indexAfter, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import { formatShortStatus, type ShortStatus } from "../protocol/short-status.ts";
 import { describeState } from "../raft/describe.ts";
+import { isVoter } from "../raft/membership.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Journal } from "../storage/journal.ts";
 import { listGaps } from "../storage/partial-log.ts";
@@ -28,6 +29,20 @@ export type StartFlags = {
   /** True if the node would create a single-node cluster. */
   readonly bootstrapsAlone: boolean;
 };
+
+/**
+ * Describes a voter's election timer, if it is running. `due-ms` counts from `startedAt`, because a
+ * client has its own clock. Only activity reports include this field, since it changes with every
+ * heartbeat.
+ */
+export function describeElectionTimer(state: RaftState, startedAt: Millis): readonly SexpList[] {
+  const { role, membership, settings, electionDeadline, leaderSlackMs } = state;
+  if (role.kind === "leader" || electionDeadline === noDeadline) return [];
+  if (!isVoter(membership.current, settings.me)) return [];
+  const due = tagged("due-ms", Math.max(0, Math.round(electionDeadline - startedAt)));
+  const max = tagged("max-ms", Math.round(settings.timing.electionMsMax + leaderSlackMs));
+  return [tagged("election-timer", due, max)];
+}
 
 export function describeReplica(options: {
   short: ShortStatus;

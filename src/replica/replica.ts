@@ -76,7 +76,13 @@ import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
-import { describeForClients, describeReplica, type StartFlags, softwareOf } from "./describe.ts";
+import {
+  describeElectionTimer,
+  describeForClients,
+  describeReplica,
+  type StartFlags,
+  softwareOf,
+} from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import {
   diskFailedError,
@@ -659,7 +665,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    * Returns the node's status as an s-expression, for status requests and SIGUSR1. The same state
    * always produces the same text.
    */
-  describe({ showsUsers } = { showsUsers: true }): string {
+  describe({ showsUsers } = { showsUsers: true }, extra: readonly Sexp[] = []): string {
     const { state, applier, counters } = this;
     const { pendingWrites, pendingReadCount } = this.clientService;
     const waiting = {
@@ -683,6 +689,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
         ...(showsUsers ? this.legacyPeers.describe(this.#now) : []),
         ...lostCommitsToSexp(this.#lostCommitCheck.reports),
+        ...extra,
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
       isCatchingUp: this.#catchUp.isCatchingUp,
@@ -727,7 +734,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       id,
       startedAt,
       now: this.#now,
-      status: this.describe({ showsUsers }),
+      status: this.describe({ showsUsers }, describeElectionTimer(this.state, startedAt)),
       ...this.#recorder.eventsAfter(after),
       links: this.#otherMembers().map((from) => {
         const heardAt = this.#transport.peers.addresses.lastHeardAt(from);

@@ -30,6 +30,11 @@ export type NodeStatus = {
   readonly id: NodeId;
   /** The node's Raft role, or "repairing", "replaying" or "removed". */
   readonly role: string;
+  /**
+   * The time at which the election timer fires, counted from the node's start, and the longest
+   * possible timeout. Only activity reports include the timer.
+   */
+  readonly electionTimer?: { readonly dueMs: number; readonly maxMs: number };
   readonly term: number;
   readonly commit: number;
   readonly applied: number;
@@ -205,7 +210,11 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const { slowdown } = short;
   const legacyClients = stringsIn(value, "legacy-clients");
   const refusedLegacyClients = stringsIn(value, "refused-legacy-clients");
+  const timer = getListField(value, "election-timer");
+  const dueMs = getIntegerField(timer, "due-ms");
+  const maxMs = getIntegerField(timer, "max-ms");
   return {
+    ...(dueMs === null || maxMs === null ? {} : { electionTimer: { dueMs, maxMs } }),
     ...(legacyClients.length === 0 ? {} : { legacyClients }),
     ...(refusedLegacyClients.length === 0 ? {} : { refusedLegacyClients }),
     ...(slowdown === null ? {} : { slowdown }),

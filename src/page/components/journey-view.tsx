@@ -74,6 +74,7 @@ function Way({ journey }: { readonly journey: Journey }) {
         {key === null ? null : <Name name={key} />}
       </p>
       <p class="summary">{summary(journey)}</p>
+      <Overwritten journey={journey} />
       <table class="way">
         <thead>
           <tr>
@@ -138,6 +139,18 @@ function Way({ journey }: { readonly journey: Journey }) {
         </tbody>
       </table>
     </>
+  );
+}
+
+/** Names the entry that lost its index to the committed entry, if there is one. */
+function Overwritten({ journey: { conflicting, quorum } }: { readonly journey: Journey }) {
+  if (conflicting === null || quorum.length === 0) return null;
+  const { operation, key, term } = conflicting;
+  return (
+    <p class="error overwritten">
+      It replaces <code>{operation}</code> {key === null ? null : <Name name={key} />} from term{" "}
+      {term}, which was never committed.
+    </p>
   );
 }
 

@@ -124,12 +124,20 @@ function History({ name, link }: { readonly name: string; readonly link: Compone
   );
 }
 
+/**
+ * The timeout of a write that gives up early. In a cluster with a long election timeout, such a
+ * write ends before the client could retry it with a new leader.
+ */
+const shortTimeoutMs = 1000;
+
 function PutForm() {
   const [key, setKey] = useState("hello");
   const [value, setValue] = useState("world");
+  const [givesUp, setGivesUp] = useState(false);
   const submit = (event: Event): void => {
     event.preventDefault();
-    if (key !== "") perform({ kind: "put", key, value });
+    if (key !== "")
+      perform({ kind: "put", key, value, ...(givesUp && { timeoutMs: shortTimeoutMs }) });
   };
   return (
     <form onSubmit={submit}>
@@ -146,6 +154,16 @@ function PutForm() {
         onInput={(event) => setValue(event.currentTarget.value)}
       />
       <button type="submit">Put</button>
+      {currentSource().simulate !== undefined ? null : (
+        <label class="note">
+          <input
+            type="checkbox"
+            checked={givesUp}
+            onChange={(event) => setGivesUp(event.currentTarget.checked)}
+          />
+          Give up after {shortTimeoutMs / 1000} s
+        </label>
+      )}
     </form>
   );
 }

@@ -8,6 +8,7 @@ import { statusOf } from "../../client/status/cluster-activity.ts";
 import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
 import { formatCount, formatNodes, formatNumber } from "../format.ts";
 import type { NodeView } from "../model/cluster-view.ts";
+import { electionTimerAt } from "../model/election-timer.ts";
 import {
   type LogCell,
   type LogColumn,
@@ -235,7 +236,28 @@ function NodeName({ node }: { readonly node: NodeView }) {
       <span class="note">
         {node.isRecorded ? `term ${node.term} · ${noteOn(node)}` : "its log is unknown"}
       </span>
+      <ElectionTimer node={node} />
     </div>
+  );
+}
+
+/** Bar that shrinks until the node starts an election. It keeps its space while there is no timer. */
+function ElectionTimer({ node: { id, role, error } }: { readonly node: NodeView }) {
+  const track = currentSource().recording.tracks.get(id)!;
+  const timer = role === "leader" || error !== null ? null : electionTimerAt(track, view.value.at);
+  if (timer === null) return <span class="note election-timer" />;
+  const { remainingMs, maxMs } = timer;
+  return (
+    <span class="note election-timer" role="timer" aria-label={`Election timer of node ${id}`}>
+      election timer
+      <span class="gauge" aria-hidden="true">
+        <span
+          class="gauge-level"
+          style={{ width: `${Math.min(100, (100 * remainingMs) / maxMs)}%` }}
+        />
+      </span>
+      <span>{(remainingMs / 1000).toFixed(1)} s</span>
+    </span>
   );
 }
 

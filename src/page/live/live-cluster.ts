@@ -187,8 +187,9 @@ export class LiveCluster implements ClusterSource {
         control.kind === "delete"
           ? ({ kind: "delete", key } as const)
           : putOperation(key, new TextEncoder().encode(control.value));
+      const timeoutMs = control.kind === "put" ? control.timeoutMs : undefined;
       return this.requests
-        .send(operation, {})
+        .send(operation, timeoutMs === undefined ? {} : { timeoutMs })
         .then(({ reply }) => expectReply(reply, "written", "deleted", "absent"))
         .then(() => null, errorMessage);
     }

@@ -52,7 +52,14 @@ export async function connectToNodes(
 
 export function throughGateway(key: string): Requests {
   const read = async (operation: Operation, options: ReadOptions): Promise<Committed> => {
-    const timeout = AbortSignal.timeout(options.timeoutMs ?? timeoutMs);
+    // The gateway has to enforce the timeout of a write. If only this request were aborted, the
+    // gateway would keep retrying the write.
+    const writeMs = canChangeStore(operation) ? options.timeoutMs : undefined;
+    const timeout = AbortSignal.timeout(
+      writeMs === undefined ? (options.timeoutMs ?? timeoutMs) : timeoutMs,
+    );
+    const stale = options.linearizable === false ? "&stale" : "";
+    const limit = writeMs === undefined ? "" : `&timeout=${Math.ceil(writeMs)}`;
     const failure = (message: string, isRefused: boolean, code?: string): BoatError =>
       new BoatError(message, {
         code:
@@ -63,15 +70,12 @@ export function throughGateway(key: string): Requests {
               : "unreachable",
         applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
       });
-    const response = await fetch(
-      urlOf(options.linearizable === false ? "request?times&stale" : "request?times"),
-      {
-        method: "POST",
-        headers: headersFor(key),
-        body: operationSchema.encode(operation).slice(),
-        signal: AbortSignal.any([timeout, options.signal ?? timeout]),
-      },
-    ).catch(() => {
+    const response = await fetch(urlOf(`request?times${stale}${limit}`), {
+      method: "POST",
+      headers: headersFor(key),
+      body: operationSchema.encode(operation).slice(),
+      signal: AbortSignal.any([timeout, options.signal ?? timeout]),
+    }).catch(() => {
       throw failure("the server is not responding", false);
     });
     if (!response.ok) {

@@ -2,7 +2,13 @@
  * Computes the timeline of one log entry: when each node received it, synced it to disk, and
  * learned that it was committed.
  */
-import type { ProgressEvent, Recording } from "./recording.ts";
+import {
+  type EntryVersion,
+  lastAt,
+  type NodeTrack,
+  type ProgressEvent,
+  type Recording,
+} from "./recording.ts";
 import type { ClientWrite } from "./source.ts";
 
 export type NodeSteps = {
@@ -19,6 +25,8 @@ export type Journey = {
   readonly term: number | null;
   readonly operation: string | null;
   readonly key: string | null;
+  /** An entry from an earlier term that some node had at the same index. */
+  readonly conflicting: EntryVersion | null;
   readonly write: ClientWrite | null;
   readonly start: number;
   readonly end: number;
@@ -43,12 +51,22 @@ export function journeyOf(
   index: number,
   { at, writes }: { readonly at: number; readonly writes: readonly ClientWrite[] },
 ): Journey | null {
-  const recorded = recording.nodes.map(({ id, progress, entries }): NodeSteps => {
+  // Nodes can have different entries at one index. The timeline is that of the newest term's entry.
+  const [entry] = recording.nodes
+    .flatMap((track) => versionAt(track, index, at) ?? [])
+    .sort((a, b) => b.term - a.term);
+  const isOlder = ({ term }: EntryVersion): boolean => term < (entry?.term ?? 0);
+  const recorded = recording.nodes.map((track): NodeSteps => {
+    const { id, progress, entries } = track;
+    const own = versionAt(track, index, at);
     const removedAt = Math.max(
       Number.NEGATIVE_INFINITY,
-      ...(entries.get(index) ?? []).map((entry) => entry.removedAt ?? Number.NEGATIVE_INFINITY),
+      ...(entries.get(index) ?? []).flatMap(({ removedAt }) =>
+        removedAt !== null && removedAt <= at ? [removedAt] : [],
+      ),
     );
     const reached = (step: Step): number | null => {
+      if (own !== undefined && isOlder(own)) return null;
       const event = firstReaching(progress, step, { index, after: removedAt });
       return event === null || event.at > at ? null : event.at;
     };
@@ -77,13 +95,12 @@ export function journeyOf(
   const write = writes.find((one) => one.index === index) ?? null;
   const leader = nodes.find(({ isLeader }) => isLeader);
   const committedAt = leader?.committed ?? null;
-  const entry = recording.nodes
-    .map(({ entries }) => entries.get(index)?.at(-1))
-    .find((version) => version !== undefined);
   return {
     index,
     nodes,
     write,
+    conflicting:
+      recording.nodes.flatMap(({ entries }) => entries.get(index) ?? []).find(isOlder) ?? null,
     key: entry?.key ?? null,
     term: entry?.term ?? recording.nodes.map((track) => track.termOf(index)).find(Boolean) ?? null,
     operation: entry?.operation ?? null,
@@ -92,6 +109,16 @@ export function journeyOf(
     end: Math.max(write?.answeredAt ?? 0, ...times),
     quorum,
   };
+}
+
+/** Returns the entry that a node had at `index` at time `at`, if it was recorded. */
+function versionAt(
+  { progress, entries }: NodeTrack,
+  index: number,
+  at: number,
+): EntryVersion | undefined {
+  if ((lastAt(progress, at)?.last ?? 0) < index) return undefined;
+  return entries.get(index)?.find(({ removedAt }) => removedAt === null || removedAt > at);
 }
 
 /**

@@ -3,6 +3,7 @@
  * behind the gateway or a simulation.
  */
 import { shellQuote } from "../../base/data-flag.ts";
+import { formatDuration } from "../../base/duration.ts";
 import type { ReadOperation, Reply } from "../../store/operations/command.ts";
 import type { Recording } from "./recording.ts";
 
@@ -21,7 +22,13 @@ export type Control =
    */
   | { readonly kind: "cut" | "join"; readonly from: number; readonly to: number }
   | { readonly kind: "heal" }
-  | { readonly kind: "put"; readonly key: string; readonly value: string }
+  /** With `timeoutMs`, the client stops retrying the write after that time. */
+  | {
+      readonly kind: "put";
+      readonly key: string;
+      readonly value: string;
+      readonly timeoutMs?: number;
+    }
   | { readonly kind: "delete"; readonly key: string };
 
 /** Returns the name of a one-way link, such as `1>2`. */
@@ -129,10 +136,13 @@ export function commandFor(control: Control): string {
     case "join":
     case "heal":
       return "rusty-boat cluster heal";
-    case "put":
-      return `rusty-boat client put ${shellQuote(control.key)} ${shellQuote(control.value)}`;
+    case "put": {
+      const { key, value, timeoutMs } = control;
+      const flag = timeoutMs === undefined ? "" : ` --timeout ${formatDuration(timeoutMs)}`;
+      return `rusty-boat client put ${shellQuote(key)} ${shellQuote(value)}${flag}`;
+    }
     case "delete":
-      return `rusty-boat client delete ${shellQuote(control.key)}`;
+      return `rusty-boat client del ${shellQuote(control.key)}`;
     default:
       return `rusty-boat cluster ${control.kind} ${control.node}`;
   }
