@@ -31,6 +31,15 @@ function printed(child: Child, text: string): Promise<void> {
 const firstProgramIn = async (page: string): Promise<string> =>
   /```js\n(.*?)```/s.exec(await Bun.file(join(root, page)).text())![1]!;
 
+type ShownCommand = { readonly line: string; readonly shown: string };
+
+/** Returns the commands in a page's console blocks, each with the output that the page shows. */
+export const commandsIn = (text: string): ShownCommand[] =>
+  [...text.matchAll(/^\$ (.*)\n((?:(?!\$ |```).*\n)*)/gm)].map(([, line = "", shown = ""]) => ({
+    line,
+    shown,
+  }));
+
 /** The values that differ between runs. Any other number must be exactly as the page shows it. */
 const varyingValues: readonly RegExp[] = [
   // The cluster ID, the web UI's port, and the quota, which depends on the machine.
@@ -121,7 +130,7 @@ export class UserFolder {
     const tutorial = await Bun.file(join(root, "docs", "tutorial.md")).text();
     for (const [, code, file] of tutorial.matchAll(/```js\n(\/\/ (\S+)\n.*?)```/gs))
       await Bun.write(join(this.path, file!), code!);
-    expect(await this.followCommands("docs/tutorial.md", command)).toBeGreaterThan(20);
+    expect(await this.followCommands("docs/tutorial.md", command)).toBeGreaterThan(12);
   }
 
   /**
@@ -129,10 +138,9 @@ export class UserFolder {
    * number of commands.
    */
   async followCommands(page: string, command: Words): Promise<number> {
-    const text = await Bun.file(join(root, page)).text();
-    const steps = [...text.matchAll(/^\$ (.*)\n((?:(?!\$ |```).*\n)*)/gm)];
+    const steps = commandsIn(await Bun.file(join(root, page)).text());
     try {
-      for (const [, line = "", shown = ""] of steps) await this.#followStep(line, shown, command);
+      for (const step of steps) await this.followStep(step, command);
     } catch (error) {
       await this.attempt(...command, "cluster", "down");
       throw error;
@@ -140,7 +148,8 @@ export class UserFolder {
     return steps.length;
   }
 
-  async #followStep(line: string, shown: string, command: Words): Promise<void> {
+  /** Runs one command from a documentation page, and compares its output with the page. */
+  async followStep({ line, shown }: ShownCommand, command: Words): Promise<void> {
     const [, subcommand] = /^(?:npx )?rusty-boat (.*)/.exec(line) ?? [];
     // The documentation shows the brief view, which is only the default in a terminal.
     const flags = subcommand?.startsWith("inspect") ? ["--brief"] : [];

@@ -1,0 +1,128 @@
+/**
+ * Follows docs/raft.md in a browser. The test clicks what the page says to click, and runs the
+ * page's commands in between. Most of its time is spent waiting for three slow elections.
+ */
+import { expect, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { commandsIn, UserFolder } from "../../harness/installation.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+import { step } from "../../harness/step.ts";
+import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
+
+const basePort = await freePorts();
+const address = `http://127.0.0.1:${basePort - 1}/`;
+const tutorial = await Bun.file(join(import.meta.dir, "../../../docs/raft.md")).text();
+
+async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>): Promise<void> {
+  const commands = commandsIn(tutorial);
+  const runNextCommand = () => folder.followStep(commands.shift(), [executable]);
+  await runNextCommand();
+  const browser = await launched;
+  const key = readClusterFile(join(folder.path, "data")).supervisor.token;
+  const page = await browser.open(`${address}#key=${key}`, {
+    allowed: new RegExp(`^(data:|${address})`),
+  });
+  const see = (selector: string, hasText: string | RegExp) =>
+    page.locator(selector, { hasText }).first().waitFor();
+  const row = (node: number) => page.locator(`.node-row[data-node="${node}"]`);
+  const newLeader = page.locator('.node-row[data-state="leader"]:not([data-node="1"])');
+
+  /** Clicks a button, and checks that the web UI and the tutorial name the same command for it. */
+  const click = async (name: string, command: string) => {
+    expect(tutorial).toContain(`(\`${command}\`)`);
+    await button(page, name).click();
+    await see(".command", `rusty-boat ${command}`);
+  };
+  const electNode1 = async () => {
+    await headline(page, /^Node \d is the leader, and/);
+    if ((await row(1).getAttribute("data-state")) !== "leader")
+      await click("Elect node 1", "cluster transfer 1");
+    await headline(page, /^Node 1 is the leader, and/);
+  };
+
+  await step("the timers run down, and a follower is elected", async () => {
+    await electNode1();
+    expect(await row(1).getByRole("timer").count()).toBe(0);
+    await click("Pause node 1", "cluster pause 1");
+    // Heartbeats keep a timer above 4 s, so a lower value shows that it is running down.
+    await eventually("the timer of a follower runs down", async () => {
+      const texts = await page.getByRole("timer").allTextContents();
+      return texts.some((text) => /timer[0-3]\.\d s$/.test(text)) || null;
+    });
+    await newLeader.waitFor();
+    await see(".cluster-events li", /It campaigned after [\d.]+ s without a message from node 1/);
+    await runNextCommand();
+    await click("Resume node 1", "cluster resume 1");
+    await see('.node-row[data-node="1"]', "follows node");
+  });
+
+  await step("a write is committed", async () => {
+    await electNode1();
+    await page.getByLabel("Key", { exact: true }).fill("color");
+    await page.getByLabel("Value").fill("blue");
+    await click("Put", "client put color blue");
+    await see(".entry", "put color");
+    await see(".summary", /^Committed after .* had it on disk/);
+    await runNextCommand();
+  });
+
+  await step("a write to the isolated leader is overwritten", async () => {
+    await page.getByLabel("Value").fill("red");
+    await page.getByLabel("Give up after 1 s").check();
+    await click("Isolate node 1", "cluster partition 1");
+    await click("Put", "client put color red --timeout 1s");
+    await see(".command", "the outcome is unknown");
+    await see(".summary", "Not committed yet");
+    await runNextCommand();
+    await newLeader.waitFor();
+    await see(".cluster-events li", "Node 1 steps down: no quorum");
+    await see('.node-row[data-node="1"]', "requesting pre-votes");
+    await runNextCommand();
+    await click("Rejoin node 1", "cluster heal");
+    await row(1).locator("del").first().waitFor();
+    await see(".overwritten", /^It replaces put color from term \d+, which was never committed/);
+    await runNextCommand();
+    await runNextCommand();
+  });
+
+  await step("a killed leader is replaced before the timeout", async () => {
+    const leader = await newLeader.getAttribute("data-node");
+    await button(page, "Kill the leader").click();
+    await button(page, "Kill it").click();
+    await see(".command", `rusty-boat cluster kill ${leader}`);
+    await headline(page, new RegExp(`is the leader, but node ${leader} does not respond`));
+    const election = page.locator('.cluster-events li[data-kind="election"]').first();
+    expect(await election.textContent()).toMatch(/campaigned after ([\d.]+ ms|[0-4](\.\d+)? s)/);
+  });
+
+  // The browser logs the response to the write that timed out.
+  expect(browser.problems.filter((problem) => !problem.includes("status of 503"))).toEqual([]);
+  await page.close();
+  await runNextCommand();
+  expect(commands).toEqual([]);
+}
+
+test.skipIf(lacksChromium())("the Raft tutorial works as described", async () => {
+  await buildExecutable();
+  const folder = new UserFolder(temporaryFolder(), {
+    ...process.env,
+    RUSTY_BOAT_BASE_PORT: `${basePort}`,
+  });
+  // The browser starts during the first election.
+  const launched = TestBrowser.launch();
+  try {
+    await followTutorial(folder, launched);
+  } finally {
+    await folder.attempt(executable, "cluster", "down");
+    await (await launched).close();
+    rmSync(folder.path, { recursive: true, force: true });
+  }
+});
