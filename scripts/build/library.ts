@@ -3,6 +3,9 @@
  *
  * Code that defines classes is emitted only once, as CommonJS, and the ES modules re-export it.
  * This way `import` and `require` return the same classes and the same types.
+ *
+ * The code for Node.js is not minified, so that stack traces and debuggers show real names and
+ * lines.
  */
 
 import {
@@ -86,7 +89,7 @@ const ageModule = "embedded-age.cjs";
  * The embedded node's worker code for Bun, which runs without transpiling. Its file name contains a
  * hash so that a bundled application cannot pick up the file from a different release.
  */
-const bunWorker = await bundleWorker("bun");
+const bunWorker = await bundleWorker({ target: "bun", minify: true });
 const bunWorkerFile = `embedded-worker-${Bun.hash(bunWorker).toString(36)}.cjs`;
 
 /**
@@ -145,23 +148,22 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
     entrypoints: [join(root, "src", `${path}.ts`)],
     ...options,
   });
-  return outputs[0]!.text();
+  // The bundler marks each module with its path, which must not depend on where packages are
+  // installed.
+  const code = await outputs[0]!.text();
+  return code.replaceAll(/^\/\/ \S.*\/node_modules\//gm, "// node_modules/");
 }
 
-/** Returns the minified code of the embedded node's worker for the given runtime. */
-function bundleWorker(target: "node" | "bun"): Promise<string> {
-  return bundle("embedded/worker", {
-    ...{ target, format: "cjs", banner: '"use strict";', conditions },
-    minify: true,
-  });
+/** Returns the code of the embedded node's worker. */
+function bundleWorker(options: Pick<BuildConfig, "target" | "minify">): Promise<string> {
+  const banner = '"use strict";';
+  return bundle("embedded/worker", { ...options, format: "cjs", banner, conditions });
 }
 
 async function bundleLazyModule(path: string): Promise<string> {
   const options = { target: "node", format: "cjs", banner: '"use strict";' } as const;
-  const minify = { syntax: true, identifiers: true, whitespace: true };
-  return withBuiltins(
-    await bundle(path, { ...options, conditions, minify, external: [`*/${ageModule}`] }),
-  );
+  const code = await bundle(path, { ...options, conditions, external: [`*/${ageModule}`] });
+  return toAscii(withBuiltins(code));
 }
 
 /**
@@ -173,49 +175,52 @@ function withBuiltins(code: string): string {
 }
 
 /**
- * Returns the worker code as an ASCII-only string literal. A single non-ASCII character would make
- * the runtime store the source with two bytes per character.
+ * Escapes all characters outside ASCII. A single such character would make the runtime store the
+ * source with two bytes per character.
  */
-async function workerLiteral(): Promise<string> {
-  const code = await bundleWorker("node");
+function toAscii(code: string): string {
   const escaped = (unit: string): string =>
     `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return JSON.stringify(code.replaceAll(/[\u0080-\uffff]/g, escaped));
+  return code.replaceAll(/[\u0080-\uffff]/g, escaped);
 }
 
 /**
- * Puts each declaration in minified code on its own line, because Node.js prints the entire source
- * line when it reports an uncaught error.
+ * Returns the worker code as a template literal. The literal keeps the code's lines, so the line
+ * numbers in the worker's stack traces also apply to the file that contains the literal.
  */
-function breakLines(code: string): string {
-  return code.replaceAll(/(?<=[;}])(?=(?:async )?function[ *]|class |var )/g, "\n");
+async function workerLiteral(): Promise<string> {
+  const code = toAscii(await bundleWorker({ target: "node" }));
+  const named = `${code}//# sourceURL=rusty-boat/${workerModule}\n`;
+  return `\`${named.replaceAll(/[\\`]|\$(?=\{)/g, "\\$&")}\``;
 }
 
 async function writeEntryPoint(path: string): Promise<void> {
   const isAdapter = path.startsWith("adapters/");
   const options: Partial<BuildConfig> = {
     target: "node",
-    // Keep function names for stack traces, except in the largest bundle.
-    minify: { syntax: true, whitespace: !isAdapter, identifiers: path === "testing" },
     plugins: path === "index" ? [] : [sharesIndex],
     conditions,
     external: [`*/${workerModule}`, `*/${backupModule}`, ...Object.keys(adapted)],
     define: { bunWorkerFile: JSON.stringify(bunWorkerFile) },
   };
   const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
-  const commonJs = breakLines(
-    withBuiltins(await bundle(path, { ...options, format: "cjs", banner })),
-  );
+  const commonJs = toAscii(withBuiltins(await bundle(path, { ...options, format: "cjs", banner })));
   write(`${path}.cjs`, commonJs);
   if (isAdapter) {
     // Adapters are small and most of them also run in browsers, so they get real ES module builds.
     write(`${path}.js`, await bundle(path, options));
     return;
   }
-  const names = Object.keys(load(join(folder, `${path}.cjs`))).join(", ");
+  const names = Object.keys(load(join(folder, `${path}.cjs`)));
+  const list = names.join(", ");
   // Node.js looks for this pattern to detect the named exports of a CommonJS module.
-  write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${names} });\n`);
-  write(`${path}.js`, `export { ${names} } from "./${posix.basename(path)}.cjs";\n`);
+  write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${list} });\n`);
+  // That detection scans the whole file, which takes longer than loading it. The ES module therefore
+  // imports a short file that only lists the exports.
+  const base = posix.basename(path);
+  const assignments = names.map((name) => `exports.${name} = library.${name};\n`).join("");
+  write(`${path}.exports.cjs`, `const library = require("./${base}.cjs");\n${assignments}`);
+  write(`${path}.js`, `export { ${list} } from "./${base}.exports.cjs";\n`);
 }
 
 /**

@@ -90,16 +90,12 @@ function createUser(name: string, options: { runtime: string; registry: URL }): 
 
 const isOurName = (name: string): boolean => name.includes("rusty-boat");
 
-// The manual and the doc comments in the type declarations are left out, because a size limit
-// would reward compressed prose.
-test("the code of the library is smaller than 1.3 MB when compressed", async () => {
+test("the library is smaller than 10 MB when unpacked", async () => {
   expect(readdirSync(release).sort()).toEqual(["SHA256SUMS", libraryFile, executableFile]);
   const files = await new Bun.Archive(await Bun.file(join(release, libraryFile)).bytes()).files();
-  const code = [...files].filter(([path]) => !/^package\/docs\/|\.md$|\.d\.c?ts$/.test(path));
-  const bytes = await new Blob(code.map(([, file]) => file)).bytes();
-  const compressedBytes = Bun.gzipSync(bytes, { library: "libdeflate", level: 12 }).length;
-  expect(compressedBytes).toBeGreaterThan(1_000_000);
-  expect(compressedBytes).toBeLessThan(1_300_000);
+  const bytes = new Blob([...files.values()]).size;
+  expect(bytes).toBeGreaterThan(5_000_000);
+  expect(bytes).toBeLessThan(10_000_000);
 });
 
 const users = [
