@@ -7,8 +7,6 @@ import type { OperatorError } from "../base/error.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred } from "../platform/deferred.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
-import { ReplicaDriver } from "../platform/replica-driver.ts";
-import { openSecureSocket } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { formatDamage, formatMissingEntries } from "../replica/describe.ts";
@@ -23,7 +21,7 @@ import {
 } from "../storage/open-journal.ts";
 import { openOrSalvageInSteps, type SalvagedJournal } from "../storage/salvage.ts";
 import type { Logger } from "./logger.ts";
-import { runReplay, type StandInOptions } from "./replay-runner.ts";
+import { runReplay, type StandInOptions, serveStandIn } from "./replay-runner.ts";
 
 export type RepairOptions<Machine extends StateMachine = StateMachine> = StandInOptions & {
   readonly definition: MachineDefinition<Machine>;
@@ -66,8 +64,8 @@ async function runRepair(
   options: RepairOptions,
   damaged: { readonly salvage: SalvagedJournal; readonly openError: OperatorError },
 ): Promise<RepairOutcome | "stopped"> {
-  const { log, transport, disk, stopRequested } = options;
-  const { cluster, node, incarnation } = damaged.salvage.identity;
+  const { transport, stopRequested } = options;
+  const { cluster, incarnation } = damaged.salvage.identity;
   const finished = deferred<RepairOutcome>();
   const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
   const repairing = new RepairingReplica({
@@ -78,15 +76,6 @@ async function runRepair(
     now: systemClock.now(),
   });
   options.onRepairStarted(() => repairing.describe());
-  const socket = await openSecureSocket(options.machine, options.listen, {
-    me: { cluster, node, incarnation },
-    keys: options.keys,
-    datagramBytesMax: transport.datagramBytesMax,
-    isMtuFixed: options.isMtuFixed,
-    legacyPolicy: options.legacyPolicy,
-    onDatagram: (datagram) => driver.onDatagram(datagram),
-    onDropped: (reason) => repairing.counters.add(`dropped-${reason}`),
-  });
   const replica: Pick<RepairingReplica, "handle"> = {
     handle: (now, inputs) => {
       const effects = repairing.handle(now, inputs);
@@ -96,20 +85,16 @@ async function runRepair(
       return effects;
     },
   };
-  const driver = new ReplicaDriver({
+  const { socket, close } = await serveStandIn(options, damaged.salvage.identity, {
     replica,
-    disk,
-    clock: systemClock,
-    log: ({ text }) => log.info(text),
-    send: (datagrams) => socket.send(datagrams),
+    onDropped: (reason) => repairing.counters.add(`dropped-${reason}`),
     onStopped: (error) => finished.reject(error),
   });
   try {
     const outcome = await interruptibleBy(stopRequested)(finished.promise);
     return typeof outcome === "string" ? "stopped" : outcome;
   } finally {
-    driver.stop();
-    socket.close();
+    close();
   }
 }
 

@@ -4,10 +4,11 @@
  * tells callers that the node is still replaying.
  */
 import type { Address } from "../base/address.ts";
+import type { Network } from "../base/network.ts";
 import type { Steps } from "../base/steps.ts";
 import type { FileDisk } from "../platform/disk.ts";
-import { ReplicaDriver } from "../platform/replica-driver.ts";
-import { type Machine, openSecureSocket } from "../platform/secure-socket.ts";
+import type { ReplicaDriverOptions } from "../platform/replica-driver.ts";
+import type { Machine, SecureSocketOptions } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
 import type { LegacyPolicy } from "../protocol/channel/host.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
@@ -19,6 +20,7 @@ import { activeSegmentName } from "../storage/file-names.ts";
 import type { SegmentHeader } from "../storage/record.ts";
 import { fileSource, RecordReader } from "../storage/record-reader.ts";
 import type { Logger } from "./logger.ts";
+import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 
 const timing = {
   /** How long the replay may run before it yields to the event loop. */
@@ -104,7 +106,7 @@ const nextTurn = (): Promise<void> => new Promise((resolve) => systemClock.defer
  * the socket.
  */
 async function startAnswering(options: StandInOptions): Promise<() => void> {
-  const { listen, transport, disk, log } = options;
+  const { listen, transport, log } = options;
   const header = listen.port === 0 ? null : readActiveHeader(options);
   if (header === null) return () => undefined;
   const { identity } = header;
@@ -117,27 +119,32 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
     random: systemRandom(),
     now: systemClock.now(),
   });
-  const socket = await openSecureSocket(options.machine, listen, {
-    me: identity,
-    keys: options.keys,
-    datagramBytesMax: transport.datagramBytesMax,
-    isMtuFixed: options.isMtuFixed,
-    legacyPolicy: options.legacyPolicy,
-    onDatagram: (datagram) => driver.onDatagram(datagram),
-    onDropped: () => undefined,
-  });
-  const driver = new ReplicaDriver({
+  const { socket, close } = await serveStandIn(options, identity, {
     replica,
-    disk,
-    clock: systemClock,
-    log: ({ text }) => log.info(text),
-    send: (datagrams) => socket.send(datagrams),
+    onDropped: () => undefined,
     onStopped: (error) => log.warn(`n${identity.node} cannot answer during its replay: ${error}`),
   });
-  return () => {
-    driver.stop();
-    socket.close();
-  };
+  return close;
+}
+
+/** Serves a replica that answers on the node's port until the regular replica exists. */
+export function serveStandIn(
+  { machine, listen, log, disk, keys, transport, isMtuFixed, legacyPolicy }: StandInOptions,
+  me: SecureSocketOptions["me"],
+  {
+    onDropped,
+    ...driver
+  }: Pick<ReplicaDriverOptions, "replica" | "onStopped"> &
+    Required<Pick<SecureSocketOptions, "onDropped">>,
+): Promise<ServedReplica<Network>> {
+  const { datagramBytesMax } = transport;
+  return serveReplica({
+    machine,
+    listen,
+    log,
+    socket: { me, keys, datagramBytesMax, isMtuFixed, legacyPolicy, onDropped },
+    driver: { ...driver, disk },
+  });
 }
 
 /**

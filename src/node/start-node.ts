@@ -10,7 +10,6 @@ import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { FeatureLevel, NodeId } from "../base/ids.ts";
-import { isWarning } from "../base/node-event.ts";
 import { formatNodes } from "../client/status/diagnosis.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
@@ -19,11 +18,11 @@ import { FsyncPolicy, listFolder } from "../platform/disk.ts";
 import { garbageCollector } from "../platform/garbage-collector.ts";
 import { canSendTo } from "../platform/local-hosts.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
-import { ReplicaDriver } from "../platform/replica-driver.ts";
+import type { ReplicaDriver } from "../platform/replica-driver.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import { overwritesInPlace } from "../platform/resources.ts";
 import { followSecretFile } from "../platform/secret-file.ts";
-import { type Machine, openSecureSocket, type SecureSocket } from "../platform/secure-socket.ts";
+import type { Machine, SecureSocket } from "../platform/secure-socket.ts";
 import { randomId, systemClock, systemRandom } from "../platform/system.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
 import { formatKeyId, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
@@ -60,6 +59,7 @@ import { MemberWatch } from "./member-search.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
+import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 
 /** On shutdown, a leader waits up to `waitMs` for another node to take over as leader. */
 const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
@@ -257,29 +257,6 @@ async function serve(
     onError: (error) => log.warn(`n${config.id} cannot ask the nodes that contact it: ${error}`),
   });
   defer(() => memberWatch.stop());
-  const socket = await openSecureSocket(memberWatch.observe(machine), config.listen, {
-    me: identity,
-    keys,
-    links,
-    datagramBytesMax: config.datagramBytesMax,
-    isMtuFixed: config.isMtuFixed,
-    clientBytesMax: monitor.budgets.pendingBytes,
-    onDatagram: (datagram) => {
-      if (datagram.sender.role === "peer") memberWatch.onPeer(datagram.from);
-      driver.onDatagram(datagram);
-    },
-    onConnectionRefused: (address) => {
-      if (address !== undefined) driver.push({ kind: "port-refused", address });
-    },
-    onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
-    legacyPolicy: {
-      allows: replica.legacyPeers.allows,
-      onRefused: (peer) => driver.push({ kind: "legacy-refused", peer }),
-    },
-  });
-  defer(() => socket.close());
-  replica.channelUse = socket.limitUse;
-  replica.legacyClients = socket.legacyClients;
   const locationRecorder: LocationRecorder = new LocationRecorder({
     // The location recorder gets its own `Disk` instance, because its syncs must not block the
     // event loop or be mistaken for journal syncs.
@@ -301,32 +278,55 @@ async function serve(
   /** Stops the folder watcher. Non-null only while the node is asleep. */
   let stopWatching: (() => void) | null = null;
   defer(() => stopWatching?.());
-  const driver = new ReplicaDriver({
-    replica,
-    clock: systemClock,
-    disk,
-    send: (datagrams) => {
-      socket.send(datagrams);
+  const { socket, driver, close }: ServedReplica<UdpSocket> = await serveReplica({
+    machine: memberWatch.observe(machine),
+    listen: config.listen,
+    log,
+    socket: {
+      me: identity,
+      keys,
+      links,
+      datagramBytesMax: config.datagramBytesMax,
+      isMtuFixed: config.isMtuFixed,
+      clientBytesMax: monitor.budgets.pendingBytes,
+      onDatagram: ({ sender, from }) => {
+        if (sender.role === "peer") memberWatch.onPeer(from);
+      },
+      onConnectionRefused: (address) => {
+        if (address !== undefined) driver.push({ kind: "port-refused", address });
+      },
+      onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
+      legacyPolicy: {
+        allows: replica.legacyPeers.allows,
+        onRefused: (peer) => driver.push({ kind: "legacy-refused", peer }),
+      },
+    },
+    driver: {
+      replica,
+      disk,
+      beforeTurn(now, inputs) {
+        checkFolder(now, inputs);
+        monitor.beforeTurn(now, { isBusy: inputs.some(isWork), isWaking: replica.isAsleep });
+      },
+      afterTurn() {
+        checkRejection();
+        locationRecorder.onTurn();
+        if (replica.isAsleep === (stopWatching !== null)) return;
+        stopWatching?.();
+        stopWatching = replica.isAsleep
+          ? watchFolder(disk.folder, () => driver.push({ kind: "tick" }))
+          : null;
+      },
+      onStopped: (error) => failed.reject(error),
+    },
+    onSent: (datagrams) => {
       for (const { body } of datagrams) garbageCollector.onTraffic(body.length);
       garbageCollector.onTurn();
     },
-    log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
-    beforeTurn(now, inputs) {
-      checkFolder(now, inputs);
-      monitor.beforeTurn(now, { isBusy: inputs.some(isWork), isWaking: replica.isAsleep });
-    },
-    afterTurn() {
-      checkRejection();
-      locationRecorder.onTurn();
-      if (replica.isAsleep === (stopWatching !== null)) return;
-      stopWatching?.();
-      stopWatching = replica.isAsleep
-        ? watchFolder(disk.folder, () => driver.push({ kind: "tick" }))
-        : null;
-    },
-    onStopped: (error) => failed.reject(error),
   });
-  defer(() => driver.stop());
+  defer(close);
+  replica.channelUse = socket.limitUse;
+  replica.legacyClients = socket.legacyClients;
   logListening(config, socket, log);
   control.onListening(socket.address);
 

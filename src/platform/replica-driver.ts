@@ -17,7 +17,7 @@ import { garbageCollector } from "./garbage-collector.ts";
 /** A replica, or a RepairingReplica while a damaged journal is being repaired. */
 type InputHandler = Pick<Replica, "handle"> & Partial<Pick<Replica, "canWaitForDisk">>;
 
-type ReplicaDriverOptions = {
+export type ReplicaDriverOptions = {
   readonly replica: InputHandler;
   readonly clock: Clock;
   readonly disk: Disk;

@@ -74,7 +74,7 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
 };
 
-type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
+export type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
   Pick<SocketEvents, "onConnectionRefused"> & {
     /**
      * Called for each received datagram. `now` is the arrival time, and is passed only if the
