@@ -30,8 +30,9 @@ import { entryLimits } from "../protocol/entry.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
 import { membersRequestId } from "../protocol/status-messages.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
-import { isReadOperation, storeLimits } from "../store/operations/command.ts";
+import { storeLimits } from "../store/operations/command.ts";
 import { isCoordination } from "../store/operations/coordination.ts";
+import { isReadOperation } from "../store/operations/declarations.ts";
 import type { Denial } from "../store/operations/denial.ts";
 import type {
   ClientResponse,

@@ -11,12 +11,12 @@ import { distantPast, type Millis, millis, noDeadline, type StoreId } from "../b
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import {
-  canChangeStore,
   getOperation,
   type Operation,
   type ReadOperation,
   type StoreCommand,
 } from "../store/operations/command.ts";
+import { canChangeStore } from "../store/operations/declarations.ts";
 import { encodeCommand } from "../store/operations/encoding.ts";
 import type { OutgoingRequest } from "../store/operations/messages.ts";
 import { isPlainPut } from "../store/operations/plain-put.ts";

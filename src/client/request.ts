@@ -300,25 +300,6 @@ export type NodeReport = {
   readonly slowdown?: Slowdown;
 };
 
-const appliedReplies: readonly Reply["kind"][] = [
-  ...(["written", "deleted", "range-deleted", "incremented", "transacted", "compacted"] as const),
-  ...([
-    "lease-granted",
-    "lease-renewed",
-    "leases-renewed",
-    "lease-revoked",
-    "jumped",
-    "identity",
-    "access",
-  ] as const),
-];
-
-/**
- * Returns true if the reply means that the store carried out the write. Returns false if the store
- * declined the write, for example because a condition failed.
- */
-export const isAppliedReply = ({ kind }: Reply): boolean => appliedReplies.includes(kind);
-
 /**
  * Summarizes which nodes responded, for error messages. In this example, the numbers in parentheses
  * are node IDs: `2 of 5 nodes answered and 3 are needed (1 follows 3; 4 knows no leader; 2 refused;

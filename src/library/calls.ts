@@ -8,7 +8,7 @@ import { addMs, type Millis } from "../base/ids.ts";
 import type { LocatedReply } from "../client/failure.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { NodeAddress } from "../client/nodes.ts";
-import { isAppliedReply, type ReadConsistency, type RequestId } from "../client/request.ts";
+import type { ReadConsistency, RequestId } from "../client/request.ts";
 import {
   type Client,
   type ClientMachine,
@@ -18,8 +18,8 @@ import {
 import { ClusterStart } from "../connection/cluster-start.ts";
 import { type Committed, Connection, type Failed, toFailed } from "../connection/connection.ts";
 import type { Feature } from "../connection/features.ts";
-import type { Reply } from "../store/operations/command.ts";
-import { isReadOperation, type Operation } from "../store/operations/command.ts";
+import type { Operation, Reply } from "../store/operations/command.ts";
+import { isAppliedReply, isReadOperation } from "../store/operations/declarations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkLimits } from "./arguments.ts";
 import type { EmbeddedNode } from "./embedded-node.ts";

@@ -30,14 +30,9 @@ import { storedBytes } from "./keys/quota.ts";
 import { Slices } from "./keys/slices.ts";
 import { StoreExpiry } from "./leases/store-expiry.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
-import {
-  isUpkeep,
-  type ReadOperation,
-  type Reply,
-  type StoreCommand,
-  type StoreLimits,
-} from "./operations/command.ts";
+import type { ReadOperation, Reply, StoreCommand, StoreLimits } from "./operations/command.ts";
 import { countSteps, isCoordination } from "./operations/coordination.ts";
+import { isUpkeep } from "./operations/declarations.ts";
 import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
 import { identityToSexp, type StoreIdCommand, type StoreIdentity } from "./operations/identity.ts";
 import { chooseStoreId } from "./operations/jump.ts";

@@ -69,10 +69,8 @@ import {
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
 import {
-  canChangeStore,
   type HistoryItem,
   isConditionMet,
-  isReadOperation,
   isReversedList,
   type KeyExpiry,
   type LeaseId,
@@ -86,6 +84,7 @@ import {
   type UpdateOperation,
   type WriteOperation,
 } from "./operations/command.ts";
+import { canChangeStore, isReadOperation } from "./operations/declarations.ts";
 import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";

@@ -28,12 +28,11 @@ import { ReliableTransfer } from "../../src/protocol/reliable-transfer.ts";
 import { statusRequestSchema } from "../../src/protocol/status-messages.ts";
 import {
   getOperation,
-  isReadOperation,
-  isTxnOperation,
   listAllKeys,
   type Operation,
   putOperation,
 } from "../../src/store/operations/command.ts";
+import { isReadOperation, isTxnOperation } from "../../src/store/operations/declarations.ts";
 import { operationKinds } from "../../src/store/operations/encoding.ts";
 import { packRequests } from "../../src/store/operations/messages.ts";
 import { prefixGrants } from "../../src/store/operations/rights.ts";

@@ -15,7 +15,6 @@ import {
   type CountOperation,
   emptyRevision,
   type GetOperation,
-  isReadOperation,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
@@ -25,6 +24,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../store/operations/command.ts";
+import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { Denial } from "../../store/operations/denial.ts";
 import {
   DeniedError,

@@ -8,7 +8,8 @@ import type { Committed } from "../../connection/connection.ts";
 import { Calls, type ReadOptions, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
-import { canChangeStore, type Operation } from "../../store/operations/command.ts";
+import type { Operation } from "../../store/operations/command.ts";
+import { canChangeStore } from "../../store/operations/declarations.ts";
 import { operationSchema, replySchema } from "../../store/operations/encoding.ts";
 
 const timeoutMs = 10_000;

@@ -7,21 +7,17 @@
  * different results. Instead, a read waits until the key has been deleted, and a write is appended
  * to the log after the deletion. Requests for other keys do not wait.
  */
-import { noRevision } from "../../base/ids.ts";
 import { firstKey, type Keyspace } from "../keys/keyspace.ts";
 import {
-  type Compare,
   isInRange,
   type KeyRange,
   type LeaseId,
   noLease,
   type Operation,
 } from "../operations/command.ts";
+import { keysReadBy } from "../operations/declarations.ts";
 import { expiryTtlsMax } from "../operations/limits.ts";
-import { queueKeysOf, queueNameOf, queueOfTake } from "../operations/queue-keys.ts";
 import { rangeInterval } from "../operations/rights.ts";
-import { keysOfTimedStep } from "../operations/timed-command.ts";
-import { operandsOf } from "../operations/validation.ts";
 
 /**
  * Limits for finding the expired keys in an operation's ranges. If the store has at most
@@ -50,7 +46,7 @@ export function overdueTtls(
     if (id !== noLease && (leases.ttls.get(id)?.deadline ?? Infinity) <= now) found.add(id);
   };
   const ranges: KeyRange[] = [];
-  for (const seen of keysSeenBy(operation))
+  for (const seen of keysReadBy(operation))
     if (typeof seen === "string") check(seen);
     else ranges.push(seen);
   if (ranges.length > 0) {
@@ -87,66 +83,4 @@ function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number):
   for (const id of ids)
     for (const key of ttls.keysOf(id)) if (keys.push(key) > countMax) return null;
   return keys;
-}
-
-/**
- * Yields the keys and ranges whose current state affects the operation's result. Rate limit keys
- * are left out. Such a key stores the time of each request, so the rate limit gives the same result
- * whether or not the expired key has been deleted.
- */
-function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
-  switch (operation.kind) {
-    case "get":
-    case "list":
-    case "count":
-      if (operation.revision === noRevision)
-        yield operation.kind === "get" ? operation.key : operation;
-      return;
-    case "put":
-      if (operation.condition.kind !== "always") yield operation.key;
-      return;
-    case "update":
-    case "cas":
-    case "incr":
-    case "delete":
-      return yield operation.key;
-    case "delete-range":
-      return yield operation;
-    case "schedule":
-      return yield* keysOfTimedStep(operation).keys;
-    case "take": {
-      const queue = queueOfTake(operation);
-      if (queue !== undefined) yield* pausesOf(queue);
-      return;
-    }
-    case "sweep":
-      if (operation.state === "failed") yield failedJobsOf(operation.prefix);
-      return;
-    case "queue-query":
-      if (operation.topic.endsWith("groups")) yield* pausesOf(queueNameOf(operation.prefix)!);
-      if (operation.topic.endsWith("groups") || operation.topic === "failed")
-        yield failedJobsOf(operation.prefix);
-      return;
-    case "txn":
-      yield* keysComparedBy(operation.compare);
-      for (const step of [...operation.success, ...operation.failure]) yield* keysSeenBy(step);
-      return;
-    default:
-  }
-}
-
-const failedJobsOf = (prefix: string): KeyRange => ({
-  prefix: queueKeysOf(queueNameOf(prefix)!).failed,
-  from: "",
-  to: "",
-});
-
-function pausesOf(queue: string): readonly (string | KeyRange)[] {
-  const { paused, pausedGroup } = queueKeysOf(queue);
-  return [paused, { prefix: pausedGroup, from: "", to: "" }];
-}
-
-function* keysComparedBy(compare: Compare): Generator<string | KeyRange> {
-  if ("keys" in compare) yield compare.keys;
-  for (const operand of operandsOf(compare)) yield* keysComparedBy(operand);
 }

@@ -28,7 +28,7 @@ import type {
 } from "./queue-operations.ts";
 import type { SizesOperation, SizesReply } from "./sizes.ts";
 import type { TimeCommand, TimeOperation, TimeReply } from "./time.ts";
-import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
+import type { TimedReply, TimedStep } from "./timed-command.ts";
 
 export { firstLevelLimits, type StoreLimits, storeLimits } from "./limits.ts";
 
@@ -272,49 +272,6 @@ export type ReadOperation = Extract<
 >;
 export type WriteOperation = Exclude<Operation, ReadOperation>;
 
-export const isReadOperation = (operation: Operation): operation is ReadOperation =>
-  operation.kind === "get" ||
-  operation.kind === "list" ||
-  operation.kind === "count" ||
-  operation.kind === "sizes" ||
-  operation.kind === "queue-query" ||
-  operation.kind === "history" ||
-  operation.kind === "lease-keys" ||
-  operation.kind === "leases" ||
-  operation.kind === "access-read" ||
-  operation.kind === "time" ||
-  operation.kind === "identity";
-
-/**
- * Returns false for reads, and for transactions that only read in every branch. Such operations are
- * always safe to retry.
- */
-export const canChangeStore = (operation: Operation): boolean =>
-  operation.kind === "txn"
-    ? operation.success.some(canChangeStore) || operation.failure.some(canChangeStore)
-    : !isReadOperation(operation) && operation.kind !== "abort";
-
-/**
- * Returns true for *upkeep* operations: lease renewals, lease revocations, deletes and access
- * changes. A transaction counts as upkeep if all of its writes are upkeep operations. Small upkeep
- * operations are exempt from write throttling.
- */
-export function isUpkeep(operation: Operation): boolean {
-  if (operation.kind === "sweep") return operation.action !== "retry";
-  if (operation.kind !== "txn") return upkeepKinds.has(operation.kind);
-  const writes = [...operation.success, ...operation.failure].filter(canChangeStore);
-  return writes.length > 0 && writes.every(isUpkeep);
-}
-
-const upkeepKinds: ReadonlySet<Operation["kind"]> = new Set([
-  "access",
-  "lease-keep-alive",
-  "leases-keep-alive",
-  "lease-revoke",
-  "delete",
-  "delete-range",
-]);
-
 export type PutOperation = Extract<Operation, { readonly kind: "put" }>;
 export type UpdateOperation = Extract<Operation, { readonly kind: "update" }>;
 export type GetOperation = Extract<Operation, { readonly kind: "get" }>;
@@ -429,26 +386,6 @@ export function ownExpiryOf(operation: Operation): OwnExpiry | null {
   const expiry = "expiry" in operation ? operation.expiry : null;
   return expiry?.kind === "ttl" || expiry?.kind === "at" ? expiry : null;
 }
-
-export const isTxnOperation = (operation: Operation): operation is TxnOperation => {
-  switch (operation.kind) {
-    case "put":
-    case "update":
-      return operation.condition.kind === "always";
-    case "get":
-    case "list":
-      return operation.revision === noRevision && !isReversedList(operation);
-    case "delete":
-    case "delete-range":
-    case "incr":
-    case "txn":
-    case "abort":
-    case "sweep":
-      return true;
-    default:
-      return isTimedStep(operation);
-  }
-};
 
 /**
  * The contents of a log entry. `sequence` numbers a session's requests, starting at 1. The client

@@ -3,7 +3,8 @@
  * the writes for locks, elections, leases and running jobs.
  */
 
-import { canChangeStore, type Operation } from "./command.ts";
+import type { Operation } from "./command.ts";
+import { canChangeStore } from "./declarations.ts";
 import { isRunningKey } from "./queue-keys.ts";
 
 const lockKey = /^(?:lock|elect|semaphore)\//;

@@ -42,7 +42,6 @@ import {
   type ComparisonOperator,
   type HistoryItem,
   isReversedList,
-  isTxnOperation,
   type KeyRange,
   type KeyVersion,
   type Operation,
@@ -55,6 +54,7 @@ import {
   type TxnOperationReply,
   type TxnRefusal,
 } from "./command.ts";
+import { isTxnOperation } from "./declarations.ts";
 import { denialSchema } from "./denial.ts";
 import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";

@@ -33,6 +33,7 @@ import {
   ownExpiryOf,
   type StoreCommand,
 } from "./command.ts";
+import { operationLevels } from "./declarations.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
 import type { QueueQuery } from "./queue-operations.ts";
 import {
@@ -42,43 +43,6 @@ import {
   hasThirdLevelField,
 } from "./timed-command.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
-
-const operationLevels: Readonly<Record<Operation["kind"], number>> = {
-  noop: 1,
-  put: 1,
-  delete: 1,
-  "delete-range": 1,
-  cas: 1,
-  get: 1,
-  list: 1,
-  history: 1,
-  incr: 1,
-  txn: 1,
-  compact: 1,
-  "lease-grant": 1,
-  "lease-revoke": 1,
-  "lease-keep-alive": 1,
-  leases: 1,
-  access: 2,
-  "access-read": 2,
-  update: 2,
-  count: 2,
-  "lease-keys": 2,
-  jump: 2,
-  abort: 2,
-  "keep-history": 2,
-  schedule: 2,
-  take: 2,
-  admit: 2,
-  "leases-keep-alive": 2,
-  identity: 3,
-  sizes: 3,
-  time: 3,
-  "restore-begin": 3,
-  "restore-end": 3,
-  sweep: 5,
-  "queue-query": 5,
-};
 
 const sixthLevelTopics: readonly QueueQuery["topic"][] = [
   "sized-groups",

@@ -54,7 +54,6 @@ import { RequestCodec, writeOnBehalfHeader, writeRequestCode } from "../../proto
 import {
   type GetOperation,
   getOperation,
-  isReadOperation,
   type KeyVersion,
   type ListOperation,
   listAllKeys,
@@ -63,6 +62,7 @@ import {
   type Reply,
   storeLimits,
 } from "./command.ts";
+import { isReadOperation } from "./declarations.ts";
 import { type Denial, denialSchema } from "./denial.ts";
 import { keyVersion, operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";

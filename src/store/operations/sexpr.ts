@@ -40,7 +40,6 @@ import {
   comparedFields,
   comparisonOperators,
   type HistoryItem,
-  isTxnOperation,
   type KeyRange,
   type ListedLease,
   listAllKeys,
@@ -51,6 +50,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { isTxnOperation } from "./declarations.ts";
 import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";

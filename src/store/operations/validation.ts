@@ -13,7 +13,6 @@ import { accessChangeSchema, accessLimits, accessQuerySchema } from "./access-co
 import {
   type Compare,
   firstLevelLimits,
-  isTxnOperation,
   type KeyRange,
   noLease,
   type Operation,
@@ -23,6 +22,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { isTxnOperation } from "./declarations.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
 import { queueKeysOf, queueNameOf, queueOfTake } from "./queue-keys.ts";

@@ -15,11 +15,8 @@ import {
   type RequestId,
   type RequestResult,
 } from "../../../src/client/request.ts";
-import {
-  isReadOperation,
-  type Operation,
-  type Reply,
-} from "../../../src/store/operations/command.ts";
+import type { Operation, Reply } from "../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { replyWithoutTimes } from "../../../src/store/operations/times.ts";
 import { timeOfDay } from "../../../src/store/time/clock.ts";
 import type { Coverage } from "../coverage.ts";

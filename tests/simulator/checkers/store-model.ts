@@ -26,7 +26,6 @@ import type { Capacity } from "../../../src/machine/quota.ts";
 import type { StoreLimits } from "../../../src/store/operations/command.ts";
 import {
   type Compare,
-  isReadOperation,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
@@ -44,6 +43,7 @@ import {
   type TxnOperationReply,
   type WriteOperation,
 } from "../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import type { IdentityOperation, StoreIdentity } from "../../../src/store/operations/identity.ts";
 import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { isTimedStep } from "../../../src/store/operations/timed-command.ts";

@@ -15,11 +15,8 @@ import type { Request, RequestId, RequestResult } from "../../../src/client/requ
 import type { WatchOptions } from "../../../src/client/watches/watch.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { expiredLeases } from "../../../src/store/leases/leases.ts";
-import {
-  isReadOperation,
-  type KeyVersion,
-  type Reply,
-} from "../../../src/store/operations/command.ts";
+import type { KeyVersion, Reply } from "../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 

@@ -7,7 +7,7 @@ import { BoatError } from "../../../src/library/errors.ts";
 import { keyCallsOf } from "../../../src/library/key-calls.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { isReadOperation } from "../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 /**

@@ -14,7 +14,6 @@ import type { AdminCommand, AdminOutcome } from "../../../src/protocol/admin-mes
 import type { Message } from "../../../src/raft/message.ts";
 import type { Configuration, Entry, EntryId } from "../../../src/raft/types.ts";
 import {
-  isReadOperation,
   type ListedLease,
   type Operation,
   type Reply,
@@ -23,6 +22,7 @@ import {
   type TxnOperationReply,
   txnRefusals,
 } from "../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { incrementErrors } from "../../../src/store/operations/increment.ts";
 import type {
   ClientRequest,

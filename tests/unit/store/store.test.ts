@@ -7,7 +7,6 @@ import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
   firstLevelLimits,
   getOperation,
-  isReadOperation,
   listAllKeys,
   type Operation,
   putOperation,
@@ -15,6 +14,7 @@ import {
   type StoreCommand,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../harness/properties.ts";
 import { storeDifference } from "../../simulator/checkers/store-checker.ts";

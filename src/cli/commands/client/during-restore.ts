@@ -5,7 +5,7 @@
  */
 import { explainRestore } from "../../../client/restore-mark.ts";
 import type { Outcome } from "../../../connection/connection.ts";
-import { isReadOperation } from "../../../store/operations/command.ts";
+import { isReadOperation } from "../../../store/operations/declarations.ts";
 import { restoringCaller } from "../../../store/operations/identity.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import type { OperationRequest, OperationScope } from "./context.ts";

@@ -31,12 +31,8 @@ import {
   type RequestResult,
 } from "../../../client/request.ts";
 import { type Failed, toFailed } from "../../../connection/connection.ts";
-import {
-  isReadOperation,
-  type Operation,
-  type PutCondition,
-  type Reply,
-} from "../../../store/operations/command.ts";
+import type { Operation, PutCondition, Reply } from "../../../store/operations/command.ts";
+import { isReadOperation } from "../../../store/operations/declarations.ts";
 import type { InvalidOperationReason } from "../../../store/operations/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";

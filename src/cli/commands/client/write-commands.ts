@@ -7,7 +7,7 @@ import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
 import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
-import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
+import { formatRequestId } from "../../../client/request.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
 import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
 import { removalRequests } from "../../../library/queue-requests.ts";
@@ -19,6 +19,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../../store/operations/command.ts";
+import { isAppliedReply } from "../../../store/operations/declarations.ts";
 import { operationToSexp, parseOperation } from "../../../store/operations/sexpr.ts";
 import {
   argument,

@@ -16,12 +16,20 @@ import {
   type AnyTxnStep,
   rejectedStepOf,
   type Transaction,
+  type TxnListStep,
+  type TxnTimedStep,
 } from "../../../transaction.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { joinCompletions } from "./kept-jobs.ts";
 
 /** @internal */
 export type Change = Transaction<AnyTxnStep>;
+
+/**
+ * The steps that any completions can share a batch with, because they only read or because the
+ * store chooses their keys. A new kind of step must be listed here or handled in `#nextBatch`.
+ */
+type StepWithoutOverlap = { readonly get: string } | TxnListStep | TxnTimedStep;
 
 /**
  * @internal Call options for a request without a timeout. The client retries the request until the
@@ -152,6 +160,7 @@ export class Completions {
         if ("put" in step) written.push(step.put);
         else if ("delete" in step) written.push(step.delete);
         else if ("increment" in step) raised.push(step.increment);
+        else step satisfies StepWithoutOverlap;
         if ("value" in step && step.value instanceof Uint8Array) bytes += step.value.length;
       }
       const overlaps =
