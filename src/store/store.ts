@@ -52,6 +52,7 @@ import {
 } from "./keys/keyspace.ts";
 import { measurePrefixes } from "./keys/prefix-sizes.ts";
 import {
+  changeCharges,
   changeQuota,
   refuseAuthor,
   type StoreFull,
@@ -173,7 +174,7 @@ export function setLevel(
 /** Like `setLevel`, but may leave unfinished work in `store.slices`. */
 export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimits): void {
   assert(level >= store.level, "the feature level never decreases");
-  store.level = level;
+  changeCharges(store, { level });
   store.queues.setLevel(level);
   store.levelLimits = limits;
   updateLimits(store);

@@ -113,7 +113,24 @@ export function changeQuota(store: SizedKeys, quota: Capacity): void {
   // raised to at least the old quota.
   if (store.reserveBase !== null && store.quota !== null)
     store.reserveBase = Math.max(store.reserveBase, quotaBytesOf(store.quota));
-  store.quota = quota;
+  changeCharges(store, { quota });
+}
+
+/**
+ * Changes the level or the quota, which both determine how much of the queues' index is charged. If
+ * the same keys then count as more bytes, the reserve moves up by that amount. Otherwise, the new
+ * charges would use up the reserve of a full store, and workers could not drain it.
+ */
+export function changeCharges(
+  store: SizedKeys,
+  change: Pick<SizedKeys, "level"> | Pick<SizedKeys, "quota">,
+): void {
+  const { quota, reserveBase } = store;
+  const before = usedBytes(store);
+  Object.assign(store, change);
+  const growthBytes = usedBytes(store) - before;
+  if (growthBytes <= 0 || reserveBase === null || quota === null) return;
+  store.reserveBase = Math.max(reserveBase, quotaBytesOf(quota)) + growthBytes;
 }
 
 /** The number of bytes by which a write exceeds a quota, and the reply that refuses the write. */

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
 import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
+import { setLevel } from "../../../src/store/store.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 import { createKey, put } from "./session-store.ts";
@@ -96,6 +97,25 @@ test("in a store whose reserve is used up, every job can start and back off with
   }
   expect(bench.store.queues.indexBytes).toBe(charged);
 });
+
+test.each([
+  ["the level is raised", 5, 2 << 20, (bench) => setLevel(bench.store, 6)],
+  ["the memory is reduced to the disk's quota", 6, 1e9, (bench) => setQuota(bench, 2 << 20)],
+])(
+  "a full store keeps its reserve if its groups begin to count because %s",
+  (_, level, memoryBytes, change) => {
+    const bench = new Queue(level);
+    setQuota(bench, memoryBytes, 2 << 20);
+    fillWithGroups((operation) => bench.write(operation));
+    const useReserve = (at) => bench.write(put(`${keys.limit}${at}`, 7000)).kind;
+    expect(useReserve(0)).toBe("written");
+    change(bench);
+    expect(usedBytes(bench.store)).toBeGreaterThan(2.5 * 2 ** 20);
+    // Jobs may use half of the reserve of 256 KiB, and the first write still counts.
+    const kinds = times(30, (at) => useReserve(at + 1));
+    expect(kinds.indexOf("store-full")).toBe(17);
+  },
+);
 
 test("queues do not see each other's groups and jobs", () => {
   const bench = new Queue();
