@@ -44,6 +44,8 @@ export type Fact<Message extends Announcement = Announcement> = {
    * change, as long as there is a member that it has not heard from yet.
    */
   readonly isUrgent: boolean;
+  /** If true, the value depends on the feature level, and is announced as soon as that changes. */
+  readonly followsLevel?: boolean;
   /**
    * Returns the message in which this server announces its own value, or null if it has nothing to
    * announce. `wantsAnswer` is true if this server has not heard from the recipient yet.
@@ -102,6 +104,7 @@ export class FactKeeper {
   readonly #options: FactKeeperOptions;
   readonly #heard = new Map<NodeId, { readonly message: Announcement; readonly at: Millis }>();
   #announceAt: Millis = distantPast;
+  #announcedLevel: FeatureLevel | null = null;
   #configuration: Configuration | null = null;
   #urgentUntil: Millis = distantPast;
   /**
@@ -183,14 +186,15 @@ export class FactKeeper {
    */
   advance(now: Millis): void {
     const { applier, proposer, state } = this.#options;
-    const { levels, isUrgent } = this.#fact;
+    const { levels, isUrgent, followsLevel = false } = this.#fact;
     if (applier.level < levels.announced) return;
     if (isUrgent && state.membership.current !== this.#configuration) {
       this.#configuration = state.membership.current;
       this.#urgentUntil = addMs(now, timing.urgentForMs);
       this.#announceAt = now;
     }
-    if (now >= this.#announceAt) this.#announce(now);
+    const isOutdated = followsLevel && applier.level !== this.#announcedLevel;
+    if (now >= this.#announceAt || isOutdated) this.#announce(now);
     if (this.#fact.precondition !== undefined) return;
     if (!this.#isCheckDue || state.role.kind !== "leader" || applier.level < levels.proposed)
       return;
@@ -203,6 +207,7 @@ export class FactKeeper {
     const others = memberIds(membership.current).filter((id) => id !== settings.me);
     const isUrgent = now < this.#urgentUntil && others.some((id) => !heard.has(id));
     this.#announceAt = addMs(now, isUrgent ? timing.urgentAnnounceMs : timing.announceMs);
+    this.#announcedLevel = this.#options.applier.level;
     const message = this.#fact.announcement(false);
     if (message === null) return;
     for (const id of heard.keys()) if (!others.includes(id)) heard.delete(id);

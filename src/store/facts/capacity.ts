@@ -43,6 +43,9 @@ export function capacityFact(
     kind: "capacity",
     levels: { announced: featureLevel(2), proposed: featureLevel(2) },
     isUrgent: false,
+    // A level can charge more for some keys because it also has a larger quota. Writes that fit at
+    // both levels could be refused until that quota is in the log.
+    followsLevel: true,
     announcement() {
       // While a snapshot loads, the level is unknown, and a guess could lower the quota.
       const level = host.machine()?.store.level;

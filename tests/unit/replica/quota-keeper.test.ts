@@ -4,6 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
+import { featureLevel } from "../../../src/base/ids.ts";
 import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
@@ -93,4 +94,26 @@ test("a cluster at feature level 1 does not enforce a quota, and its status repo
   );
   expect(quotaAfter(1000)).toBeNull();
   expect(clusterSpace(statuses())).toMatchObject({ quotaBytes: 9000, isEnforced: false });
+});
+
+test("the quota of a new feature level follows that level without waiting for the next round", () => {
+  const { cluster, leader, quotaAfter } = startCluster(({ servers }) => {
+    for (const server of servers.values()) {
+      server.changeRelease(featureLevel(5));
+      const get = () => capacity(server.replica?.applier.level === 6 ? 12_000 : 9000);
+      Object.defineProperty(server, "capacity", { get });
+    }
+  });
+  for (const server of cluster.servers.values()) {
+    server.kill();
+    server.changeRelease(featureLevel(6));
+    server.start();
+  }
+  expect(quotaAfter(4000)).toEqual(capacity(9000));
+  const { applier, adminHandler } = leader().replica!;
+  for (let tries = 0; applier.level < 6 && tries < 100; tries++) {
+    adminHandler.handle(cluster.clock.now(), { kind: "upgrade", level: featureLevel(6) });
+    cluster.clock.advance(20);
+  }
+  expect(quotaAfter(150)).toEqual(capacity(12_000));
 });
