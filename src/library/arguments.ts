@@ -183,14 +183,16 @@ export function checkTtl(ttlMs: number | undefined, argument: Argument): number 
   throw fieldError(argument, rule, "ttl-out-of-range");
 }
 
+/** @internal */
+export const delayMsMax = 100 * 365 * 24 * 60 * 60 * 1000;
+
 /**
  * @internal Validates a delay and rounds it up to whole milliseconds. Fractions are common, since
  * callers often compute a delay or add jitter. A negative delay, which `date - Date.now()` can
  * produce, becomes 0.
  */
 export function checkDelay(ms: number, argument: Argument): number {
-  const msMax = 100 * 365 * 24 * 60 * 60 * 1000;
-  if (typeof ms === "number" && ms <= msMax) return Math.max(0, Math.ceil(ms));
+  if (typeof ms === "number" && ms <= delayMsMax) return Math.max(0, Math.ceil(ms));
   throw fieldError(
     argument,
     `a duration in milliseconds of at most 100 years, not ${describeValue(ms)}`,

@@ -3,7 +3,13 @@
  * stored in the job record.
  */
 import { describeValue } from "../../../base/describe-value.ts";
-import { checkArgument, checkDelay, checkFields, checkTimestamp } from "../../arguments.ts";
+import {
+  checkArgument,
+  checkDelay,
+  checkFields,
+  checkTimestamp,
+  delayMsMax,
+} from "../../arguments.ts";
 import { previewJson } from "../../json-value.ts";
 
 /** Marks a PermanentError. Unlike `instanceof`, this works across copies of the library. */
@@ -66,12 +72,13 @@ export class SnoozeError extends Error {
 
 /**
  * @internal Returns the delay that a SnoozeError asks for, or null if `thrown` is any other value.
- * `now` is the current time in Unix milliseconds.
+ * `now` is the current time in Unix milliseconds. A `runAt` often comes from another server, and can
+ * be further away than the longest delay.
  */
 export function snoozeMsOf(thrown: unknown, now: number): number | null {
   const time = read(thrown, snooze) as SnoozeTime | undefined;
   const delayMs = time?.delayMs ?? Number(time?.runAt) - now;
-  return Number.isFinite(delayMs) ? Math.max(0, Math.ceil(delayMs)) : null;
+  return Number.isFinite(delayMs) ? Math.min(Math.max(0, Math.ceil(delayMs)), delayMsMax) : null;
 }
 
 /** The error from one failed attempt of a job. */
