@@ -83,7 +83,7 @@ export async function deleteRange(
   };
   const list = store.pageReader({ revision: 0, isStale: false })<ListOperation>;
   // At feature level 1, the range may be deleted in several parts, each with its own revision. At
-  // higher levels, there is always just one part.
+  // higher levels, this happens only if the deletion would not fit in the nodes' memory.
   const parts = await Array.fromAsync(deleteInParts({ remove, list }, range));
   const deleted = parts.reduce((sum, part) => sum + part.deleted, 0);
   return { header: parts.at(-1)!.header, deleted, prevKvs: parts.flatMap((part) => part.prevKvs) };
