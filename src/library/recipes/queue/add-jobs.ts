@@ -44,7 +44,7 @@ export type AddOptions = JobOptions &
     /**
      * Adds the job in the `failed` state, with this error, instead of running it. Use this option to
      * import failed jobs from another system. Cannot be combined with `delayMs` or `runAt`. The
-     * limits per group do not reject such a job.
+     * limits per group do not reject such a job. Requires feature level 3.
      */
     readonly failedWith?: { readonly message: string; readonly stack?: string | undefined };
   };

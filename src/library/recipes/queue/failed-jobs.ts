@@ -18,9 +18,12 @@ import {
   deleteId,
   enqueueAgain,
   type JobRecord,
+  needsLevel3,
+  needsLevel4,
   type Producer,
   type QueueKeys,
 } from "./jobs.ts";
+import { explainFullStore } from "./queue-groups.ts";
 
 /** A job that has failed and will not be retried automatically. */
 export type FailedJob<Data = unknown> = {
@@ -102,7 +105,14 @@ export async function addFailedJob(
     { put: keys.id + id, value: "", ...expiry },
   ];
   const isNew = [keys.id, keys.failed].map((prefix) => ({ key: prefix + id, exists: false }));
-  return (await host.root.txn({ if: isNew, do: steps }, options)).succeeded;
+  // Require the feature level that a retry of the job will need.
+  const guard = fields.group === undefined ? needsLevel3(keys) : needsLevel4(keys);
+  try {
+    return (await host.root.txn({ if: isNew, do: steps, else: [guard] }, options)).succeeded;
+  } catch (error) {
+    await explainFullStore(host, keys, error);
+    throw error;
+  }
 }
 
 type Action = "retry" | "delete";

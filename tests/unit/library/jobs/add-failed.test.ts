@@ -1,7 +1,7 @@
 /** Tests the `failedWith` option of `add`, which imports a job that failed in another system. */
 import { expect, test } from "bun:test";
 import { errorOf, useBench } from "../recipe-support.ts";
-import { collect, none } from "./support.ts";
+import { atLevel, collect, none } from "./support.ts";
 
 const t = useBench();
 const failedWith = { message: "it broke", stack: "at there" };
@@ -53,4 +53,24 @@ test("`failedWith` must be an object, and cannot be combined with a start time",
   ])
     expect(await errorOf(queue.add(1, options))).toMatchObject({ code: "invalid-argument" });
   expect(await queue.counts()).toEqual(none);
+});
+
+test("a full quota rejects the job, and the error names the queue that fills it", async () => {
+  const secret = await t.boat.createKey("app", { write: "queue/q/", quotaBytes: 100_000 });
+  const queue = (await t.cluster.connect({ secret })).queue("q");
+  const add = () => queue.add("x".repeat(40_000), { failedWith });
+  await Promise.all([add(), add()]);
+  expect(await errorOf(add())).toMatchObject({
+    code: "store-full",
+    message: expect.stringContaining('Queue "q" uses'),
+  });
+  expect(await queue.counts()).toEqual({ ...none, failed: 2 });
+});
+
+test("a job with a group is rejected at a feature level at which it could not be retried", async () => {
+  await t.restart(atLevel(3));
+  const queue = t.boat.queue("q");
+  const { code } = await errorOf(queue.add(1, { group: "g" }));
+  expect(await errorOf(queue.add(1, { group: "g", failedWith }))).toMatchObject({ code });
+  expect((await queue.add(1, { failedWith })).added).toBe(true);
 });
