@@ -12,7 +12,12 @@ import { BackupSource } from "../../../src/backup/source.ts";
 import { formatBytes } from "../../../src/base/byte-size.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import * as spaces from "../../../src/client/status/cluster-space.ts";
-import { itemBytes } from "../../../src/store/operations/limits.ts";
+import {
+  attachedKeyBytes,
+  itemBytes,
+  itemBytesAt,
+  leaseBytes,
+} from "../../../src/store/operations/limits.ts";
 
 const version = (key, value = "v", fields = {}) => ({
   key,
@@ -296,6 +301,40 @@ test("the quota check counts keys, TTLs and leases, minus the keys that are repl
   const warned = [`the restore does not fit: ${reason}`];
   expect(await within(5, { level: 1 })).toMatchObject({ warned });
   expect(await within(5, {}, { dryRun() {} })).toMatchObject({ warned });
+});
+
+test("at level 6, the quota check subtracts what the replaced keys of a lease cost", async () => {
+  const current = [version("c", "v", { lease: 8 })];
+  const usedBytes = itemBytesAt(6)(1, 1) + attachedKeyBytes(1) + leaseBytes;
+  const saved = [version("a", "v".repeat(1000))];
+  const needed = itemBytesAt(6)(1, 1000);
+  const codeWithin = async (bytes) => {
+    const space = { usedBytes, quotaBytes: bytes, quota: { memoryBytes: bytes, diskBytes: bytes } };
+    return (await restore({ saved, current, space, level: 6 }, overwrites)).error?.code;
+  };
+  expect([await codeWithin(needed - 1), await codeWithin(needed)]).toEqual([
+    "store-full",
+    undefined,
+  ]);
+});
+
+test("at level 6, the quota check counts on the index that dropping the data of jobs frees", async () => {
+  const mib = 1 << 20;
+  const breakdown = {
+    storedBytes: 10 * mib,
+    indexBytes: 4 * mib,
+    droppableBytes: 8 * mib,
+    droppableIndexBytes: 2 * mib,
+  };
+  const codeWithin = async (bytes) => {
+    const space = { breakdown, quotaBytes: bytes, quota: { memoryBytes: bytes, diskBytes: bytes } };
+    return (await restore({ space, level: 6 }, { prefix: "a" })).error?.code;
+  };
+  // Without any data, the keys take 2 MiB, and 1 MiB of the index is charged.
+  expect([await codeWithin(3 * mib), await codeWithin(3.5 * mib)]).toEqual([
+    "store-full",
+    undefined,
+  ]);
 });
 
 test("a failed restore reports how many keys were written and how to continue", async () => {
