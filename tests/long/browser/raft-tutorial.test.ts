@@ -59,6 +59,7 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     });
     await newLeader.waitFor();
     await see(".cluster-events li", /It campaigned after [\d.]+ s without a message from node 1/);
+    await see(".part-names li", "pre-vote");
     await runNextCommand();
     await click("Resume node 1", "cluster resume 1");
     await see('.node-row[data-node="1"]', "follows node");
@@ -84,7 +85,7 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     await runNextCommand();
     await newLeader.waitFor();
     await see(".cluster-events li", "Node 1 steps down: no quorum");
-    await see('.node-row[data-node="1"]', "requesting pre-votes");
+    await row(1).getByRole("timer").waitFor();
     await runNextCommand();
     await click("Rejoin node 1", "cluster heal");
     await row(1).locator("del").first().waitFor();
