@@ -1,7 +1,7 @@
 /** Connects the web UI to a real cluster through a node's HTTP server (gateway/server.ts). */
 
 import { errorMessage } from "../../base/error.ts";
-import { noStore } from "../../base/ids.ts";
+import { noStore, type StoreId } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
@@ -13,7 +13,7 @@ import { putOperation, type ReadOperation, type Reply } from "../../store/operat
 import { type Rights, rightsOf } from "../../store/operations/rights.ts";
 import { toKey } from "../format.ts";
 import { expectReply } from "../model/reader.ts";
-import { Recording } from "../model/recording.ts";
+import { messagesAt, Recording } from "../model/recording.ts";
 import {
   type ClusterSource,
   type Control,
@@ -43,6 +43,12 @@ const observing = { pauseMs: 500, responseMs: 2000 } as const;
  */
 const leaderMs = 2000;
 const staleMs = 3000;
+
+/** Returns the ID of the node's store if the node is a leader, and `noStore` otherwise. */
+function storeLedBy(message: FeedMessage): StoreId {
+  const status = statusOf(message);
+  return (status?.role === "leader" ? status.identity?.id : null) ?? noStore;
+}
 
 export class LiveCluster implements ClusterSource {
   recording = new Recording();
@@ -96,12 +102,16 @@ export class LiveCluster implements ClusterSource {
   #add(message: FeedMessage): void {
     this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
     this.recording.add(message);
-    const status = statusOf(message);
-    const id = (status?.role === "leader" ? status.identity?.id : null) ?? noStore;
+    const id = storeLedBy(message);
     this.#storeId ||= id;
+    if (id === noStore || id === this.#storeId) return;
+    // If the first store still has a leader, the nodes have split into separate clusters. Reloading
+    // would never end, and would hide the diagnosis.
+    const latest = messagesAt(this.recording, Number.POSITIVE_INFINITY);
+    if (latest.some((other) => storeLedBy(other) === this.#storeId)) return;
     // The store has been replaced. The revisions in every view and in the recording refer to the
     // old store, so reload the page.
-    if (id !== noStore && id !== this.#storeId) location.reload();
+    location.reload();
   }
 
   /**

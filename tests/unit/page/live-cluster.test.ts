@@ -60,3 +60,25 @@ test("reads are stale only while the leader is not responding", async () => {
     await time.advance(3000);
   }
 });
+
+test("the page reloads when the store is replaced, but not while two stores have a leader", async () => {
+  let feed: ReadableStreamDefaultController;
+  let reloads = 0;
+  location.reload = () => reloads++;
+  const body = new ReadableStream({ start: (controller) => (feed = controller) });
+  stub(globalThis, "fetch", async () => ({ ok: true, body }));
+  connect();
+  const report = async (node: number, at: number, role: string, id: number) => {
+    const identity = `(identity (id "${id}"))`;
+    const status = `(node ${node} (role ${role}) (term 1) (commit 1) (log (last 1)) ${identity})`;
+    const activity = { events: [], entries: [], status };
+    feed.enqueue(Buffer.from(`${JSON.stringify({ ...feedMessage(node, at), activity })}\n`));
+    await settle();
+  };
+  await report(1, 0, "leader", 1);
+  await report(2, 0, "leader", 2);
+  expect(reloads).toBe(0);
+  await report(1, 500, "follower", 2);
+  await report(2, 500, "leader", 2);
+  expect(reloads).toBe(1);
+});
