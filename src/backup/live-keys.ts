@@ -135,7 +135,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       const shown = [...names].slice(0, shownNamesMax).join(", ");
       const list = names.size > shownNamesMax ? `${shown} and others` : shown;
       const advice =
-        kind === "queue" ? "; to replace a queue, first delete the prefix queue/NAME/:" : "";
+        kind === "queue"
+          ? "; to replace a queue, first delete it with `rusty-boat client queue remove NAME`"
+          : "";
       return `${this.#destination.name} skips ${pluralize(keys, "key")} ${reasons[kind]}: ${list}${advice}`;
     });
   }

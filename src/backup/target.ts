@@ -24,6 +24,7 @@ import { Catalog } from "./catalog.ts";
 import { decrypt, encrypt } from "./encryption/cipher.ts";
 import { missingKeyError } from "./encryption/errors.ts";
 import type { BackupKey } from "./encryption/key-file.ts";
+import { loneMarkName, loneMarkText, parseLoneMarkName } from "./lone-marks.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
 import {
   type Attempts,
@@ -203,6 +204,24 @@ export class BackupTarget {
     this.#guard.exists = true;
   }
 
+  /** Lists the marks of stores that have only run on a single node (lone-marks.ts). */
+  async loneMarks(): Promise<readonly { readonly store: StoreId; readonly name: string }[]> {
+    const list = (attempts: Attempts) => this.#storage.list(attempts);
+    return (await this.#call("list", this.location, list)).flatMap(({ name }) => {
+      const store = parseLoneMarkName(name);
+      return store === null ? [] : { store, name };
+    });
+  }
+
+  writeLoneMark(store: StoreId): Promise<void> {
+    const { key } = this;
+    const text = [encodeUtf8(loneMarkText)];
+    return this.#put(
+      loneMarkName(store, key !== undefined),
+      key === undefined ? text : encrypt(key, text),
+    );
+  }
+
   #put(name: string, chunks: Chunks): Promise<void> {
     const write = (attempts: Attempts) => this.#storage.write(name, chunks, attempts);
     return this.#call("write", this.pathOf(name), write);
@@ -291,6 +310,8 @@ export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array> 
 
 const isBackupFile = (name: string): boolean => parseBackupFileName(name) !== null;
 
+const isListed = (name: string): boolean => isBackupFile(name) || parseLoneMarkName(name) !== null;
+
 const flushDrive = (descriptor: number): Promise<void> =>
   new Promise((onDone, onFailed) => {
     if (systemDriveFlush === null) return onDone();
@@ -308,7 +329,7 @@ export const folderStorage = (folder: string): Storage => ({
     }
   },
   async list() {
-    const files = (await readdir(folder)).filter(isBackupFile).map(async (name) => {
+    const files = (await readdir(folder)).filter(isListed).map(async (name) => {
       try {
         return [{ name, bytes: (await stat(join(folder, name))).size }];
       } catch (error) {

@@ -101,7 +101,7 @@ test("an import or a prefix restore into the same store leaves its locks, queues
   const before = await versions();
   expect(await load(saved)).toEqual([
     'the import skips 3 keys of locks, which belong to running processes: lock "etcd", lock "a", semaphore "b"',
-    'the import skips 2 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
+    'the import skips 2 keys of queues that exist in this store: "q"; to replace a queue, first delete it with `rusty-boat client queue remove NAME`',
     'the import skips 1 key of rate limits that are in use: "r"',
   ]);
   for (const prefix of ["lock/", "semaphore/", "queue/", "rate-limit/"]) {

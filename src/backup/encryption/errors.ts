@@ -23,7 +23,7 @@ export const wrongKeyError = (path: string, keyFile: string): BackupKeyError =>
     reason: `it was not encrypted for any key in ${keyFile}`,
     suggestions: [
       "pass the right key file, or a recovery key, with --backup-key-file",
-      "if you have changed keys, add the old key to the end of the key file",
+      "if you have changed keys, add the old key or a recovery key to the end of the key file",
     ],
     exitCode: exitCodes.usage,
   });

@@ -126,7 +126,7 @@ export async function createKeyFile(path: string, createdAt: string): Promise<st
   } catch (error) {
     const exists = errorCode(error) === "EEXIST";
     throw new OperatorError({
-      code: "secret-unwritable",
+      code: exists ? "file-exists" : "secret-unwritable",
       message: `cannot create the key file ${path}`,
       reason: exists ? "it already exists, and backups may depend on it" : errorMessage(error),
       suggestions: [exists ? "choose another file name" : "check the folder and its permissions"],

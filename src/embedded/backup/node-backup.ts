@@ -14,7 +14,7 @@ import {
   keyFileWarnings,
   readBackupKey,
 } from "../../backup/encryption/key-file.ts";
-import { BackupTarget } from "../../backup/target.ts";
+import { BackupTarget, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
@@ -24,12 +24,14 @@ import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import { callOnAbort } from "../../library/recipes/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
 import { deferred } from "../../platform/deferred.ts";
+import { noIdentity } from "../../store/operations/identity.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
 import type { LogEntry } from "../options.ts";
 import { CheckedStores } from "./checked-stores.ts";
 import { OwnNode } from "./own-node.ts";
 import { restoreIfEmpty } from "./restore-if-empty.ts";
+import { hasSeveralMembers, removeLoneMark } from "./stray-stores.ts";
 
 const timing = {
   /** Interval between checks of whether the node is the leader. */
@@ -119,6 +121,8 @@ export class NodeBackup {
   /** The highest revision that the backups before `#latest` are known to have saved. */
   #savedEarlier: number = noRevision;
   #checkedStore = noStore;
+  /** The store whose lone mark this instance has removed, or has tried to remove. */
+  #grownStore = noStore;
   #hasNodeFailed = false;
   #supervised = Promise.resolve();
   #stopped: Promise<void> | null = null;
@@ -160,7 +164,7 @@ export class NodeBackup {
     }
   }
 
-  async #restore({ cluster, hasPeers }: EmbeddedNode): Promise<void> {
+  async #restore({ cluster, hasPeers, nodes }: EmbeddedNode): Promise<void> {
     const { signal } = this.#stopping;
     const { folder, log } = this.#settings;
     const target = this.#target.with({ signal });
@@ -169,6 +173,7 @@ export class NodeBackup {
       node: this.#node,
       cluster,
       hasPeers,
+      hasPort: nodes.some(({ address }) => address.port !== 0),
       folder,
       checked,
       target,
@@ -187,6 +192,18 @@ export class NodeBackup {
     if (id === noStore) return;
     this.#checkedStore = id;
     this.#checked.add(id);
+  }
+
+  /** Removes a restored store's lone mark (lone-marks.ts) once other nodes have joined it. */
+  #noteGrowth(status: NodeStatus | null): void {
+    const { id, parent } = status?.identity ?? noIdentity;
+    if (parent === noStore || id === this.#grownStore || !hasSeveralMembers(status)) return;
+    this.#grownStore = id;
+    const { signal } = this.#stopping;
+    removeLoneMark(this.#target.with({ signal }), id).catch((error: unknown) => {
+      if (signal.aborted || (error instanceof TargetError && error.isMissing)) return;
+      this.#log("warn", `cannot record that the store has several nodes: ${errorMessage(error)}`);
+    });
   }
 
   /**
@@ -212,6 +229,7 @@ export class NodeBackup {
       const status = await this.#node.status();
       if (this.#settings.restoresIfEmpty && this.#checkedStore === noStore)
         this.#noteChecked(status);
+      this.#noteGrowth(status);
       const hasBecomeLate =
         status !== null && alarm.update(performance.now(), status.backup?.ageMs);
       if (this.#node.isInCharge(status)) {

@@ -13,6 +13,7 @@ import type { Catalog } from "../../backup/catalog.ts";
 import { Destination } from "../../backup/destination.ts";
 import { BackupKeyError } from "../../backup/encryption/errors.ts";
 import { checkKey } from "../../backup/encryption/key-check.ts";
+import { descendantsOf } from "../../backup/lone-marks.ts";
 import { restoreBackup } from "../../backup/restore/restore.ts";
 import { storeWord } from "../../backup/stores.ts";
 import { type BackupTarget, TargetError } from "../../backup/target.ts";
@@ -29,6 +30,13 @@ import type { LogEntry } from "../options.ts";
 import type { CheckedStores } from "./checked-stores.ts";
 import type { OwnNode } from "./own-node.ts";
 import { explainMissingData, findLatestStore, findReplacement } from "./store-check.ts";
+import {
+  findLoneSuccessors,
+  hasSeveralMembers,
+  loneSuccessorsMessage,
+  markAsLone,
+  moveAsideAdvice,
+} from "./stray-stores.ts";
 
 const timing = {
   pollMs: 100,
@@ -65,6 +73,7 @@ type Context = {
   readonly node: OwnNode;
   readonly cluster: number;
   readonly hasPeers: boolean;
+  readonly hasPort: boolean;
   readonly folder: string;
   readonly checked: CheckedStores;
   readonly target: BackupTarget;
@@ -84,9 +93,14 @@ type StoreState =
   | { readonly kind: "marked"; readonly source: StoreId | undefined }
   /**
    * The store is not the one that was backed up, and it is not empty. `keys` holds its first few
-   * keys.
+   * keys. `successors` holds the stores in the backup that were restored from it.
    */
-  | { readonly kind: "stray"; readonly lack: string; readonly keys: readonly string[] };
+  | {
+      readonly kind: "stray";
+      readonly lack: string;
+      readonly keys: readonly string[];
+      readonly successors: readonly Catalog[];
+    };
 
 export async function restoreIfEmpty(context: Context): Promise<void> {
   const { node, signal, log } = context;
@@ -117,7 +131,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
       case "empty":
       case "marked":
         if (!node.isInCharge(status) && now <= progress.at + timing.takeoverMs) break;
-        if (await restore(context, state)) return;
+        if (await restore(context, state)) return await examiner.markIfLone();
         examiner.forgetTarget();
         break;
       default:
@@ -152,9 +166,23 @@ class Examiner {
     this.#listing = null;
   }
 
+  /** Marks the store that has just been restored if it could be a stray (lone-marks.ts). */
+  async markIfLone(): Promise<void> {
+    const { hasPeers, hasPort, target, signal, log } = this.#context;
+    if (hasPeers || !hasPort) return;
+    try {
+      await markAsLone(target, (await this.#store.source.identity()).id);
+    } catch (error) {
+      signal.throwIfAborted();
+      if (!(error instanceof OperatorError)) throw error;
+      const message = `backup: cannot record that a single node restored the store: ${error.message}`;
+      log({ level: "warn", message });
+    }
+  }
+
   async examine(status: NodeStatus | null): Promise<StoreState> {
     try {
-      return await this.#examineWithLeader();
+      return await this.#examineWithLeader(status);
     } catch (error) {
       if (!(error instanceof OperatorError)) throw error;
       const unknown = { kind: "unknown", reason: error.details.reason } as const;
@@ -165,27 +193,36 @@ class Examiner {
     }
   }
 
-  async #examineWithLeader(): Promise<StoreState> {
-    const { target } = this.#context;
+  async #examineWithLeader(status: NodeStatus | null): Promise<StoreState> {
+    const { target, log } = this.#context;
     const { source } = this.#store;
     const identity = await source.identity();
     if (identity.restoreMark !== null)
       return { kind: "marked", source: parseRestoreMark(identity.restoreMark)?.store };
     const isUsed = (await source.currentRevision()) > 1;
-    const saved = await this.#listSaved(identity, isUsed);
-    if (saved.length === 0) return this.#withoutBackup(identity, isUsed);
+    const listed = await this.#listSaved(identity, isUsed);
+    if (listed.length === 0) return this.#withoutBackup(identity, isUsed);
+    // The reads above have confirmed a quorum, and a single node cannot supersede such a cluster.
+    const lone = hasSeveralMembers(status)
+      ? await findLoneSuccessors(target, identity.id, listed)
+      : [];
+    const saved = listed.filter((catalog) => !lone.includes(catalog));
     const cluster = this.#context.cluster;
     const lack = isUsed
       ? await explainMissingData({ source, target, identity, cluster }, saved)
       : "the folder has a new store";
-    if (lack === null) return { kind: "ready" };
+    if (lack === null) {
+      if (lone.length > 0) log({ level: "error", message: loneSuccessorsMessage(target, lone) });
+      return { kind: "ready" };
+    }
     const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
     const { id, restoreMark } = await source.identity();
     if (id !== identity.id || restoreMark !== null)
       return { kind: "unknown", reason: "another instance is restoring the store" };
-    if (page.items.length > 0)
-      return { kind: "stray", lack, keys: page.items.map(({ key }) => key) };
-    return { kind: "empty", source: (await findLatestStore(target, saved))?.owner.id, isUsed };
+    const keys = page.items.map(({ key }) => key);
+    if (keys.length > 0)
+      return { kind: "stray", lack, keys, successors: descendantsOf(id, listed) };
+    return { kind: "empty", source: (await findLatestStore(target, listed))?.owner.id, isUsed };
   }
 
   /**
@@ -257,15 +294,17 @@ class Examiner {
 
 function strayStoreError(
   { folder, target }: Context,
-  { lack, keys }: Extract<StoreState, { kind: "stray" }>,
+  { lack, keys, successors }: Extract<StoreState, { kind: "stray" }>,
 ): OperatorError {
   const named = keys.slice(0, strayKeys.namedMax).map((key) => JSON.stringify(key));
   const more = keys.length > named.length ? " and more" : "";
+  const keepStore = `if this folder has the data to keep, and the later store was restored by mistake, stop its nodes and ${moveAsideAdvice(target, successors)}`;
   return new OperatorError({
     code: "backup-of-other-store",
     message: `${folder} is missing data from the backup in ${target.location}`,
     reason: `${lack}. A restore would delete the keys in the folder (${named.join(", ")}${more}), so nothing was changed`,
     suggestions: [
+      ...(successors.length > 0 ? [keepStore] : []),
       `to restore the backup, stop the applications that use the folder and move its node* files elsewhere, or pass an empty folder as \`data\`; \`open\` without \`backup\` can still read the old files`,
       "give every process that opens the folder (including build steps and scripts) the same `backup` and `restoreIfEmpty`, or its own folder",
       "to keep this store instead, pass an empty folder or prefix as `backup`",

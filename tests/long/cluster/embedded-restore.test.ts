@@ -361,6 +361,76 @@ test("three instances restore only once, and the backup follows the leader", asy
   expect(await new BackupTarget(backup).stores()).toHaveLength(2);
 });
 
+/** Starts an application on one node with a port, and grows it to three nodes. */
+async function grownApplication(name: string) {
+  const app = application(name);
+  const basePort = await freePorts();
+  const startNode = (id: number, disk: string, signal?: AbortSignal) =>
+    app.start({
+      signal,
+      id,
+      disk: `${disk}${id}`,
+      listen: `127.0.0.1:${basePort + id}`,
+      join: id === 1 ? undefined : `127.0.0.1:${basePort + 1}`,
+      insecure: true,
+      heartbeatMs: 20,
+      electionMs: 300,
+    });
+  const startOthers = (disk: string, signal?: AbortSignal) =>
+    [2, 3].map((id) => startNode(id, disk, signal));
+  const first = await startNode(1, "old");
+  const boats = [first, ...(await Promise.all(startOthers("old")))];
+  await untilStored(first, (await first.put("order", "paid")).revision);
+  await Promise.all(boats.map((boat) => boat.dispose()));
+  app.problems.length = 0;
+  return { ...app, startNode, startOthers };
+}
+
+test("a first node that restores on its own does not disable the other members, and the advice repairs the backup", async () => {
+  const { start, startNode, startOthers, problems, backup, pathOf } =
+    await grownApplication("lone");
+  await writeAndEnd(startNode(1, "new"));
+  const members = await Promise.all(startOthers("old"));
+  await untilStored(members[0]!, (await members[0]!.put("order", "sent")).revision);
+  const advice = /^error: backup: a single node .* names contain (\w+) out of/m;
+  const [, stray] = advice.exec(problems.join("\n"))!;
+  await expect(start()).rejects.toMatchObject({ code: "several-stores" });
+
+  mkdirSync(pathOf("aside"));
+  for (const name of readdirSync(backup).filter((file) => file.includes(stray!)))
+    renameSync(join(backup, name), join(pathOf("aside"), name));
+  await untilStored(members[0]!, (await members[0]!.put("bill", "due")).revision);
+  await Promise.all(members.map((boat) => boat.dispose()));
+  await using restored = await start();
+  expect(await contentOf(restored)).toBe("bill=due order=sent");
+  // A node without a port cannot be a stray member.
+  expect(readdirSync(backup).join()).not.toContain(".alone");
+  await using saved = await start({ backup: pathOf("aside") });
+  expect(await contentOf(saved)).toBe("order=paid writes=1");
+});
+
+test("the old disks of a cluster are rejected once the store that replaced it has grown", async () => {
+  const { startNode, startOthers, backup } = await grownApplication("regrown");
+  const isMarked = () => readdirSync(backup).some((name) => name.endsWith(".alone"));
+  const first = await startNode(1, "new");
+  expect(isMarked()).toBe(true);
+  const second = await startNode(2, "new");
+  await untilStored(first, (await first.put("order", "sent")).revision);
+  await eventually("the mark is removed", () => !isMarked() || null);
+  await Promise.all([first.dispose(), second.dispose()]);
+  // The first failure leaves the other member without a quorum.
+  const stopping = new AbortController();
+  const openings = startOthers("old", stopping.signal);
+  await expect(Promise.race(openings)).rejects.toMatchObject({
+    ...lacksData,
+    message: expect.stringMatching(
+      /continued with store .*\n {2}- if this folder has the data to keep/,
+    ),
+  });
+  stopping.abort();
+  await Promise.allSettled(openings);
+});
+
 // `70:1` means that 70 s after the instance started, the node's latest backup report is 1 s old.
 test.each([
   ["a start after downtime", "0: 1:180 2:1", ""],

@@ -79,7 +79,10 @@ posixTest(
   async () => {
     expect(statSync(pathOf("a")).mode & 0o777).toBe(0o600);
     const before = textOf("a");
-    expect((await failureOf(createKeyFile(pathOf("a"), ""))).reason).toContain("already exists");
+    expect(await failureOf(createKeyFile(pathOf("a"), ""))).toMatchObject({
+      code: "file-exists",
+      reason: expect.stringContaining("already exists"),
+    });
     expect(textOf("a")).toBe(before);
     const warningsOf = (places) =>
       keyFileWarnings(pathOf("b"), { target: "s3://b", ...places }).join();

@@ -98,7 +98,7 @@ test("a queue whose import mark is from another revision is treated as in use an
   await live.finish();
   expect([live.leftOutKeys, writes]).toEqual([3, []]);
   expect(live.warnings).toEqual([
-    'the import skips 3 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
+    'the import skips 3 keys of queues that exist in this store: "q"; to replace a queue, first delete it with `rusty-boat client queue remove NAME`',
   ]);
 });
 

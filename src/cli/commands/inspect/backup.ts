@@ -6,6 +6,7 @@ import { statSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { type BackupBlock, formatTime, guardFileName } from "../../../backup/backup-file.ts";
 import type { BackupKey } from "../../../backup/encryption/key-file.ts";
+import { parseLoneMarkName } from "../../../backup/lone-marks.ts";
 import { catalogsOf, chooseCatalog } from "../../../backup/stores.ts";
 import {
   decodeStoredFile,
@@ -43,7 +44,9 @@ export async function pathsOfStore(
       .list({})
       .catch(() => []),
   );
-  const names = new Set(paths.map((path) => basename(path)));
+  const names = new Set(
+    paths.map((path) => basename(path)).filter((name) => parseLoneMarkName(name) === null),
+  );
   const catalogs = catalogsOf((await Promise.all(listings)).flat()).filter(({ files }) =>
     files.some(({ name }) => names.has(name)),
   );
