@@ -118,7 +118,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
     let reason = "another instance is restoring the store";
     switch (state.kind) {
       case "ready":
-        return;
+        return await examiner.reportLoneSuccessors(status);
       case "unknown":
         reason = state.reason;
         break;
@@ -180,6 +180,14 @@ class Examiner {
     }
   }
 
+  /** Tells the operator about stray stores, which would mislead or block a later restore. */
+  async reportLoneSuccessors(status: NodeStatus | null): Promise<void> {
+    if (this.#listing === null || !hasSeveralMembers(status)) return;
+    const { target, log } = this.#context;
+    const lone = await findLoneSuccessors(target, this.#listing.store, this.#listing.saved);
+    if (lone.length > 0) log({ level: "error", message: loneSuccessorsMessage(target, lone) });
+  }
+
   async examine(status: NodeStatus | null): Promise<StoreState> {
     try {
       return await this.#examineWithLeader(status);
@@ -194,7 +202,7 @@ class Examiner {
   }
 
   async #examineWithLeader(status: NodeStatus | null): Promise<StoreState> {
-    const { target, log } = this.#context;
+    const { target } = this.#context;
     const { source } = this.#store;
     const identity = await source.identity();
     if (identity.restoreMark !== null)
@@ -211,10 +219,7 @@ class Examiner {
     const lack = isUsed
       ? await explainMissingData({ source, target, identity, cluster }, saved)
       : "the folder has a new store";
-    if (lack === null) {
-      if (lone.length > 0) log({ level: "error", message: loneSuccessorsMessage(target, lone) });
-      return { kind: "ready" };
-    }
+    if (lack === null) return { kind: "ready" };
     const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
     const { id, restoreMark } = await source.identity();
     if (id !== identity.id || restoreMark !== null)
