@@ -100,6 +100,7 @@ test("the feed contains the elections and writes of all nodes since they started
 });
 
 posixTest("a killed gateway is restarted, and the leader and term do not change", async () => {
+  await cluster.leader();
   const before = await cluster.status();
   const pid = await cluster.gatewayPid();
   process.kill(pid, "SIGKILL");

@@ -331,7 +331,10 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await button(page, "Set the limits").click();
     await page.getByText("At most 500 waiting per group").waitFor();
     await page.getByText("At most 1.5 MiB per group").waitFor();
-    await page.locator(".group-table").getByText(/^\d+ KiB$/).waitFor();
+    await page
+      .locator(".group-table")
+      .getByText(/^\d+ KiB$/)
+      .waitFor();
     await button(page, "Pause group").first().click();
     await button(page, "Resume group").waitFor();
     await link("<b>acme").click();

@@ -65,7 +65,7 @@ test("a suspect job is not starved by a large group", async () => {
 });
 
 test.each([{ running: 1 }, { runningPerGroup: 1 }])(
-  "a worker held back by %j sends no requests until a slot frees up",
+  "a worker held back by %j sends no requests until a slot frees up, except for its check once a minute",
   async (limits) => {
     const queue = t.boat.queue("q");
     await queue.setLimits(limits);
@@ -75,7 +75,10 @@ test.each([{ running: 1 }, { runningPerGroup: 1 }])(
     await t.cluster.advance(100);
     const seen = await collect(queue, { ttlMs: 600_000 });
     await t.cluster.advance(100);
-    expect([await requestsOf(() => t.cluster.advance("70s")), seen]).toEqual([[], []]);
+    expect(await requestsOf(() => t.cluster.advance("50s"))).toEqual([]);
+    // The check finds the waiting job, and cannot know that a limit still holds it back.
+    expect(await requestsOf(() => t.cluster.advance("50s"))).toEqual(["list", "txn", "txn"]);
+    expect(seen).toEqual([]);
     first.open();
     await worker.stop();
     await t.cluster.advance(50);

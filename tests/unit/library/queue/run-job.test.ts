@@ -78,7 +78,8 @@ test.each([
   [{}, true, "put result", ""],
   [{}, false, "", ""],
   [{ keepIdMs: 0 }, true, "delete id, put result", "delete id"],
-  [{ keepIdMs: 9 }, true, "put id, schedule done", "schedule done"],
+  // The last attempt replaces the record with a note of the job's finish time.
+  [{ keepIdMs: 9 }, true, "put id, schedule done", "put id, schedule done"],
   [recent, true, "put id, schedule recent", "delete id"],
 ])(
   "in a full store, the completion of %j is retried twice with less data (level 3: %p)",

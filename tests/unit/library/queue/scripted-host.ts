@@ -6,6 +6,7 @@
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
+import { endNoteMark } from "../../../../src/store/operations/job-record.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
 import { formatDue } from "../../../../src/store/operations/timed-command.ts";
 import { createMemoryStore } from "../memory-store.ts";
@@ -56,7 +57,10 @@ export function observe(promise: Promise<unknown>) {
 
 /** Returns a copy of `value` for comparisons, with symbol keys dropped and bytes parsed as JSON. */
 export function readable(value) {
-  if (value instanceof Uint8Array) return JSON.parse(Buffer.from(value).toString());
+  if (value instanceof Uint8Array) {
+    const text = Buffer.from(value).toString();
+    return text.startsWith(endNoteMark) ? text : JSON.parse(text);
+  }
   if (Array.isArray(value)) return value.map(readable);
   if (value?.constructor !== Object) return value;
   return Object.fromEntries(Object.entries(value).map(([name, one]) => [name, readable(one)]));
