@@ -176,8 +176,9 @@ class Run {
     say(`  ${count} fit`);
     this.#rows.push(row("keys or jobs that fit", count));
     await this.#peak("while data is replaced", () => this.#replace(boat));
-    const { leader, term: termAfter } = await boat.status();
-    const follower = (must(leader, "the cluster has a leader") % ids.length) + 1;
+    let status = await boat.status();
+    for (; status.leader === null; status = await boat.status()) await Bun.sleep(300);
+    const follower = (status.leader % ids.length) + 1;
     await this.#peak("with a paused follower, and while that catches up", async () => {
       const child = must(this.#processes.get(follower), "the follower runs");
       child.kill("SIGSTOP");
@@ -204,7 +205,7 @@ class Run {
       await Promise.all(watches.map(({ ready }) => ready));
       await this.#replace(boat);
     });
-    this.#rows.push(row("elections while it is written", `${termAfter - term}`));
+    this.#rows.push(row("elections while it is written", `${status.term - term}`));
   }
 
   #start(id: number): void {
