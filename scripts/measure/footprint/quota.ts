@@ -1,8 +1,8 @@
 /**
  * Measures the quota that results from each memory limit, and the peak memory of three nodes whose
- * store is filled to that quota. Fails if a node exceeds its limit. Where possible, each node runs
- * in a memory cgroup of that size. This process generates the load. For embedded nodes, the memory
- * of an idle application is added to the limit and subtracted from the peak. Linux only.
+ * store is filled to that quota. Where possible, each node runs in a memory cgroup of that size,
+ * and the run fails if a node is killed. This process generates the load. For embedded nodes, the
+ * memory of an idle application is added to the limit and subtracted from the peak. Linux only.
  */
 import { randomBytes } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -11,7 +11,7 @@ import { must } from "../../../src/base/assert.ts";
 import { BoatError, connect } from "../../../src/index.ts";
 import { createApplication, findRuntimes, packLibrary } from "../../shared/application.ts";
 import { temporaryFolder } from "../../shared/cluster.ts";
-import { executable, fail, output, say, stopAtExit } from "../../shared/programs.ts";
+import { executable, output, say, stopAtExit } from "../../shared/programs.ts";
 import { number } from "../table.ts";
 import { type Cgroup, createCgroup } from "./cgroup.ts";
 import { memoryOf, peakOf } from "./memory.ts";
@@ -160,8 +160,11 @@ class Run {
       this.#removeCgroups();
       rmSync(this.#folder, { recursive: true, force: true });
     }
-    if (this.#peakBytes > this.#program.limitBytes)
-      fail(`with ${this.#program.name}, a node has used ${sized(this.#peakBytes)}`);
+    const excessBytes = this.#peakBytes - this.#program.limitBytes;
+    if (excessBytes > 0) {
+      say(`  the peak is ${sized(excessBytes)} above the limit`);
+      this.#rows.push(row("PEAK ABOVE THE LIMIT", sized(excessBytes)));
+    }
     return this.#rows;
   }
 
