@@ -21,7 +21,8 @@ const mib = 2 ** 20;
  */
 const overheads = {
   process: { bytesMin: 152 * mib, baseBytes: 108 * mib },
-  thread: { bytesMin: 67 * mib, baseBytes: 67 * mib },
+  thread: { bytesMin: 62 * mib, baseBytes: 62 * mib },
+  threadOnBun: { bytesMin: 67 * mib, baseBytes: 67 * mib },
 } as const;
 const overheadPerStoreByte = 1 / 5;
 /** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
@@ -89,6 +90,8 @@ export function budgetsFor(machine: {
    * node may add to the application's memory use.
    */
   readonly isEmbedded?: boolean | undefined;
+  /** Whether the runtime is Bun, whose threads need more memory. Defaults to this process's. */
+  readonly isOnBun?: boolean;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
@@ -106,7 +109,8 @@ export function budgetsFor(machine: {
   // `pendingBytes` is counted twice, because the client streams can buffer an equal amount.
   const budgetBytes = poolBytes + 2 * pendingBytes + memoryPerHistoryByte * historyBytes;
   const host = machine.isEmbedded === true ? "thread" : "process";
-  const { bytesMin, baseBytes } = overheads[host];
+  const { isOnBun = process.versions.bun !== undefined } = machine;
+  const { bytesMin, baseBytes } = overheads[host === "thread" && isOnBun ? "threadOnBun" : host];
   const roomBytes = Math.min(
     machine.memoryBytes - budgetBytes - bytesMin,
     (machine.memoryBytes - budgetBytes - baseBytes) / (1 + overheadPerStoreByte),

@@ -187,7 +187,9 @@ export function unboundedDeletionBytesMax(store: SizedKeys): number {
   const { quota, level } = store;
   if (quota === null || level < compactKeysLevel) return Number.POSITIVE_INFINITY;
   const freeBytes = Math.max(0, quota.memoryBytes - storedBytes(store) - store.queues.indexBytes);
-  return freeBytes + Math.max(8 << 20, quota.memoryBytes / 8 + 2 * quota.historyBytes);
+  const { memoryBytes, historyBytes } = quota;
+  // These amounts cover every delete that fitted in a node's memory below `compactKeysLevel`.
+  return freeBytes + Math.max(8 << 20, memoryBytes / 8 + 3 * historyBytes, memoryBytes / 4);
 }
 
 /** Returns the memory for a key's tombstone, its change, and its place in the list of deletions. */

@@ -177,3 +177,10 @@ test.each([
 ])("a node with %d MiB has space for %d typical jobs", (memoryMib, jobs) => {
   expect(budgets(memoryMib).storeBytes / 495).toBeGreaterThan(jobs);
 });
+
+test("the smallest embedded node has a larger quota on Node.js than on Bun", () => {
+  const machine = { memoryBytes: 128 * mib, diskBytes: Infinity, segmentBytesMax: mib };
+  const quotaOn = (isOnBun: boolean) =>
+    budgetsFor({ ...machine, isEmbedded: true, isOnBun }).storeBytes / mib;
+  expect([false, true].map(quotaOn)).toEqual([36, 32]);
+});
