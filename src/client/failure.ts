@@ -18,6 +18,7 @@ import {
   storeLimits,
   type TxnRefusal,
 } from "../store/operations/command.ts";
+import { addedJobBytes } from "../store/operations/indexed-keys.ts";
 import { parseGroup, queueNameOf } from "../store/operations/queue-keys.ts";
 import {
   type InvalidOperationReason,
@@ -375,8 +376,9 @@ export type LocatedReply = Reply & { readonly folder?: string };
 
 /** Converts an unexpected or unsuccessful reply from the store into a `Failure`. */
 export function classifyReply(reply: LocatedReply, operation?: Operation): Failure {
-  const fullGroup = explainFullGroup(reply, operation);
-  if (fullGroup !== null) return { ...errorTable["group-full"], reason: fullGroup };
+  const fullGroup = findFullGroup(reply, operation);
+  if (fullGroup !== null)
+    return { ...errorTable["group-full"], reason: formatFullGroup(fullGroup) };
   const code = "reason" in reply ? reply.reason : reply.kind;
   const rows: Readonly<Record<string, ErrorRow>> = errorTable;
   const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
@@ -387,18 +389,41 @@ export function classifyReply(reply: LocatedReply, operation?: Operation): Failu
   return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
 }
 
+/** A group whose limit has rejected a transaction. The names are regular strings. */
+export type FullGroup = {
+  readonly queue: string;
+  readonly group: string;
+  /** The number and the approximate size of the jobs that the transaction tried to add to it. */
+  readonly jobs: { readonly count: number; readonly bytes: number };
+};
+
 /**
- * Returns an explanation if the reply means that a job's group is full, and null otherwise. The
- * store reports a full group as "out-of-range" so that earlier releases can decode the reply.
+ * Returns the group if the reply means that a job's group is full, and null otherwise. The store
+ * reports a full group as "out-of-range" so that earlier releases can decode the reply.
  */
-function explainFullGroup(reply: Reply, operation: Operation | undefined): string | null {
+export function findFullGroup(reply: Reply, operation: Operation | undefined): FullGroup | null {
   if (reply.kind !== "txn-refused" || reply.reason !== "out-of-range") return null;
-  const step = operation?.kind === "txn" ? operation.success[reply.operationIndex] : operation;
+  const steps =
+    operation?.kind === "txn" ? operation.success.slice(0, reply.operationIndex + 1) : [operation];
+  const step = steps[operation?.kind === "txn" ? reply.operationIndex : 0];
   if (step?.kind !== "schedule" || step.group === undefined) return null;
-  const quote = (name: string): string =>
-    JSON.stringify(decodeUtf8(fromBinaryString(name)) ?? name);
-  return `group ${quote(parseGroup(step.group))} in queue ${quote(queueNameOf(step.prefix) ?? "")} has reached its \`waitingPerGroup\` or \`bytesPerGroup\` limit`;
+  const queue = queueNameOf(step.prefix) ?? "";
+  const jobs = { count: 0, bytes: 0 };
+  for (const one of steps) {
+    if (one?.kind !== "schedule" || one.group !== step.group) continue;
+    if (queueNameOf(one.prefix) !== queue) continue;
+    jobs.count += 1;
+    jobs.bytes += addedJobBytes(one.prefix, step.group, one.value);
+  }
+  const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
+  return { queue: textOf(queue), group: textOf(parseGroup(step.group)), jobs };
 }
+
+export const formatFullGroup = (
+  { queue, group }: Pick<FullGroup, "queue" | "group">,
+  limit: string = "`waitingPerGroup` or `bytesPerGroup` limit",
+): string =>
+  `group ${JSON.stringify(group)} in queue ${JSON.stringify(queue)} has reached its ${limit}`;
 
 /** Advice for a "store-full" reply, keyed by the resource whose limit was reached. */
 const quotaAdvice: Readonly<Record<string, string>> = {

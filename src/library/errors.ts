@@ -7,7 +7,10 @@ import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import {
   classifyReply,
   classifyResult,
+  errorTable,
   type Failure,
+  type FullGroup,
+  findFullGroup,
   type RequestFailure,
 } from "../client/failure.ts";
 import type { RequestResult } from "../client/request.ts";
@@ -367,8 +370,24 @@ const withAdvice = ({ reason, advice }: Failure): string =>
  */
 export function replyError(reply: Reply, operation?: Operation): BoatError {
   const failure = classifyReply(reply, operation);
-  return new BoatError(withAdvice(failure), { code: failure.library, applied: "no" });
+  const error = new BoatError(withAdvice(failure), { code: failure.library, applied: "no" });
+  const fullGroup = findFullGroup(reply, operation);
+  if (fullGroup !== null) fullGroups.set(error, fullGroup);
+  return error;
 }
+
+const fullGroups = new WeakMap<BoatError, FullGroup>();
+
+/** @internal Returns the group of a "group-full" error that `replyError` has created. */
+export const fullGroupOf = (error: unknown): FullGroup | undefined =>
+  error instanceof BoatError ? fullGroups.get(error) : undefined;
+
+/** @internal */
+export const fullGroupError = (reason: string): BoatError =>
+  new BoatError(withAdvice({ ...errorTable["group-full"], reason }), {
+    code: "group-full",
+    applied: "no",
+  });
 
 /**
  * @internal The maximum number of attempts for a call that retries after a concurrent write.

@@ -28,6 +28,7 @@ import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.
 import type { ExpiredReads } from "./expired-reads.ts";
 import type { Host } from "./host.ts";
 import { PendingReads, tooLargeError } from "./pending-reads.ts";
+import { explainFullGroup } from "./queue/full-groups.ts";
 import { findJob } from "./queue/job-lookup.ts";
 import type { StoredJob } from "./queue/job-types.ts";
 import type { QueueKeys } from "./queue/jobs.ts";
@@ -292,7 +293,7 @@ export class Tx {
    */
   async explainRefusal(error: unknown, options: () => CallOptions): Promise<never> {
     if (!(error instanceof BoatError && incrementErrors.some((code) => code === error.code)))
-      throw error;
+      throw await explainFullGroup(this.#host, error);
     for (const write of this.#writes.values()) {
       if (!("increment" in write)) continue;
       const stored = await this.#host.boat.get(write.increment, options());

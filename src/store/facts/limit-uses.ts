@@ -47,7 +47,15 @@ const nameOfPrefix = (prefix: string): string =>
  */
 const fillingShareMin = 0.1;
 
-function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
+/**
+ * `reportedBytes` is the reported usage of the quota that covers `within`. That number leaves out
+ * job data that can be dropped, so the queue's size is capped to agree with it.
+ */
+function describeLargestQueue(
+  store: Store,
+  within: Intervals,
+  reportedBytes: number,
+): TopUser | null {
   const [usage] = largestQueues(store, (prefix) => covers(within, prefixInterval(prefix)), 1);
   if (usage === undefined) return null;
   const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
@@ -58,7 +66,7 @@ function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
   const queue = textOf(usage.queue);
   const { content, remedy } = explainUsage({ ...usage, queue, limits, largest });
   const name = toSafeMessage(`queue ${formatJson(queue)} [${content}]`);
-  return { name, used: totalBytes(usage), remedy };
+  return { name, used: Math.min(totalBytes(usage), reportedBytes), remedy };
 }
 
 /**
@@ -93,7 +101,7 @@ class PrefixSearch {
     if (top === undefined) return null;
     const queue =
       top.prefix === queuesPrefix
-        ? describeLargestQueue(store, [prefixInterval(queuesPrefix)])
+        ? describeLargestQueue(store, [prefixInterval(queuesPrefix)], reportedStoreBytes(store))
         : null;
     return queue ?? { name: nameOfPrefix(top.prefix), used: top.bytes };
   }
@@ -187,7 +195,7 @@ function fullestKeyQuota(store: Store): readonly MeasuredUse[] {
     const used = reportedKeyBytes(store, quota);
     const max = quota.bytes;
     const findTop = (): TopUser => {
-      const queue = describeLargestQueue(store, quota.intervals);
+      const queue = describeLargestQueue(store, quota.intervals, used);
       const isFilling = queue !== null && queue.used >= fillingShareMin * used;
       return { name: nameOfKey(name), used, ...(isFilling ? { queue } : {}) };
     };

@@ -81,3 +81,10 @@ export function parseIndexedKey(
  */
 export const jobBytes = (keyLength: number, valueLength: number): number =>
   256 + keyLength + valueLength;
+
+/** The length of `ready/~RANK-STAMP`, the rest of a job's key besides its prefix and group. */
+const positionLength = 46;
+
+/** Returns the `jobBytes` of the job that a "schedule" step adds. */
+export const addedJobBytes = (prefix: string, group: string, value: Uint8Array): number =>
+  jobBytes(prefix.length + group.length + positionLength, value.length);

@@ -3,7 +3,7 @@
  * above, and `bytesPerGroup` at level 6 and above.
  */
 
-import { jobBytes } from "../operations/indexed-keys.ts";
+import { addedJobBytes } from "../operations/indexed-keys.ts";
 import { RecordFields } from "../operations/job-record.ts";
 import {
   isGroupOfSchedule,
@@ -15,9 +15,6 @@ import {
 import { decodeLimits, type QueueLimits } from "../operations/throttling/queue-limits.ts";
 import type { TimedStep } from "../operations/timed-command.ts";
 import type { QueueView } from "./queue-view.ts";
-
-/** The length of `ready/~RANK-STAMP`, the rest of a job's key besides its prefix and group. */
-const positionLength = 46;
 
 /** Checks the jobs that one transaction adds against the limits of their groups. */
 export class GroupCaps {
@@ -49,7 +46,7 @@ export class GroupCaps {
     const added = this.#added.get(name) ?? { jobs: 0, bytes: 0 };
     this.#added.set(name, added);
     added.jobs += 1;
-    added.bytes += jobBytes(prefix.length + group.length + positionLength, value.length);
+    added.bytes += addedJobBytes(prefix, group, value);
     const { ready = 0, later = 0 } = view.queues.indexOf(queue)?.group(group) ?? {};
     const isTooLong = ready + later + added.jobs > waitingPerGroup;
     const isTooLarge =

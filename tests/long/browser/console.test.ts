@@ -335,6 +335,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       .locator(".group-table")
       .getByText(/^\d+ KiB$/)
       .waitFor();
+    await page.locator(".group-table").getByText("full", { exact: true }).waitFor();
     await button(page, "Pause group").first().click();
     await button(page, "Resume group").waitFor();
     await link("<b>acme").click();

@@ -32,7 +32,7 @@ test("a group that floods a queue can be found, capped, paused and cancelled", a
   await run("pause hooks --group acme");
   const [, first, second] = (await run("groups hooks")).stdout.split("\n");
   expect([first, second.includes("\x1b")]).toEqual([
-    "       3        0        0        0    1.4 KiB  acme  (paused)",
+    "       3        0        0        0    1.4 KiB  acme  (paused, full)",
     false,
   ]);
   expect(JSON.parse((await run("show hooks --group acme --json")).stdout)).toMatchObject({
@@ -61,6 +61,32 @@ test("`limits` sets and removes the size limit for groups, and keeps it when ano
   const [{ bytes }] = await queue.groups();
   expect(JSON.parse((await run("groups hooks --json")).stdout).groups[0].bytes).toBe(bytes);
   expect(JSON.parse((await run("show hooks --group acme --json")).stdout).bytes).toBe(bytes);
+});
+
+test("a full group is marked, and `add` names its limit", async () => {
+  const { queue, run } = await flood();
+  const [{ bytes }] = await queue.groups();
+  const labelsAt = async (bytesPerGroup) => {
+    await queue.setLimits({ waitingPerGroup: 50, bytesPerGroup });
+    return (await run("groups hooks")).stdout.match(/\(.*\)/g);
+  };
+  expect(await labelsAt(2 * bytes)).toBeNull();
+  expect(await labelsAt(bytes + 1)).toEqual(["(nearly full)"]);
+  expect(await labelsAt(bytes)).toEqual(["(full)"]);
+  const limit = "`bytesPerGroup` limit of 1.4 KiB";
+  expect((await run("show hooks --group acme")).stdout).toContain(`full (${limit})`);
+  const { stderr } = await run("add hooks 1 --group acme");
+  expect(stderr.replace(/\s+/g, " ")).toContain(`has reached its ${limit}`);
+});
+
+test("`groups` says where to find the size of a group that has only completed jobs", async () => {
+  const queue = t.boat.queue("hooks");
+  await queue.add(0, { id: "a", group: "acme" });
+  await queue.work(() => {});
+  await queue.result("a");
+  const run = await queueCommands(t);
+  expect((await run("groups hooks")).stderr).toContain("only completed jobs");
+  expect((await run("show hooks --group acme")).stdout).toMatch(/size +[1-9]\d+ bytes/);
 });
 
 test.each(["limits hoks", "limits hoks --running 1"])(

@@ -1,6 +1,7 @@
 /** Tests when the store drops the data of completed jobs, and which jobs lose it. */
 import { expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { reserveBytesOf } from "../../../src/store/operations/limits.ts";
@@ -236,6 +237,19 @@ test("the reported usage counts data that can be dropped only up to three quarte
   quotas["a named key's quota"](bench, 0);
   const { quota } = bench.store.access.byName.get("web");
   expect(reportedKeyBytes(bench.store, quota)).toBe(Math.floor(0.75 * quota.bytes));
+});
+
+test.each([
+  ["bytes", "the store's quota"],
+  ["named-key", "a named key's quota"],
+])("a warning about %s shows no queue that is larger than the usage", (limit, quota) => {
+  const bench = new Queue();
+  for (let at = 1; at <= 20; at++) bench.write(completed("web/a", at));
+  quotas[quota](bench, 0);
+  const uses = new StoreUses().measure(bench.store, null, 0);
+  const { used, findTop } = uses.find((use) => use.limit === limit);
+  const top = findTop();
+  expect(top.queue ?? top).toMatchObject({ name: expect.stringContaining("web/a"), used });
 });
 
 test("a named key can drop the data in a range that another key's quota once split", () => {

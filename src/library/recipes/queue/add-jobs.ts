@@ -14,6 +14,7 @@ import type { JobTrace } from "../../tracing.ts";
 import type { Scheduled } from "../../transaction.ts";
 import { warnOnce } from "../warnings.ts";
 import { addFailedJob } from "./failed-jobs.ts";
+import { explainFullGroup } from "./full-groups.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
 import {
   type CheckedJob,
@@ -194,6 +195,6 @@ async function commitJobs(
     return jobs.map(({ id }, at) => ({ id, added: (results[at] as Scheduled).entries.length > 0 }));
   } catch (error) {
     await explainFullStore(host, keys, error);
-    throw error;
+    throw await explainFullGroup(host, error);
   }
 }

@@ -5,9 +5,12 @@
 
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration } from "../../../base/duration.ts";
+import { quotaWarningShare } from "../../../machine/quota.ts";
 import type { JobError } from "./job-errors.ts";
 import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
+import type { GroupInfo } from "./queue-groups.ts";
+import type { QueueLimits } from "./queue-limits.ts";
 import type { Schedule } from "./schedules.ts";
 
 /** @internal */
@@ -67,6 +70,31 @@ export function describeLimits({ limits = {} }: Pick<QueueSummary, "limits">): s
     parts.push(`${starts} in ${formatDuration(rate.windowMs)}`);
   }
   return parts;
+}
+
+/** @internal Names each limit that rejects a group's new jobs, together with its value. */
+export const groupLimitTexts = {
+  waitingPerGroup: (jobs: number): string => `\`waitingPerGroup\` limit of ${jobs}`,
+  bytesPerGroup: (bytes: number): string => `\`bytesPerGroup\` limit of ${formatBytes(bytes)}`,
+} as const;
+
+/** @internal */
+export type Fullness = { readonly label: "full" | "nearly full"; readonly limit: string };
+
+/**
+ * @internal Returns the limit that a group has reached, if any. `bytesPerGroup` rejects the first
+ * job that does not fit, which usually leaves the group just below it. Such a group is "nearly
+ * full".
+ */
+export function fullnessOf(
+  { waiting, delayed, bytes = 0 }: GroupInfo,
+  { waitingPerGroup = Infinity, bytesPerGroup = Infinity }: QueueLimits,
+): Fullness | undefined {
+  if (waiting + delayed >= waitingPerGroup)
+    return { label: "full", limit: groupLimitTexts.waitingPerGroup(waitingPerGroup) };
+  if (bytes < quotaWarningShare * bytesPerGroup) return undefined;
+  const label = bytes >= bytesPerGroup ? "full" : "nearly full";
+  return { label, limit: groupLimitTexts.bytesPerGroup(bytesPerGroup) };
 }
 
 /**

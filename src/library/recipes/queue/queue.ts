@@ -25,6 +25,7 @@ import {
   resolveJobs,
 } from "./bulk-changes.ts";
 import { type FailedJob, type FailedOptions, failedJobs } from "./failed-jobs.ts";
+import { forgetGroupLimits } from "./full-groups.ts";
 import { cancelJob, rescheduleJob } from "./job-changes.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
 import { getJob } from "./job-lookup.ts";
@@ -238,7 +239,9 @@ export class Queue<Data = unknown, Result = unknown> {
    * with `bytesPerGroup`.
    */
   setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
-    return setLimits(this.#host, this.#keys, limits, options);
+    return setLimits(this.#host, this.#keys, limits, options).then(() =>
+      forgetGroupLimits(this.#host),
+    );
   }
 
   /** Returns the queue's limits, or `{}` if it has none. */

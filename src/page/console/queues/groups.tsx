@@ -6,18 +6,25 @@ import { formatBytes } from "../../../base/byte-size.ts";
 import { ifSupported } from "../../../connection/features.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
 import { pause, resume } from "../../../library/recipes/queue/pauses.ts";
+import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
 import { type GroupInfo, listGroups } from "../../../library/recipes/queue/queue-groups.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { Link, useAction } from "../controls.tsx";
 import { route } from "../route.ts";
-import { canChange, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
+import { canChange, FullLabel, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const groupsMax = 10;
 const columns = ["waiting", "delayed", "running", "failed"] as const;
 
-export function Groups({ queue }: { readonly queue: string }) {
+export function Groups({
+  queue,
+  summary,
+}: {
+  readonly queue: string;
+  readonly summary: QueueSummary;
+}) {
   const loaded = useLoaded(
     (read) =>
       ifSupported(
@@ -57,7 +64,7 @@ export function Groups({ queue }: { readonly queue: string }) {
                 <Link to={{ ...route.value, group: toKey(info.group), name: "" }}>
                   <Name name={toKey(info.group)} />
                 </Link>{" "}
-                <PauseLabel pause={info} />
+                <PauseLabel pause={info} /> <FullLabel info={info} summary={summary} />
               </th>
               {columns.map((state) => (
                 <td key={state}>{formatNumber(info[state])}</td>

@@ -24,7 +24,7 @@ import { navigate, route } from "../route.ts";
 import { BulkActions, doneTexts } from "./bulk-actions.tsx";
 import { GroupPause } from "./groups.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
-import { canChange, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
+import { canChange, FullLabel, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const jobsMax = 20;
 
@@ -100,7 +100,8 @@ export function Jobs({
         <header>
           <h2>
             Group <Name name={place.group} />{" "}
-            {groupInfo === null ? null : <PauseLabel pause={groupInfo} />}
+            {groupInfo === null ? null : <PauseLabel pause={groupInfo} />}{" "}
+            {groupInfo === null ? null : <FullLabel info={groupInfo} summary={summary} />}
           </h2>
           <span class="actions">
             <Link to={{ ...place, group: "" }}>Show all groups</Link>

@@ -10,7 +10,8 @@ import { keyCallsOf } from "../../../library/key-calls.ts";
 import { keysOfQueue, type QueueCalls } from "../../../library/recipes/queue/jobs.ts";
 import type { PauseState } from "../../../library/recipes/queue/pauses.ts";
 import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
-import { labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
+import type { GroupInfo } from "../../../library/recipes/queue/queue-groups.ts";
+import { fullnessOf, labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
@@ -65,6 +66,16 @@ export function PauseLabel({ pause }: { readonly pause: PauseState }) {
   return (
     <span class="queue-label" title={`Until ${formatDateTime(pausedUntil)}`}>
       paused, {formatSpan(Math.max(0, pausedUntil - Date.now()))} left
+    </span>
+  );
+}
+
+/** Label for a group that is at or near one of its limits. Renders nothing for other groups. */
+export function FullLabel(props: { readonly info: GroupInfo; readonly summary: QueueSummary }) {
+  const fullness = fullnessOf(props.info, props.summary.limits ?? {});
+  return fullness === undefined ? null : (
+    <span class="queue-label" title={fullness.limit.replaceAll("`", "")}>
+      {fullness.label}
     </span>
   );
 }

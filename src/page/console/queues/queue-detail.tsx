@@ -111,7 +111,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
       ) : (
         <div class="queue-parts">
           <div class="stack">
-            <Groups queue={name} />
+            <Groups queue={name} summary={summary} />
             <Jobs queue={name} summary={summary} />
           </div>
           <div class="stack">

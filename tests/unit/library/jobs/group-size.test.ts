@@ -51,7 +51,7 @@ test.each(Object.keys(states))("%s jobs count toward their group's size", async 
   ]);
   const error = await errorOf(queue.add(data, { group }));
   expect([error.code, error.applied]).toEqual(["group-full", "no"]);
-  expect(error.message).toContain("`bytesPerGroup`");
+  expect(error.message).toContain("has reached its `bytesPerGroup` limit of 38.1 KiB: ");
   const others = [{ group: "other", delayMs: 1e6 }, { delayMs: 1e6 }];
   for (const one of others) expect(await outcomeOf(queue.add(data, one))).toBe("added");
 
@@ -70,6 +70,43 @@ test("a group may reach its limit exactly, and all jobs of one commit count toge
   expect(await addTwo()).toBe("group-full");
   await queue.setLimits({ bytesPerGroup: 3 * bytes });
   expect(await addTwo()).toBe("added");
+});
+
+test("`group-full` names the limit that was hit, and its current value", async () => {
+  const queue = t.boat.queue("qü");
+  const group = "a~ü";
+  const calls = [
+    () => queue.add(data, { group }),
+    () => queue.addMany([{ data, group }]),
+    () => t.boat.transact((tx) => tx.add(queue, data, { group })),
+  ];
+  await queue.addMany(times(2, () => ({ data: 0, group })));
+  for (const [limits, expected] of [
+    [{ waitingPerGroup: 2 }, "`waitingPerGroup` limit of 2"],
+    [{ bytesPerGroup: 1024 }, "`bytesPerGroup` limit of 1 KiB"],
+    [{ waitingPerGroup: 2, bytesPerGroup: 1e6 }, "`waitingPerGroup` limit of 2"],
+    [{ waitingPerGroup: 3, bytesPerGroup: 10_240 }, "`bytesPerGroup` limit of 10 KiB"],
+  ]) {
+    await queue.setLimits(limits);
+    for (const call of calls)
+      expect((await errorOf(call())).message).toContain(
+        `group "${group}" in queue "qü" has reached its ${expected}: `,
+      );
+  }
+  await queue.setLimits({ waitingPerGroup: 20, bytesPerGroup: 20_000 });
+  const many = queue.addMany(times(19, () => ({ data: 0, group })));
+  expect((await errorOf(many)).message).toContain("`waitingPerGroup` limit of 20");
+});
+
+test("rejected jobs read the limit only once a second", async () => {
+  const other = (await t.cluster.connect()).queue("q");
+  await other.setLimits({ bytesPerGroup: 100 });
+  const reason = async () => (await errorOf(t.boat.queue("q").add(0, { group: "a" }))).message;
+  expect(await reason()).toContain("of 100 bytes");
+  await other.setLimits({ bytesPerGroup: 200 });
+  expect(await reason()).toContain("of 100 bytes");
+  await t.cluster.advance(1100);
+  expect(await reason()).toContain("of 200 bytes");
 });
 
 test("in a full group, a job can still be added again, retried, and finish with a result and further jobs", async () => {

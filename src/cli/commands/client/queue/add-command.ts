@@ -1,9 +1,11 @@
 /** `client queue add`: adds a job to a queue. */
 import { OperatorError } from "../../../../base/error.ts";
+import { GroupLimitReader } from "../../../../library/recipes/queue/full-groups.ts";
 import { type JobOptions, keysOfQueue, newJob } from "../../../../library/recipes/queue/jobs.ts";
 import { describeFillingQueue } from "../../../../library/recipes/queue/queue-groups.ts";
 import type { Scheduled } from "../../../../library/transaction.ts";
 import { systemRandom } from "../../../../platform/system.ts";
+import { jobBytes } from "../../../../store/operations/indexed-keys.ts";
 import {
   argument,
   countIn,
@@ -90,9 +92,16 @@ export const addCommand = command({
     return withKeyCalls(call, async (boat) => {
       const host = { random: systemRandom(), unixMs: Date.now };
       const producer = { host, keys: keysOfQueue(queue), defaults: {} };
-      const { id, step } = newJob(producer, { ...call.args.value, call: "add" }, options);
+      const { id, step, bytes } = newJob(producer, { ...call.args.value, call: "add" }, options);
       const { results } = await boat.txn({ do: [step] }).catch(async (error: unknown) => {
-        if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
+        if (!(error instanceof OperatorError)) throw error;
+        if (error.details.code === "group-full" && group !== undefined) {
+          const jobs = { count: 1, bytes: jobBytes(0, bytes) };
+          const reader = new GroupLimitReader({ root: boat, unixMs: Date.now });
+          const reason = await reader.explain({ queue, group, jobs });
+          throw new OperatorError({ ...error.details, reason });
+        }
+        if (error.details.code !== "store-full") throw error;
         const advice = await describeFillingQueue(boat, producer.keys);
         const reason = error.details.reason + formatAdviceFor(advice, call.args);
         throw new OperatorError({ ...error.details, reason });

@@ -8,10 +8,12 @@ import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-t
 import type { PauseState } from "../../../../library/recipes/queue/pauses.ts";
 import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
 import type { GroupInfo, QueueSpace } from "../../../../library/recipes/queue/queue-groups.ts";
+import type { QueueLimits } from "../../../../library/recipes/queue/queue-limits.ts";
 import {
   describeBlock,
   describeLimits,
   describeOverlap,
+  fullnessOf,
   labelOfError,
 } from "../../../../library/recipes/queue/queue-texts.ts";
 import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
@@ -68,12 +70,22 @@ export function formatPause({ isPaused, pausedUntil }: PauseState): string {
   return pausedUntil === undefined ? "paused" : `paused until ${formatTimestamp(pausedUntil)}`;
 }
 
-export const formatGroup = (group: GroupInfo): string =>
-  formatFields({
+/** Returns a group's name, followed by a note if the group is paused or full. */
+export function labelGroup(group: GroupInfo, limits: QueueLimits): string {
+  const notes = [group.isPaused && formatPause(group), fullnessOf(group, limits)?.label];
+  const text = notes.filter(Boolean).join(", ");
+  return text === "" ? group.group : `${group.group}  (${text})`;
+}
+
+export function formatGroup(group: GroupInfo, limits: QueueLimits): string {
+  const fullness = fullnessOf(group, limits);
+  return formatFields({
     state: formatPause(group),
     ...Object.fromEntries(countNames.map((state) => [state, group[state]])),
     size: group.bytes === undefined ? undefined : formatBytes(group.bytes),
+    space: fullness && `${fullness.label} (${fullness.limit})`,
   });
+}
 
 /** Returns a group for `--json`, with its size even if that property is not enumerable. */
 export const groupJson = (group: GroupInfo): GroupInfo =>

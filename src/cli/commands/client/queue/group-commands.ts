@@ -24,11 +24,15 @@ import {
 } from "../../../args/flag-values.ts";
 import { command } from "../../../command.ts";
 import { clientArgs } from "../context.ts";
-import { countNames, formatCountsLine, formatPause, groupJson } from "./format-jobs.ts";
+import { countNames, formatCountsLine, groupJson, labelGroup } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
 /** The size column is wider than the counts, because of sizes such as "1023 bytes". */
 const sizeCell = (text: string): string => text.padStart(10);
+
+/** Without `bytesPerGroup`, a group that has only completed jobs is not listed. */
+const noListedGroups =
+  "no groups, apart from any that have only completed jobs; `client queue show NAME --group GROUP` shows the size of those";
 
 const groupsCommand = command({
   description: "List the groups in a queue, largest backlog of waiting and delayed jobs first.",
@@ -41,18 +45,21 @@ const groupsCommand = command({
   },
   examples: { "rusty-boat client queue groups hooks": "" },
   run: (call) =>
-    withQueue(call, async ({ root }, keys) => {
+    withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;
-      const groups = await listGroups(root, keys, { limit: call.args.limit });
+      const groups = await listGroups(calls.root, keys, { limit: call.args.limit });
+      const limits = await readLimits(calls, keys, {});
       if (groups.length === 0 && output.format === "text")
-        return await messages.printLine("no groups");
+        return await messages.printLine(
+          limits.bytesPerGroup === undefined ? noListedGroups : "no groups",
+        );
       const rows = groups.map((one) =>
         formatCountsLine(
           [
             ...countNames.map((state) => one[state]),
             sizeCell(one.bytes === undefined ? "-" : formatBytes(one.bytes)),
           ],
-          one.isPaused ? `${one.group}  (${formatPause(one)})` : one.group,
+          labelGroup(one, limits),
         ),
       );
       const heading = formatCountsLine([...countNames, sizeCell("size")], "group");

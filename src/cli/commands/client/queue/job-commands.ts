@@ -12,6 +12,7 @@ import type { QueueCalls, QueueKeys } from "../../../../library/recipes/queue/jo
 import { pause, readPause, resume } from "../../../../library/recipes/queue/pauses.ts";
 import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import { readGroup, readLargestQueue } from "../../../../library/recipes/queue/queue-groups.ts";
+import { readLimits } from "../../../../library/recipes/queue/queue-limits.ts";
 import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
 import { listSuspects } from "../../../../library/recipes/queue/suspects.ts";
 import {
@@ -142,8 +143,9 @@ const showCommand = command({
         });
       if (group !== undefined) {
         const info = await readGroup(calls.root, keys, group, {});
+        const limits = await readLimits(calls, keys, {});
         return await output.print({
-          text: () => formatGroup(info),
+          text: () => formatGroup(info, limits),
           json: () => ({ ok: true, name: queue, ...groupJson(info) }),
         });
       }

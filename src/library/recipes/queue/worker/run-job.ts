@@ -218,12 +218,12 @@ export class JobRun {
     const { abortGraceMs } = settings;
     const taken = this.#taken;
     const reportMs = Math.min(slowHandlerMs, abortGraceMs);
-    const slot = Number.isFinite(abortGraceMs)
-      ? `keeps its slot for at most ${abortGraceMs} ms`
-      : "keeps its slot until it returns";
+    const limit = Number.isFinite(abortGraceMs) ? `for at most ${abortGraceMs} ms` : "until it returns";
+    const outcome =
+      abortGraceMs > reportMs ? `keeps waiting for it ${limit}` : "no longer waits for it";
     const toError = (): BoatError =>
       new BoatError(
-        `its handler did not return within ${reportMs} ms of the abort signal, and ${slot} (\`abortGraceMs\`)`,
+        `its handler did not return within ${reportMs} ms of the abort signal; the worker ${outcome} (\`abortGraceMs\`)`,
         { code: taken.loss === "cancelled" ? "job-cancelled" : "job-lost", applied: "no" },
       );
     const cancelReport = callAfter(host, reportMs, () => {
