@@ -218,7 +218,9 @@ export class JobRun {
     const { abortGraceMs } = settings;
     const taken = this.#taken;
     const reportMs = Math.min(slowHandlerMs, abortGraceMs);
-    const limit = Number.isFinite(abortGraceMs) ? `for at most ${abortGraceMs} ms` : "until it returns";
+    const limit = Number.isFinite(abortGraceMs)
+      ? `for at most ${abortGraceMs} ms`
+      : "until it returns";
     const outcome =
       abortGraceMs > reportMs ? `keeps waiting for it ${limit}` : "no longer waits for it";
     const toError = (): BoatError =>
