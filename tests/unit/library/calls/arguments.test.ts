@@ -201,7 +201,10 @@ test.each([
     [{ list: {} }, "list, limit"],
     [{ increment: "k" }, "increment, by, ttlMs, expiresAt"],
     [{ admit: "k" }, "admit, limit, windowMs, cost, mode"],
-    [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects"],
+    [
+      take,
+      "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects, needsLevel6",
+    ],
     [schedule, "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group"],
   ].map(([one, fields]) => ["txn", () => step({ ...one, ...x }), "`do[0]`", fields]),
 ])("%s rejects an unknown field and lists the valid ones (%#)", (name, call, what, fields) =>

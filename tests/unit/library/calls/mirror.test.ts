@@ -43,7 +43,7 @@ function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.r
   return { host, timers, watches };
 }
 
-test("a mirror reloads immediately after a gap in its watch, and one second after any other error", async () => {
+test("a mirror reloads immediately after a gap in its watch, and backs off from one second after any other error", async () => {
   const [denied, gap] = [failure("denied"), failure("compacted")];
   const same = { a: "1", b: "2" };
   const { host, timers, watches } = mirrorHost([{ a: "1", b: "1" }, same, same, gap, same]);
@@ -58,10 +58,10 @@ test("a mirror reloads immediately after a gap in its watch, and one second afte
   expect(await after(() => watches[0].reject(failure("replaced")))).toEqual([null, true, []]);
   expect(await after(() => watches[1].reject(gap))).toEqual([null, true, []]);
   expect(await after(() => watches[2].reject(denied))).toEqual([denied, false, [1000]]);
-  expect(await after(timers.pop().fire)).toEqual([gap, false, [1000]]);
+  expect(await after(timers.pop().fire)).toEqual([gap, false, [1250]]);
   expect(await after(timers.pop().fire)).toEqual([null, true, []]);
   mirror.close();
-  expect(await after(() => watches[3].reject(denied))).toEqual([null, false, [1000]]);
+  expect(await after(() => watches[3].reject(denied))).toEqual([null, false, []]);
   expect(updates).toEqual([["put b"]]);
 });
 

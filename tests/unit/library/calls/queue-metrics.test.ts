@@ -24,6 +24,7 @@ function play({ count = 1, next = null, failures = 0 } = {}) {
     Number(name) < failures ? Promise.reject(new Error()) : { limits: { running: 1 } },
   );
   stub(admin, "readTotals", async () => ({}));
+  stub(admin, "readCrashes", async () => 0);
   const metrics = new QueueMetrics(
     { count: async ({ prefix }) => Number(prefix.startsWith("queue/0/")) },
     clock,
