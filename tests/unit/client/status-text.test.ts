@@ -174,7 +174,7 @@ test.each([
     const target = { ...at(id, 1), pid: 9 };
     const found =
       error === null
-        ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith() }
+        ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith(), cluster: 0xab }
         : { status: null };
     expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
   },
