@@ -267,6 +267,8 @@ describe("the health and metrics endpoints", () => {
   test("distinguish a member without a leader from a member that is down", async () => {
     await using etcd = await servedEtcd({ nodes: 3, node: 1 });
     const ask = (path: string) => seen(etcd.get(path));
+    // Let node 1 apply the new cluster's feature level first, even if it is a follower.
+    await etcd.cluster.advance("1s");
     for (const node of [2, 3]) etcd.cluster.kill(node);
     await etcd.cluster.advance("5s");
     expect(await ask("/health")).toEqual([
