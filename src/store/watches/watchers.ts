@@ -56,10 +56,10 @@ import { WatcherScans } from "./watcher-scans.ts";
  * work per replica turn. `isFull` is false if the batch ended because no revisions were left or the
  * send window was used up.
  */
+type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
+
 /** Approximate memory used by a filter, on top of its key. Packed filters use much less. */
 const filterOverheadBytes = 100;
-
-type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
 type Host = ServiceHost<{
   readonly pacing: { serviceBytes?: number };
@@ -445,6 +445,7 @@ export class WatcherGroup implements MachineService {
     this.#scans?.release([]);
     this.#scans = null;
     this.#host.machine().pacing.serviceBytes = 0;
+    this.#used = { changes: 0, bytes: 0, batches: 0 };
     this.#limitReachedAt = null;
   }
 }

@@ -9,6 +9,10 @@ import { pathToFileURL } from "node:url";
 import { buildPage } from "../../../scripts/build/pages.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
+/** Returns the text of the nodes without their election timers, which change with each report. */
+const nodesText = async (page) =>
+  (await page.locator(".nodes").textContent()).replaceAll(/election timer[\d.]+ s/g, "");
+
 describe.skipIf(lacksChromium())("the simulator's web UI", () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-page-"));
   const file = join(folder, "simulator.html");
@@ -51,10 +55,10 @@ describe.skipIf(lacksChromium())("the simulator's web UI", () => {
     );
     await page.locator(".playback .run", { hasText: "Pause" }).click();
     await button(page, "Copy link").click();
-    const [text, address] = [await page.locator(".nodes").textContent(), page.url()];
+    const [text, address] = [await nodesText(page), page.url()];
     await page.close();
     const other = await open(new URL(address).hash.slice(1));
-    expect(await other.locator(".nodes").textContent()).toBe(text!);
+    expect(await nodesText(other)).toBe(text);
     await other.close();
   });
 

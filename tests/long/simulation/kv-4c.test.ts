@@ -26,6 +26,8 @@ function putAll(lab: Lab, client: SimClient, count: number): void {
 }
 
 const expectShortLogs = (lab: Lab): void => {
+  // While a leader sends a snapshot, it keeps the entries that follow. Let such a transfer finish.
+  lab.sleep(5000);
   for (const at of lab.all) expect(lab.logLength(at)).toBeLessThanOrEqual(logMax);
   expect(lab.eventCount("snapshot-taken")).toBeGreaterThan(lab.count);
 };

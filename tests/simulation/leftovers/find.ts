@@ -26,10 +26,11 @@ const lasting = names(
   // One entry for each peer or client.
   "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
   "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members Replica.state.role.followers Replica.state.role.votes",
-  "SecureChannels.#channels SecureChannels.#channelCount PlannedStop.#clients PlannedStop.#earlierClients",
+  "ChannelTable.#channels ChannelTable.#addedCount PlannedStop.#clients PlannedStop.#earlierClients",
   // A server that was removed or stays cut off never responds, but the data queued for it is
   // bounded.
-  "AddressMap.#byHost[][].waiting SecureChannels.#channels[].link.waiting SecureChannels.#pendingHandshakes",
+  "AddressMap.#byHost[][].waiting ChannelTable.#channels[].link.waiting",
+  "Initiator.#attempts Initiator.#attempts[].link.waiting Initiator.#attemptsByNonce",
   "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
   "Replica.state.role.followers[].inflight Replica.state.role.followers[].inflightBytes Replica.state.role.followers[].inflight[].bytes",
   // A deposed leader's writes stay pending until the log has an entry at their index.
@@ -39,7 +40,7 @@ const lasting = names(
   "FilterIndex.#byKey FilterIndex.#byKey[] FilterIndex.#byPrefix FilterIndex.#byPrefix[] FilterIndex.#lengths",
   "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",
   // These fields have a bounded size, or describe files.
-  "SecureChannels.#cookieKeys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
+  "Cookies.#keys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
   // One entry for each shared limit, and the last 8,192 registrations.
   "LimitMonitor.#uses LimitMonitor.#searches Registrations.#byName",
   // Ranges that were considered lost but did arrive are dropped only when the stream next sends.
@@ -47,13 +48,15 @@ const lasting = names(
   // Running totals.
   "CongestionControl.#deliveredBytes CongestionControl.#limitedUntilBytes CongestionControl.#round.startBytes",
   "IdentityHandshake.#requestCount Journal.#durableJournalEnd.bytes Journal.#openCount Journal.#recordedCount",
-  "SecureChannels.#channels[].link.channel.sentCount SecureChannels.#channels[].sentCount Watcher.#sentCount",
+  "ChannelTable.#channels[].link.channel.sentCount ChannelTable.#channels[].sentCount Watcher.#sentCount",
+  "AddressMap.#byHost[][].channel.sentCount",
   // Sizes.
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
   "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
   "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
-  "Journal.#closedBytes Journal.historyBytes",
-  "SecureChannels.#channels[].idleRoute.windowBytes SecureChannels.#channels[].link.channel.idleRoute.windowBytes",
+  "Journal.#closedBytes Journal.#closedSegments[].bytes Journal.historyBytes",
+  "AddressMap.#byHost[][].channel.idleRoute.windowBytes",
+  "ChannelTable.#channels[].idleRoute.windowBytes ChannelTable.#channels[].link.channel.idleRoute.windowBytes",
 );
 
 const counterName = /(?:Bytes|Count)$|^#?(?:bytes|count|size)$/;
