@@ -30,12 +30,12 @@ function isValidSyntax({ code }: Example): boolean {
 
 /**
  * Extracts the code examples from the docs and the README. Skips the internals and the generated
- * reference, which contains only signatures.
+ * reference, which contains signatures and examples without their imports.
  */
 export function readExamples(tree: string): Example[] {
   const pages = [...new Bun.Glob("docs/**/*.md").scanSync(tree), "README.md"].sort();
   return pages
-    .filter((page) => !/library\.md|internals/.test(page))
+    .filter((page) => !/reference.library|internals/.test(page))
     .flatMap((page) => {
       const blocks = readFileSync(join(tree, page), "utf8").matchAll(/```[jt]s\n([\s\S]*?)```/g);
       return Array.from(blocks, ([, code = ""], at) => ({

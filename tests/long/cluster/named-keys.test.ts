@@ -83,7 +83,7 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   );
   const setQuota = (size: string) => run("cluster", "key", "quota", "billing", size);
   expect((await setQuota("1KiB")).stdout).toBe(
-    'the key "billing" uses 182 bytes of its quota of 1 KiB\n',
+    'the key "billing" uses 85 bytes of its quota of 1 KiB\n',
   );
   const putLarge = () => asKey("put", "billing/2", "x".repeat(1000));
   expect((await putLarge()).stderr).toContain("rusty-boat cluster key quota NAME SIZE");

@@ -95,9 +95,11 @@ describe.each([...recordings])("the files written by $release", (recording) => {
 
       await step("has the named keys with their rights, and rejects revoked keys", async () => {
         await using boat = await connect({ nodes, secretFile });
-        expect(JSON.parse(JSON.stringify(await boat.namedKeys()))).toMatchObject(
-          recorded.namedKeys,
-        );
+        const namedKeys = JSON.parse(JSON.stringify(await boat.namedKeys()));
+        expect(namedKeys).toMatchObject(recorded.namedKeys.map(({ usedBytes, ...key }) => key));
+        // Level 6 charges less for a key, so everything that fitted into a quota still fits.
+        for (const [at, { usedBytes }] of recorded.namedKeys.entries())
+          if (usedBytes > 0) expect(namedKeys[at].usedBytes).toBeWithin(1, usedBytes + 1);
         for (const part of parts) {
           await using named = await connect({ nodes, secret: recorded.secrets[`${part}-key`] });
           await named.put(`${part}/by-key`, "2");
