@@ -5,6 +5,7 @@
  */
 
 import { availableParallelism } from "node:os";
+import { join } from "node:path";
 import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import {
@@ -101,12 +102,19 @@ const longProcesses: Suite = {
   environment: shortProcessEnvironment,
 };
 
+/** Records the duration of each test file if `TEST_TIMINGS_FOLDER` is set. */
+function timingFlags(name: string): readonly string[] {
+  const folder = process.env["TEST_TIMINGS_FOLDER"];
+  if (folder === undefined) return [];
+  return ["--update-timings", `--timings=${join(folder, `${name.replaceAll(/\W+/g, "-")}.json`)}`];
+}
+
 const results: string[] = [];
 
 async function run({ name, args, environment }: Suite): Promise<void> {
   say(`${name}: running …`);
   const began = performance.now();
-  const common = ["--only-failures", "--timeout=600000"];
+  const common = ["--only-failures", "--timeout=600000", ...timingFlags(name)];
   const child = Bun.spawn([process.execPath, "test", ...common, ...args], {
     cwd: root,
     stdio: ["ignore", "inherit", "inherit"],

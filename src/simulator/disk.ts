@@ -589,6 +589,8 @@ export class SimFile {
   rewriteTail(offset: number, bytes: Uint8Array): void {
     assert(offset + bytes.length === this.size, "the bytes reach the end of the file");
     if (!bytesEqual(bytes, this.read(offset, bytes.length))) this.overwrite(offset, bytes);
+    // If a full disk cut an append short, preallocated zeros may have completed its last record.
+    this.#end = this.size;
     if (offset > this.#lostWriteFrom) return;
     this.#dirtyFrom = Math.min(this.#dirtyFrom, this.#lostWriteFrom);
     this.#lostWriteFrom = Number.POSITIVE_INFINITY;

@@ -123,6 +123,10 @@ const regressionSeeds = [
     seed: 902001109,
     was: "the real-time checker missed an entry that a leader appended in the same turn in which it stepped down",
   },
+  {
+    seed: 88201013,
+    was: "the simulated disk did not expect preallocated zeros to complete a record that was cut short",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {
