@@ -68,7 +68,8 @@ const ignore = (...folders: readonly string[]): string[] =>
 
 const quick: Suite = {
   name: "quick",
-  args: [...inProcess, ...ignore("cluster", "long")],
+  // The long tier runs the public suite, in every setup.
+  args: [...inProcess, ...ignore("cluster", "long", "public")],
   environment: shortRunEnvironment,
 };
 

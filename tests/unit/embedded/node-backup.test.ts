@@ -55,7 +55,8 @@ function instance(status = leader) {
   });
   const { promise: failed, resolve: fail } = Promise.withResolvers();
   const makesBackup = () => state.makesBackup;
-  const node = { nodes: [{ id: 2 }], cluster: 7, hasPeers: true, failed, makesBackup };
+  const own = { id: 2, address: { host: "127.0.0.1", port: 7102 } };
+  const node = { nodes: [own], cluster: 7, hasPeers: true, failed, makesBackup };
   const log = ({ level, message }) => state.lines.push(`${level} ${message}`);
   const settings = { folder: "/data", location: "/backup", keepMs: 1000, log };
   return Object.assign(state, {

@@ -3,12 +3,12 @@
  * filling a queue.
  */
 import { expect, test } from "bun:test";
-import { formatMetrics } from "../../../../src/client/status/metrics.ts";
-import { PermanentError } from "../../../../src/index.ts";
-import type { SimServer } from "../../../../src/simulator/server.ts";
-import { usedBytes } from "../../../../src/store/keys/quota.ts";
-import { errorOf, times, useBench } from "../recipe-support.ts";
-import { atLevel, useWarnings } from "./support.ts";
+import { formatMetrics } from "../../../src/client/status/metrics.ts";
+import { PermanentError } from "../../../src/index.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { errorOf, times, useBench } from "../../unit/library/recipe-support.ts";
+import { atLevel, useWarnings } from "../../unit/library/jobs/support.ts";
 
 const t = useBench();
 useWarnings();

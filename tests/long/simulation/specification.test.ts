@@ -4,19 +4,19 @@
  * missing or TLC cannot be downloaded.
  */
 import { expect, test } from "bun:test";
-import { must } from "../../src/base/assert.ts";
-import { logIndex, nodeId, term } from "../../src/base/ids.ts";
-import { zeroEntryId } from "../../src/raft/log.ts";
-import type { Message } from "../../src/raft/message.ts";
-import { type RaftInput, step } from "../../src/raft/raft.ts";
-import { defaultRaftTiming, type RaftState, send } from "../../src/raft/state.ts";
-import { lacks } from "../harness/skip.ts";
-import { runSeed } from "../simulator/run.ts";
-import { runOfModel, smallestModel } from "../spec/models.ts";
-import { RaftRecorder, type RaftTrace } from "../spec/raft-recorder.ts";
-import { prepareTlc, runTlc, shortRunFlags } from "../spec/tlc.ts";
-import { checkTraces } from "../spec/traces.ts";
-import { RecordedCluster } from "./recorded-cluster.ts";
+import { must } from "../../../src/base/assert.ts";
+import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
+import { zeroEntryId } from "../../../src/raft/log.ts";
+import type { Message } from "../../../src/raft/message.ts";
+import { type RaftInput, step } from "../../../src/raft/raft.ts";
+import { defaultRaftTiming, type RaftState, send } from "../../../src/raft/state.ts";
+import { lacks } from "../../harness/skip.ts";
+import { runSeed } from "../../simulator/run.ts";
+import { runOfModel, smallestModel } from "../../spec/models.ts";
+import { RaftRecorder, type RaftTrace } from "../../spec/raft-recorder.ts";
+import { prepareTlc, runTlc, shortRunFlags } from "../../spec/tlc.ts";
+import { checkTraces } from "../../spec/traces.ts";
+import { RecordedCluster } from "../../simulation/recorded-cluster.ts";
 
 const tlc = await prepareTlc();
 const specTest = test.skipIf(tlc.kind === "unavailable" && lacks(`TLC (${tlc.reason})`, false));
