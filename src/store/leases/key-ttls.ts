@@ -10,7 +10,7 @@ import type { FeatureLevel, Millis } from "../../base/ids.ts";
 import { momentsLevel } from "../../machine/feature-level.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import type { LeaseId, ListedLease, OwnExpiry } from "../operations/command.ts";
-import { isLockEntry, storeLimits } from "../operations/limits.ts";
+import { attachedKeyBytes, isLockEntry, storeLimits } from "../operations/limits.ts";
 import { covers, type Intervals, keyInterval } from "../operations/rights.ts";
 import { clusterTimeOf, deadlineAt, realTime, type StoreClock } from "../time/clock.ts";
 import { hasLease, type Lease, type Leases, listLeases } from "./leases.ts";
@@ -66,7 +66,10 @@ export function convertLeases({ leases, slices }: Keyspace, clock: StoreClock): 
     leases.byId.delete(id);
     leases.expiryHeap.remove(id);
     leases.ttls.hold(id, { deadline: realTime(clock, deadline), ttlMs });
-    for (const key of keys) leases.ttls.attach(id, key);
+    for (const key of keys) {
+      leases.attachedBytes -= attachedKeyBytes(key.length);
+      leases.ttls.attach(id, key);
+    }
   });
 }
 

@@ -7,8 +7,8 @@ import { formatMetrics } from "../../../src/client/status/metrics.ts";
 import { PermanentError } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { errorOf, times, useBench } from "../../unit/library/recipe-support.ts";
 import { atLevel, useWarnings } from "../../unit/library/jobs/support.ts";
+import { errorOf, times, useBench } from "../../unit/library/recipe-support.ts";
 
 const t = useBench();
 useWarnings();

@@ -11,12 +11,12 @@ import type { Message } from "../../../src/raft/message.ts";
 import { type RaftInput, step } from "../../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftState, send } from "../../../src/raft/state.ts";
 import { lacks } from "../../harness/skip.ts";
+import { RecordedCluster } from "../../simulation/recorded-cluster.ts";
 import { runSeed } from "../../simulator/run.ts";
 import { runOfModel, smallestModel } from "../../spec/models.ts";
 import { RaftRecorder, type RaftTrace } from "../../spec/raft-recorder.ts";
 import { prepareTlc, runTlc, shortRunFlags } from "../../spec/tlc.ts";
 import { checkTraces } from "../../spec/traces.ts";
-import { RecordedCluster } from "../../simulation/recorded-cluster.ts";
 
 const tlc = await prepareTlc();
 const specTest = test.skipIf(tlc.kind === "unavailable" && lacks(`TLC (${tlc.reason})`, false));

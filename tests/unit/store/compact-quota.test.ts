@@ -107,3 +107,11 @@ test("the names of past named keys and users count toward the quota once there a
   bench.restart();
   expect(usedBytes(bench.store)).toBe(160);
 });
+
+test("a key whose lease becomes a TTL when the level is raised is no longer charged as attached", () => {
+  const bench = new SessionStore(featureLevel(2));
+  bench.write(put("key", 5, { expiry: { kind: "ttl", ttlMs: 60_000 } }));
+  bench.machine.setLevel(featureLevel(6));
+  finish(bench);
+  expect(usedBytes(bench.store)).toBe(72 + 3 + 5 + 40);
+});
