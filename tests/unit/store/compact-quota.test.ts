@@ -113,5 +113,7 @@ test("a key whose lease becomes a TTL when the level is raised is no longer char
   bench.write(put("key", 5, { expiry: { kind: "ttl", ttlMs: 60_000 } }));
   bench.machine.setLevel(featureLevel(6));
   finish(bench);
+  bench.apply({ kind: "time", unixMs: 1.8e12, doubtMs: 0 });
+  finish(bench);
   expect(usedBytes(bench.store)).toBe(72 + 3 + 5 + 40);
 });
