@@ -127,6 +127,8 @@ const regressionSeeds = [
     seed: 88201013,
     was: "the simulated disk did not expect preallocated zeros to complete a record that was cut short",
   },
+  { seed: 88300157, was: "a key was still charged for its lease after that had become a TTL" },
+  { seed: 88300515, was: "the simulator expected a single node to read its history segments" },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

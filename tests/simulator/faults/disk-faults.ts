@@ -28,6 +28,7 @@ import {
 import { pick, randomBytes } from "../../../src/simulator/distributions.ts";
 import type { CrashPoint, SimServer } from "../../../src/simulator/server.ts";
 import { activeSegmentName, closedSegmentNames } from "../../../src/storage/file-names.ts";
+import { countHistorySegments } from "../../../src/storage/history-segments.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
 import {
   fileSource,
@@ -36,6 +37,7 @@ import {
   RecordReader,
 } from "../../../src/storage/record-reader.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { findRemainingSegments } from "../../../src/storage/segment-files.ts";
 import { filesOf, recordedEnd } from "../../../src/upgrade/detect-format.ts";
 import { exponential, sample, withFlippedBit } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
@@ -561,7 +563,10 @@ export function corruptRandomRange(
   const active = readActiveSegment(serverDisk);
   if (active === null || active.provenAfterPowerCut === 0) return null;
   const closed = closedSegmentNames(id, disk.list());
-  const name = pick(random, [activeSegmentName(id), ...closed]);
+  // A node does not read its history segments, so damage there would not keep it from starting.
+  const { files } = findRemainingSegments(disk, id);
+  const needed = closed.slice(countHistorySegments(id, files, disk.list()));
+  const name = pick(random, [activeSegmentName(id), ...needed]);
   const isActive = name === activeSegmentName(id);
   const limit = isActive ? active.provenAfterPowerCut : disk.size(name);
   // Closed segments need no protection, because the next segment's header repeats the peers'

@@ -1,7 +1,7 @@
 /**
  * Simulates the operator of a cluster with mixed releases. It upgrades servers, rolls them back,
  * and requests a higher feature level, even before all servers support it. If a server stops
- * because its release is too old, it is upgraded.
+ * because its release is too old, or its peers refuse its handshake, it is upgraded.
  */
 import type { Address } from "../../../src/base/address.ts";
 import type { FeatureLevel } from "../../../src/base/ids.ts";
@@ -33,7 +33,19 @@ export class Upgrader {
         onStop: ({ details }) => {
           if (details.code === "release-too-old") server.changeRelease(latestLevel);
         },
+        onNodeEvent: ({ text }) => {
+          if (text.endsWith("upgrade that node")) world.after(1, () => this.#upgradeRefused());
+        },
       });
+    }
+  }
+
+  /** Upgrades all old servers. The warning about them is rate limited, so it names only one. */
+  #upgradeRefused(): void {
+    const world = this.#world;
+    for (const server of world.servers) {
+      if (server.supportedLevel !== firstLevel || server.replica === null) continue;
+      this.#replaceRelease(server, latestLevel);
     }
   }
 
