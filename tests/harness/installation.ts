@@ -174,6 +174,8 @@ export class UserFolder {
         exit === 0
           ? `${line}\n${normalize(stdout).trimEnd()}`
           : `${line}: ${JSON.stringify(stderr)}`;
+      // In logs that are shown side by side, a follower may not have recorded the last commit.
+      output = output.replaceAll(/(?<= t0\?? )t0\?/g, "t0");
     } while (!pattern.test(output) && performance.now() < deadline);
     expect(output).toMatch(pattern);
   }
