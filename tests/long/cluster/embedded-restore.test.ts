@@ -137,9 +137,10 @@ test("the timeout of `dispose` cuts short a final backup whose target has stoppe
   for (const kind of ["list", "put"]) s3.faults[kind] = Array(100).fill(silence);
   await boat.put("a", "2");
   await boat.dispose({ timeoutMs: 0 });
+  // The message names the store's revision only if the node reports it within 200 ms.
   expect(problems).toEqual([
-    expect.stringContaining(
-      `only revisions up to ${revision} are known to be saved, and the store is at revision ${revision + 1}`,
+    expect.stringMatching(
+      `only revisions up to ${revision} are known to be saved(, and the store is at revision ${revision + 1})?$`,
     ),
   ]);
 });
