@@ -140,7 +140,9 @@ test("the timeout of `dispose` cuts short a final backup whose target has stoppe
   // The message names the store's revision only if the node reports it within 200 ms.
   expect(problems).toEqual([
     expect.stringMatching(
-      `only revisions up to ${revision} are known to be saved(, and the store is at revision ${revision + 1})?$`,
+      new RegExp(
+        `only revisions up to ${revision} are known to be saved(, and the store is at revision ${revision + 1})?$`,
+      ),
     ),
   ]);
 });
