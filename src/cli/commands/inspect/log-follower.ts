@@ -54,7 +54,7 @@ export class LogFollower {
     this.close();
     this.#reopened = log;
     const { inode: previousInode } = this.#active;
-    this.#active = must(log.active, "the path is that of an active segment");
+    this.#active = must(log.active, "the path names an active segment");
     const { position } = this.#reader.end;
     const previous = log.files.findLastIndex(({ path }) => statOrNull(path)?.ino === previousInode);
     if (previous >= 0) {
