@@ -333,7 +333,7 @@ export class Boat {
 
   /**
    * Returns the job queue with this name, which must not contain `/:`. No request is sent; the
-   * queue is created when its first job is added.
+   * queue is created by the first write to it.
    */
   queue<Data = unknown, Result = unknown>(
     name: string,
@@ -344,7 +344,7 @@ export class Boat {
     return new Queue(this.#host, this.#named(name), options);
   }
 
-  /** Returns the names of all queues to which a job has been added. */
+  /** Returns the names of all queues in the store. */
   async queues(options: CallOptions = {}): Promise<string[]> {
     const { root, prefix } = this.#host;
     const names = await queueNames(root, prefix, options);

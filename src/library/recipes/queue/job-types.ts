@@ -40,8 +40,8 @@ export const jobStates: readonly JobState[] = [
 ];
 
 /**
- * A job's timestamps, in Unix milliseconds. `runAt` uses the cluster's clock. The others use the
- * clock of the producer or the worker.
+ * A job's timestamps, in Unix milliseconds. `runAt` uses the cluster's clock. The others usually
+ * use the clock of the producer or the worker.
  */
 export type JobTimes = {
   readonly addedAt?: number;
@@ -57,8 +57,8 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly id: string;
   readonly state: JobState;
   /**
-   * The job's data. Data larger than 16 KiB is dropped when the job completes, and this field is
-   * then undefined.
+   * The job's data. Undefined for a completed job if the data was larger than 16 KiB or was dropped
+   * to make space.
    */
   readonly data: Data;
   readonly priority: number;
@@ -67,18 +67,18 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly attempts: number;
   /**
    * The number of times a worker died or lost its lease while holding the job. Absent if that never
-   * happened.
+   * happened, or if the job has finished.
    */
   readonly crashes?: number;
   /**
-   * The number of times a worker stopped before the job's handler had returned, for example during
-   * a deployment. Interruptions never make a job fail. Absent if there were none.
+   * The number of times a worker stopped before the job's handler had returned. Interruptions never
+   * make a job fail. Absent if there were none, or if the job has finished.
    */
   readonly interruptions?: number;
   readonly times: JobTimes;
   /** The errors from failed attempts, oldest first. */
   readonly errors: readonly JobError[];
-  /** The last value that the handler passed to `progress`. */
+  /** The last value that the handler passed to `progress`. Cleared when the job is requeued. */
   readonly progress?: unknown;
   /** The handler's return value. */
   readonly result?: Result;

@@ -133,7 +133,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Returns the job with this ID, or null if the queue has no such job. A completed job is
-   * available until its `keepIdMs` has passed.
+   * usually available until its `keepIdMs` has passed.
    */
   get(id: string, options: CallOptions = {}): Promise<JobInfo<Data, Result> | null> {
     return getJob(this.#host, this.#keys, id, options) as Promise<JobInfo<Data, Result> | null>;
@@ -284,8 +284,8 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Returns the groups that have jobs or are paused. Groups with the most waiting and delayed jobs
-   * come first.
+   * Returns the groups that are paused or have jobs, largest backlog first. Completed jobs count
+   * only if `bytesPerGroup` is set. Requires feature level 5.
    */
   groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
     return listGroups(this.#host.root, this.#keys, options);

@@ -212,9 +212,9 @@ export class Worker {
    * until `timeoutMs` (default: 10000) elapses or `signal` is aborted.
    *
    * The worker then aborts any jobs that are still running and gives them one more second to
-   * finish. After that second, it puts the unfinished jobs back at the front of the queue and
-   * reports them to `onError`. The call succeeds even if a job cannot be put back. Such a job is
-   * requeued when its lease expires.
+   * return. It requeues those jobs without committing their writes, and reports them to `onError`.
+   * If a job cannot be requeued, the call still succeeds, and the job is requeued when its lease
+   * expires.
    *
    * The handlers of canceled jobs get the same time to return, and are reported if they do not.
    */
