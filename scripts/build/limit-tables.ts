@@ -170,7 +170,7 @@ const tables: Readonly<Record<string, string>> = {
   cluster: limitTable([
     [
       "Members",
-      `${membershipLimits.membersMax}, of which \`--peers\` can list ${nodeLimits.nodesMax}`,
+      `${membershipLimits.membersMax}, with each voter counted twice`,
       "`too-many-members`",
     ],
     ["Node ID", `1 to ${count(idLimits.nodeIdMax)}`, "`bad-value`"],

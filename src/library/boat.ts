@@ -393,7 +393,7 @@ export class Boat {
 
   /**
    * Watches keys for changes. Every change is delivered exactly once and in order, even across node
-   * restarts and leader changes. While no node is reachable, the watch waits instead of failing.
+   * restarts and leader changes. Once started, the watch waits while no node is reachable.
    */
   watch(options: WatchOptions = {}): Watch {
     return this.#watches.watch(options, encodeKey(this.#host.prefix), this.#pin);

@@ -26,7 +26,7 @@ import type { EmbeddedNode } from "./embedded-node.ts";
 import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
 
-/** Options accepted by every call. */
+/** Options accepted by most calls. */
 export type CallOptions = {
   /** Aborts the call. A write that was already sent may still take effect. */
   readonly signal?: AbortSignal;

@@ -40,8 +40,8 @@ export type ConnectOptions = {
    *    ./data.
    * 3. 127.0.0.1:7101.
    *
-   * If RUSTY_BOAT_DATA names a folder that contains no secret, `connect` waits up to 5 seconds for
-   * a cluster to be created there, and then fails.
+   * If RUSTY_BOAT_DATA names a folder that contains no cluster, `connect` waits up to 5 seconds
+   * for one to be created there, and then fails.
    */
   readonly nodes?: string | readonly string[];
   /**

@@ -218,7 +218,7 @@ export const metrics: readonly Metric[] = [
       "etcd_mvcc_db_total_size_in_use_in_bytes",
     ],
     type: "gauge",
-    help: "Size of the store, as counted against the quota.",
+    help: "Size of the store. Job data that can be dropped counts only up to 75 % of the quota.",
     samples: ({ status }) => status.space?.usedBytes ?? [],
   },
   {
@@ -293,7 +293,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],
     type: "gauge",
-    help: "Number of watches that the node is serving.",
+    help: "Number of watch subscriptions on the node.",
     samples: ({ number }) => number("watches", "watchers"),
   },
   {

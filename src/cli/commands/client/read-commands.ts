@@ -280,7 +280,7 @@ async function printCount(
 const versionsMax = 1_000_000;
 
 export const historyCommand = command({
-  description: "Print the previous values of a key, newest first.",
+  description: "Print the versions of a key, newest first.",
   args: {
     key: argument("The key", keyType),
     limit: option("Maximum number of versions", countIn({ min: 1, max: versionsMax }), {

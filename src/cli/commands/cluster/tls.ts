@@ -61,7 +61,7 @@ export const tlsArgs = {
 export const etcdArgs = {
   etcd: option("Serve the etcd API on this address (TCP)", address),
   "etcd-advertise": option(
-    "URLs at which etcd clients reach the server, reported by `member list`. Default: the --etcd address, with the node's host in place of 0.0.0.0",
+    "URLs at which etcd clients reach the server, reported by `member list`. Default for a node: its --etcd address, with its host in place of 0.0.0.0",
     clientUrlsType,
   ),
   "etcd-progress-interval": option(
