@@ -41,6 +41,7 @@ import {
   createKeyspace,
   deleteKey,
   deleteKeys,
+  deleteUnboundedRange,
   firstKey,
   getKey,
   type Keyspace,
@@ -57,7 +58,6 @@ import {
   refuseAuthor,
   type StoreFull,
   shortageOfGrowth,
-  unboundedDeletionBytesMax,
 } from "./keys/quota.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
@@ -321,8 +321,12 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     case "delete-range": {
       if (needsIndexUpdate(store, firstKey(operation)))
         return applyAsStep(store, context, operation);
-      const budget = operation.isUnbounded ? { bytes: unboundedDeletionBytesMax(store) } : null;
-      const deleted = keysToDelete(keys, operation, budget);
+      if (operation.isUnbounded) {
+        const count = deleteUnboundedRange(store, operation, revision);
+        if (count === null) return { kind: "range-too-large" };
+        return { kind: "range-deleted", revision: keys.revision, keys: count };
+      }
+      const deleted = keysToDelete(keys, operation, null);
       if (deleted === null) return { kind: "range-too-large" };
       deleteKeys(store, deleted, revision);
       return { kind: "range-deleted", revision: keys.revision, keys: deleted.length };

@@ -4,6 +4,7 @@
  * (apply-plain-put.ts).
  */
 
+import { must } from "../../base/assert.ts";
 import { ownSlice } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
@@ -23,7 +24,12 @@ import { withLeaseTag } from "../operations/lease-tags.ts";
 import { withExpiry } from "../operations/times.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";
-import { deletionBytes, type SizedKeys } from "./quota.ts";
+import {
+  deletionBytes,
+  type SizedKeys,
+  tombstoneBytes,
+  unboundedDeletionBytesMax,
+} from "./quota.ts";
 import { Slices } from "./slices.ts";
 
 export type Keyspace = SizedKeys & { slices: Slices };
@@ -81,6 +87,41 @@ export function deleteKey(store: Keyspace, key: string, revision: Revision): boo
 export function deleteKeys(store: Keyspace, keys: readonly string[], revision: Revision): void {
   if (keys.length > 0) store.keys.advanceTo(revision);
   store.slices.add(keys.length, (at) => deleteKey(store, keys[at]!, revision));
+}
+
+/** Number of keys that `deleteUnboundedRange` lists at a time. */
+const deletionBatchKeys = 256;
+
+/**
+ * Deletes all keys in a range and returns their number. Returns null, and deletes nothing, if their
+ * tombstones would not fit in memory. The keys are listed in batches, because a list of all of them
+ * would need as much memory again.
+ */
+export function deleteUnboundedRange(
+  store: Keyspace,
+  range: KeyRange,
+  revision: Revision,
+): number | null {
+  const { keys } = store;
+  let count = 0;
+  let leftBytes = unboundedDeletionBytesMax(store);
+  for (const key of keys.keysFrom(firstKey(range))) {
+    if (!isInRange(range, key)) break;
+    count += 1;
+    leftBytes -= tombstoneBytes(key.length);
+    if (leftBytes < 0) return null;
+  }
+  if (count > 0) keys.advanceTo(revision);
+  const batch: string[] = [];
+  store.slices.add(count, (at) => {
+    if (at % deletionBatchKeys === 0) {
+      batch.length = 0;
+      for (const key of keys.keysFrom(firstKey(range)))
+        if (batch.push(key) === deletionBatchKeys) break;
+    }
+    deleteKey(store, must(batch[at % deletionBatchKeys], "every counted key exists"), revision);
+  });
+  return count;
 }
 
 /**
@@ -177,7 +218,7 @@ function fillPage(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
-/** The memory that the unbounded deletes of one log entry may still use. */
+/** The memory that the deletes of one unbounded transaction may still use. */
 export type DeletionBudget = { bytes: number };
 
 /**

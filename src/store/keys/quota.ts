@@ -178,7 +178,7 @@ export function refuseAuthor(store: SizedKeys): StoreFull | null {
 }
 
 /**
- * Returns the memory that one entry's unbounded deletes may use (see `deletionBytes`). A deleted
+ * Returns the memory that one entry's unbounded deletes may use (see `tombstoneBytes`). A deleted
  * key stays in memory until its revision is compacted, so deleting a full store of small keys at
  * once would need twice the store's memory. The deletes may use the free part of the quota, and
  * borrow from the node's budgets (node/budgets.ts), which are idle while the entry is applied.
@@ -188,12 +188,17 @@ export function unboundedDeletionBytesMax(store: SizedKeys): number {
   if (quota === null || level < compactKeysLevel) return Number.POSITIVE_INFINITY;
   const freeBytes = Math.max(0, quota.memoryBytes - storedBytes(store) - store.queues.indexBytes);
   const { memoryBytes, historyBytes } = quota;
-  // These amounts cover every delete that fitted in a node's memory below `compactKeysLevel`.
+  // These amounts let one range delete empty any store that fitted below `compactKeysLevel`. They
+  // also cover every transaction that fitted in a node's memory there.
   return freeBytes + Math.max(8 << 20, memoryBytes / 8 + 3 * historyBytes, memoryBytes / 4);
 }
 
-/** Returns the memory for a key's tombstone, its change, and its place in the list of deletions. */
-export const deletionBytes = (keyLength: number): number => 144 + 2 * keyLength;
+/** Returns the memory for a key's tombstone and its change. */
+export const tombstoneBytes = (keyLength: number): number => 96 + keyLength;
+
+/** Returns the memory for deleting a key in a transaction, which also keeps a list of its writes. */
+export const deletionBytes = (keyLength: number): number =>
+  tombstoneBytes(keyLength) + 48 + keyLength;
 
 function overrunOfStore(store: SizedKeys, growthBytes: number): Overrun | null {
   const { quota } = store;

@@ -1,10 +1,16 @@
 /** Tests the charges of feature level 6, and the change to them when the level is raised. */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { budgetsFor } from "../../../src/node/budgets.ts";
+import {
+  tombstoneBytes,
+  unboundedDeletionBytesMax,
+  usedBytes,
+} from "../../../src/store/keys/quota.ts";
 import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
+import { compactKeyOverheadBytes, keyOverheadBytes } from "../../../src/store/operations/limits.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
@@ -76,20 +82,48 @@ test("an unbounded delete is refused if its tombstones would not fit in memory, 
     const bench = new SessionStore(featureLevel(level));
     // Deleting the keys under one prefix needs 6 MB, and a small store may always use 8 MiB.
     for (const prefix of ["a/1/", "a/2/"])
-      for (let at = 0; at < 30; at++) bench.write(put(`${prefix}${at}`.padEnd(100_000), 0));
+      for (let at = 0; at < 60; at++) bench.write(put(`${prefix}${at}`.padEnd(100_000), 0));
     setQuota(bench, usedBytes(bench.store));
     return bench;
   };
-  expect(filled(5).write(deleteAll("a/"))).toMatchObject({ keys: 60 });
+  expect(filled(5).write(deleteAll("a/"))).toMatchObject({ keys: 120 });
   const bench = filled(6);
   const both = { ...batch(deleteAll("a/1/"), deleteAll("a/2/")), isUnbounded: true } as const;
   for (const operation of [deleteAll("a/"), both])
     expect(bench.write(operation)).toEqual({ kind: "range-too-large" });
-  expect(bench.store.keys.size).toBe(60);
-  expect(bench.write(deleteAll("a/1/"))).toMatchObject({ keys: 30 });
+  expect(bench.store.keys.size).toBe(120);
+  expect(bench.write(deleteAll("a/1/"))).toMatchObject({ keys: 60 });
   const roomy = filled(6);
-  setQuota(roomy, 2 * usedBytes(roomy.store));
+  setQuota(roomy, 3 * usedBytes(roomy.store));
   expect(roomy.write(both).kind).toBe("transacted");
+});
+
+test.each([5, 100, 4000])(
+  "one range delete empties a store that level 5 has filled with keys of %d bytes",
+  (keyLength) => {
+    // With this much memory, the two levels have almost the same quota.
+    const machine = { memoryBytes: 2 ** 36, diskBytes: Infinity, segmentBytesMax: 2 ** 26 };
+    const { earlierStoreBytes, storeBytes, historyBytes } = budgetsFor(machine);
+    const count = Math.floor(earlierStoreBytes / (keyOverheadBytes + 2 * keyLength));
+    const { store } = new SessionStore();
+    store.quota = { memoryBytes: storeBytes, diskBytes: storeBytes, historyBytes };
+    const spareBytes =
+      unboundedDeletionBytesMax(store) - count * (compactKeyOverheadBytes + keyLength);
+    expect(count * tombstoneBytes(keyLength)).toBeLessThan(spareBytes);
+  },
+);
+
+test("an unbounded delete of many keys takes one revision, and leaves the keys around its range", () => {
+  const bench = new SessionStore();
+  for (const key of ["a", "b/", "c"]) bench.write(put(key, 0));
+  for (let at = 0; at < 700; at++) bench.write(put(`b/${at}`, 0));
+  bench.store.slices = new Slices(100);
+  const range = { kind: "delete-range", prefix: "b/", from: "b/0", to: "", isUnbounded: true };
+  const before = bench.store.keys.revision;
+  expect(bench.write(range)).toEqual({ kind: "range-deleted", revision: before + 1, keys: 700 });
+  finish(bench);
+  expect([...bench.store.keys.keysFrom("")]).toEqual(["a", "b/", "c"]);
+  expect(bench.write(range)).toEqual({ kind: "range-deleted", revision: before + 1, keys: 0 });
 });
 
 test("the names of past named keys and users count toward the quota once there are 20,000", () => {
