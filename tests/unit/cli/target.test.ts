@@ -138,11 +138,12 @@ test.each(["mistyped", "empty"])(
     const folder = join(data, name);
     if (name === "empty") mkdirSync(folder);
     process.env["RUSTY_BOAT_DATA"] = folder;
-    const flags = { data: folder, dataSource: "--data", nodes: undefined };
+    const flags = { data: folder, dataSource: "--data", nodes: undefined, timeout: 1 };
     const message = expect.stringContaining(`no cluster in ${folder}`);
     const details = { suggestions: ["correct the path in --data", { command: "cluster up" }] };
     await expect(resolveTarget(flags)).rejects.toMatchObject({ message, details });
-    await expect(findTarget({})).rejects.toMatchObject({ code: "unreachable", message });
+    const error = { code: "unreachable", message };
+    await expect(findTarget({ timeoutMs: 1 })).rejects.toMatchObject(error);
     expect((await resolveTarget({ data: folder })).isDefaultAddress).toBe(true);
     expect(format((await resolveTarget({ ...flags, nodes: one })).nodes)).toBe(one);
     expect(format((await findTarget({ nodes: one })).target.nodes)).toBe(one);
