@@ -86,7 +86,6 @@ const pureModules: Record<string, string> = {
  */
 const modulesWithVariables: Record<string, string> = {
   "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
-  "platform/packaged/dgram-socket.ts": "the cached result of a pure function of the host name",
   "platform/libc.ts": "the C library, which is loaded once",
   "store/operations/queue-keys.ts": "the cached result of a pure function, which is read-only",
   "simulator/disk.ts": "inode numbers, which are only compared for equality",

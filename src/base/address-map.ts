@@ -7,31 +7,17 @@ import type { NodeId } from "./ids.ts";
 
 export class AddressMap<Value> {
   readonly #byHost = new Map<string, Map<number, Value>>();
-  /**
-   * A cache of the last lookup. Most lookups hit this cache, because sockets reuse their address
-   * objects and a client mostly talks to one node.
-   */
-  #lastAddress: Address | null = null;
-  #lastNode = 0;
-  #lastValue: Value | undefined;
 
-  get(address: Address, node: NodeId | 0): Value | undefined {
-    if (address !== this.#lastAddress || node !== this.#lastNode) {
-      this.#lastAddress = address;
-      this.#lastNode = node;
-      this.#lastValue = this.#byHost.get(address.host)?.get(keyOf(address.port, node));
-    }
-    return this.#lastValue;
+  get({ host, port }: Address, node: NodeId | 0): Value | undefined {
+    return this.#byHost.get(host)?.get(keyOf(port, node));
   }
 
   set({ host, port }: Address, node: NodeId | 0, value: Value): void {
-    this.#lastAddress = null;
     const values = this.#byHost.get(host) ?? new Map<number, Value>();
     this.#byHost.set(host, values.set(keyOf(port, node), value));
   }
 
   delete({ host, port }: Address, node: NodeId | 0): void {
-    this.#lastAddress = null;
     const values = this.#byHost.get(host);
     if (values?.delete(keyOf(port, node)) && values.size === 0) this.#byHost.delete(host);
   }

@@ -242,19 +242,13 @@ class AddressCache {
   static readonly #sizeMax = 4096;
   readonly #known = new Map<string, Map<number, Address>>();
   #size = 0;
-  #last: Address | null = null;
 
   /**
    * Returns the cached Address object for a host and port. `host` is in the form that the socket
    * reports, so it may be an IPv4-mapped IPv6 address.
    */
-  intern(host: string, port: number): Address {
-    if (this.#last?.port !== port || this.#last.host !== host)
-      this.#last = this.#find(unmapIpv4(host), port);
-    return this.#last;
-  }
-
-  #find(host: string, port: number): Address {
+  intern(reportedHost: string, port: number): Address {
+    const host = unmapIpv4(reportedHost);
     let ports = this.#known.get(host);
     if (ports === undefined) {
       ports = new Map();

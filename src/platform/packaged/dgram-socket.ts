@@ -29,14 +29,9 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     if (error !== null) refused += 1;
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
-  // Higher layers cache their last address lookup by object identity. To keep those caches
-  // effective, reuse the address object as long as the sender stays the same.
-  let source: Address | null = null;
-  socket.on("message", (bytes, { address, port }) => {
-    if (source?.port !== port || source.host !== address)
-      source = { host: address.replace(/^::ffff:(?=.*\.)/, ""), port };
-    events.onDatagram(source, bytes);
-  });
+  socket.on("message", (bytes, { address, port }) =>
+    events.onDatagram({ host: address.replace(/^::ffff:(?=.*\.)/, ""), port }, bytes),
+  );
   socket.on("error", onError);
   return {
     address: { host: local.host, port: socket.address().port },
@@ -72,16 +67,10 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
  * be lost.
  */
 const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callback) => {
-  if (host !== lastLookup.host) lastLookup = { host, family: isIP(host) };
-  if (lastLookup.family === 0) lookup(host, options, callback);
-  else callback(null, host, lastLookup.family);
+  const family = isIP(host);
+  if (family === 0) lookup(host, options, callback);
+  else callback(null, host, family);
 };
-
-/**
- * Caches the last lookup. The runtime looks up the destination of every datagram, and a client
- * mostly sends to the same node.
- */
-let lastLookup = { host: "", family: 0 };
 
 const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   new Promise((resolve, reject) => {
