@@ -6,8 +6,6 @@
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
  */
-import { must } from "../../base/assert.ts";
-import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
 import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
@@ -55,24 +53,12 @@ export const defaultCostRule: CostRule = {
  */
 const smallStateBytesMax = 64 << 20;
 
-/**
- * All members of a cluster apply the same entries, so their snapshots come due together, and slow
- * down the very burst of writes that caused them. A member therefore waits for a lull: a period of
- * `windowMs` in which applying entries costs less than `busyShare` of the time. Under sustained
- * load, it waits until the replay cost is `overdueFactor` times the usual threshold. If it crashes
- * in the meantime, the other members serve the clients while it replays its log.
- */
-export const lullRule = { windowMs: 250, busyShare: 1 / 10, overdueFactor: 4 } as const;
-
 export class CostPolicy {
   readonly rule: CostRule;
   /** The value of `MachineCosts.appliedUs` when the most recent snapshot was started. */
   #appliedUsAtSnapshot = 0;
   /** Estimated cost of the most recent snapshot. */
   #snapshotUs = 0;
-  /** The period in which a due snapshot is waiting for a lull, and `appliedUs` at its start. */
-  #window: { readonly endsAt: Millis; readonly appliedUs: number } | null = null;
-  #hasSeenLull = false;
 
   constructor(rule: CostRule) {
     this.rule = rule;
@@ -81,7 +67,6 @@ export class CostPolicy {
   onSnapshotStarted(costs: MachineCosts): void {
     this.#appliedUsAtSnapshot = costs.appliedUs;
     this.#snapshotUs = costs.snapshotUs();
-    this.#stopWaiting();
   }
 
   /**
@@ -90,43 +75,12 @@ export class CostPolicy {
    */
   onSnapshotInstalled(): void {
     this.#appliedUsAtSnapshot = 0;
-    this.#stopWaiting();
   }
 
-  #stopWaiting(): void {
-    this.#window = null;
-    this.#hasSeenLull = false;
-  }
-
-  /** Returns whether the replay cost has reached `factor` times the threshold for a snapshot. */
-  isDue(costs: MachineCosts, factor = 1): boolean {
+  isDue(costs: MachineCosts): boolean {
     const { replayUsMin, replayFactor } = this.rule;
-    const replayUs = (costs.appliedUs - this.#appliedUsAtSnapshot) / factor;
+    const replayUs = costs.appliedUs - this.#appliedUsAtSnapshot;
     return replayUs >= replayUsMin && replayUs >= replayFactor * costs.snapshotUs();
-  }
-
-  /** Returns whether a snapshot that is due should wait for a lull (see `lullRule`). */
-  shouldWait(costs: MachineCosts, now: Millis): boolean {
-    if (this.#hasSeenLull || this.isDue(costs, lullRule.overdueFactor)) return false;
-    if (this.#window === null) this.#startWindow(costs, now);
-    return true;
-  }
-
-  /** The time at which to call `onDeadline`. */
-  get deadline(): Millis {
-    return this.#window?.endsAt ?? noDeadline;
-  }
-
-  onDeadline(costs: MachineCosts, now: Millis): void {
-    const { windowMs, busyShare } = lullRule;
-    const workUs = costs.appliedUs - must(this.#window, "a window has ended").appliedUs;
-    this.#window = null;
-    this.#hasSeenLull = workUs < 1000 * windowMs * busyShare;
-    if (!this.#hasSeenLull) this.#startWindow(costs, now);
-  }
-
-  #startWindow({ appliedUs }: MachineCosts, now: Millis): void {
-    this.#window = { endsAt: addMs(now, lullRule.windowMs), appliedUs };
   }
 
   isCheapAtStop(costs: MachineCosts): boolean {

@@ -179,7 +179,6 @@ export class SnapshotManager {
       snapshotBytes,
       bytesAfterSnapshot,
       hasDiskRoom,
-      isSoleMember: () => this.#isSoleMember,
     });
   }
 
@@ -524,7 +523,7 @@ export class SnapshotManager {
 
   #followShrinking(now: Millis): void {
     const bytes = this.#stateBytes;
-    if (!this.#policy.observe(now, bytes)) return;
+    if (!this.#policy.observeSize(now, bytes)) return;
     // The state has shrunk by more than half since the snapshot in progress began, so cancel that
     // snapshot. If the snapshot continued, it would keep the deleted data in memory, only to be
     // replaced by a smaller snapshot right after finishing.
@@ -612,9 +611,9 @@ export class SnapshotManager {
 
   /** Returns why a snapshot is due, or null if none is due or none can be taken right now. */
   dueReason(): SnapshotReason | null {
-    const { applier, state } = this.#options;
-    const reason = this.#policy.reason(this.#currentFile?.id, state.now);
+    const reason = this.#policy.reason(this.#currentFile?.id);
     if (reason === null) return null;
+    const { applier, state } = this.#options;
     if (this.#loader !== null || !applier.isSettled) return null;
     if (this.#activation !== null || this.#incoming !== null) return null;
     return memberIds(state.membership.configurationAt(applier.applied)).length > 0 ? reason : null;

@@ -1,5 +1,5 @@
 /** Decides when a server takes a snapshot, and why. manager.ts then takes it. */
-import { entryCount, type LogIndex, type Millis, noDeadline, noIndex } from "../../base/ids.ts";
+import { entryCount, type LogIndex, type Millis, noIndex } from "../../base/ids.ts";
 import type { SnapshotId } from "../../raft/types.ts";
 import type { Journal } from "../../storage/journal.ts";
 import type { Applier } from "../applier.ts";
@@ -35,7 +35,6 @@ type SnapshotPolicyOptions = {
    * snapshots whose only purpose is a faster restart.
    */
   readonly hasDiskRoom: () => boolean;
-  readonly isSoleMember: () => boolean;
 };
 
 export class SnapshotPolicy {
@@ -61,16 +60,15 @@ export class SnapshotPolicy {
   }
 
   /** Returns why a snapshot is due after the `active` one, or null if none is due. */
-  reason(active: SnapshotId | undefined, now: Millis): SnapshotReason | null {
+  reason(active: SnapshotId | undefined): SnapshotReason | null {
     const { settings, applier, journal } = this.#options;
     const last = active?.last.index ?? noIndex;
     const entries = entryCount(last, applier.applied);
     if (entries <= 0) return null;
     if (this.#requestedIndex > last) return this.#requestReason;
     const { costs } = applier.machine;
-    if (costs !== undefined && this.#cost?.isDue(costs) === true && this.#options.hasDiskRoom()) {
-      if (this.#options.isSoleMember() || !this.#cost.shouldWait(costs, now)) return "cost";
-    }
+    if (costs !== undefined && this.#cost?.isDue(costs) === true && this.#options.hasDiskRoom())
+      return "cost";
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
     // Do not rewrite a large store after only a few changes (dissertation 5.1.2).
     const activeBytes = active?.bytes ?? 0;
@@ -105,13 +103,10 @@ export class SnapshotPolicy {
   }
 
   /**
-   * Reports the time and the state's size. Requests a snapshot and returns true if the state has
-   * shrunk enough. Must be called again at `deadline`.
+   * Reports the state's size. Requests a snapshot and returns true if the state has shrunk enough.
+   * Must be called again at `deadline`.
    */
-  observe(now: Millis, stateBytes: number): boolean {
-    const { costs } = this.#options.applier.machine;
-    if (costs !== undefined && this.#cost !== null && now >= this.#cost.deadline)
-      this.#cost.onDeadline(costs, now);
+  observeSize(now: Millis, stateBytes: number): boolean {
     this.#shrinkDetector.observe(now, stateBytes);
     if (now < this.#shrinkDetector.dueAt) return false;
     this.#shrinkDetector.reset(stateBytes);
@@ -120,7 +115,7 @@ export class SnapshotPolicy {
   }
 
   get deadline(): Millis {
-    return Math.min(this.#shrinkDetector.dueAt, this.#cost?.deadline ?? noDeadline) as Millis;
+    return this.#shrinkDetector.dueAt;
   }
 
   /** The growth of the journal since the most recent snapshot was started. */

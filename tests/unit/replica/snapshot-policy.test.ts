@@ -6,22 +6,14 @@ import { SnapshotPolicy } from "../../../src/replica/snapshots/snapshot-policy.t
 
 const active = { last: { index: 10 }, bytes: 500 };
 
-function server({
-  applied = 11,
-  bytes = 0,
-  appliedUs = 0,
-  hasDiskRoom = true,
-  isSole = true,
-  costs = { appliedUs, snapshotUs: () => 5000 },
-}) {
+function server({ applied = 11, bytes = 0, appliedUs = 0, hasDiskRoom = true }) {
   return new SnapshotPolicy({
     settings: { everyEntries: 100, everyBytes: 1000, costRule: defaultCostRule },
-    applier: { applied, machine: { costs } },
+    applier: { applied, machine: { costs: { appliedUs, snapshotUs: () => 5000 } } },
     journal: { bytesWritten: 0 },
     snapshotBytes: 2000,
     bytesAfterSnapshot: bytes,
     hasDiskRoom: () => hasDiskRoom,
-    isSoleMember: () => isSole,
   });
 }
 
@@ -52,8 +44,8 @@ test.each(["request", "shutdown"])(
 
 test("a state that has shrunk gets a snapshot after a delay", () => {
   const policy = server({});
-  expect([policy.observe(0, 100), policy.reason(active)]).toEqual([false, null]);
-  expect([policy.observe(policy.deadline, 100), policy.reason(active)]).toEqual([
+  expect([policy.observeSize(0, 100), policy.reason(active)]).toEqual([false, null]);
+  expect([policy.observeSize(policy.deadline, 100), policy.reason(active)]).toEqual([
     true,
     "shrinking",
   ]);
@@ -65,28 +57,3 @@ test("only the default of --snapshot-every selects the adaptive mode", () => {
   );
   expect(modes).toEqual(["fixed-interval", "adaptive", "fixed-interval"]);
 });
-
-test.each([
-  ["a lull after a burst", [25_000, 25_000, 24_999], 750],
-  ["no further writes", [0], 250],
-  ["a sustained load", [100_000, 100_000, 99_999, 25_000], 1000],
-])(
-  "a member of a larger cluster postpones a snapshot that is due by cost until %s",
-  (_, windows, dueAt) => {
-    const costs = { appliedUs: 100_000, snapshotUs: () => 5000 };
-    const policy = server({ costs, isSole: false });
-    for (const startedAt of [0, 5000]) {
-      let now = startedAt;
-      for (const workUs of windows) {
-        expect(policy.reason(active, now)).toBeNull();
-        costs.appliedUs += workUs;
-        now = policy.deadline;
-        policy.observe(now, 2000);
-      }
-      expect([policy.reason(active, now), now - startedAt]).toEqual(["cost", dueAt]);
-      policy.onStarted(2000);
-      expect(policy.deadline).toBe(Infinity);
-      costs.appliedUs += 100_000;
-    }
-  },
-);
