@@ -170,7 +170,7 @@ const tables: Readonly<Record<string, string>> = {
   cluster: limitTable([
     [
       "Members",
-      `${membershipLimits.membersMax}, with each voter counted twice`,
+      `2 × voters + learners ≤ ${membershipLimits.membersMax}`,
       "`too-many-members`",
     ],
     ["Node ID", `1 to ${count(idLimits.nodeIdMax)}`, "`bad-value`"],

@@ -81,7 +81,7 @@ const benchArgs = {
   ),
   "value-size": option("Size of each value", valueSize, { default: "64" }),
   keys: option(
-    "Number of distinct keys (bench-0 and so on); they remain in the store",
+    "Number of distinct keys (bench-0000 and so on); they remain in the store",
     countIn({ min: 1, max: benchLimits.keysMax }),
     { default: "10000" },
   ),
