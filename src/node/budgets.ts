@@ -6,7 +6,7 @@ import { latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
 import { backlogLimits } from "../replica/snapshots/backlog.ts";
-import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
+import { defaultSnapshotSettings, snapshotLimits } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";
 import { compactKeysLevel, reserveBytesOf } from "../store/operations/limits.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
@@ -69,6 +69,8 @@ export type Budgets = {
   readonly backlogBytes: number;
   /** Maximum amount of snapshot data written in one replica turn. */
   readonly sliceBytes: number;
+  /** Size of the chunks in which a snapshot is sent to a follower. */
+  readonly chunkBytes: number;
   /** Maximum size of a received snapshot that is loaded while the old store is still in memory. */
   readonly secondStateBytes: number;
   /** Size of the largest store that fits in memory. */
@@ -127,6 +129,11 @@ export function budgetsFor(machine: {
     watchBytes,
     backlogBytes,
     sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
+    // The leader holds each unacknowledged chunk twice: as it was read, and as a message.
+    chunkBytes: Math.min(
+      defaultSnapshotSettings.chunkBytes,
+      backlogBytes / 8 / snapshotLimits.streamedChunksMax,
+    ),
     // Divide by 8 because keys and their indexes can take up several times as much space in memory
     // as they do in a snapshot.
     secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),

@@ -597,6 +597,7 @@ const replicaSettings = (
     stateBytesMax: budgets.storeBytes,
     secondStateBytesMax: budgets.secondStateBytes,
     sliceBytesMax: budgets.sliceBytes,
+    chunkBytes: budgets.chunkBytes,
   },
   pendingBytesMax: budgets.pendingBytes,
   spareDiskBytes,

@@ -81,10 +81,10 @@ test("docs/reference/limits.md lists the correct quotas for an embedded node", (
   expect(document).toContain(`| quota | ${quotas.join(" | ")} |`);
 });
 
-test("a node with little memory writes smaller snapshot slices, and has a lower limit for loading a snapshot alongside its store", () => {
+test("a node with little memory writes and sends snapshots in smaller pieces, and has a lower limit for loading a snapshot alongside its store", () => {
   expect([256, 512].map((size) => budgets(size))).toMatchObject([
-    { sliceBytes: 3 * mib, secondStateBytes: 3 * mib },
-    { sliceBytes: 4 * mib, secondStateBytes: 4 * mib },
+    { sliceBytes: 3 * mib, chunkBytes: 192 << 10, secondStateBytes: 3 * mib },
+    { sliceBytes: 4 * mib, chunkBytes: 256 << 10, secondStateBytes: 4 * mib },
   ]);
 });
 
