@@ -72,8 +72,8 @@ const bundled = [
 const conditions = ["rusty-boat-package"];
 
 /**
- * The embedded node's worker code for Node.js. src/embedded/start-packaged-worker.ts starts the
- * worker from either this file or `bunWorkerFile`.
+ * The embedded node's worker code for Node.js, as a string. src/embedded/start-packaged-worker.ts
+ * starts the worker from either this module or one of `workerFiles`.
  */
 const workerModule = "embedded-worker.cjs";
 
@@ -85,12 +85,20 @@ const backupModule = "embedded-backup.cjs";
 /** The age library, which src/backup/encryption/load-packaged-age.ts loads if a backup has a key. */
 const ageModule = "embedded-age.cjs";
 
+/** The embedded node's worker code for each runtime. Bun runs its version without transpiling. */
+const workerCode = {
+  bun: await bundleWorker({ target: "bun", minify: true }),
+  node: toAscii(await bundleWorker({ target: "node" })),
+};
+
 /**
- * The embedded node's worker code for Bun, which runs without transpiling. Its file name contains a
- * hash so that a bundled application cannot pick up the file from a different release.
+ * The names contain a hash so that a bundled application cannot pick up the file from a different
+ * release.
  */
-const bunWorker = await bundleWorker({ target: "bun", minify: true });
-const bunWorkerFile = `embedded-worker-${Bun.hash(bunWorker).toString(36)}.cjs`;
+const workerFiles = {
+  bun: `embedded-worker-${Bun.hash(workerCode.bun).toString(36)}.cjs`,
+  node: `embedded-worker-${Bun.hash(workerCode.node).toString(36)}.cjs`,
+};
 
 /**
  * Code that defines `moduleFolder`. It is injected as a banner, because the bundler would replace
@@ -122,8 +130,9 @@ try {
   mkdirSync(folder);
   writeManifest();
   writeDocuments();
-  write(workerModule, `module.exports = ${await workerLiteral()};\n`);
-  write(bunWorkerFile, bunWorker);
+  write(workerModule, `module.exports = ${workerLiteral()};\n`);
+  write(workerFiles.bun, workerCode.bun);
+  write(workerFiles.node, workerCode.node);
   write(backupModule, await bundleLazyModule("embedded/backup/node-backup"));
   write(ageModule, await bundleLazyModule("backup/encryption/age"));
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
@@ -188,9 +197,8 @@ function toAscii(code: string): string {
  * Returns the worker code as a template literal. The literal keeps the code's lines, so the line
  * numbers in the worker's stack traces also apply to the file that contains the literal.
  */
-async function workerLiteral(): Promise<string> {
-  const code = toAscii(await bundleWorker({ target: "node" }));
-  const named = `${code}//# sourceURL=rusty-boat/${workerModule}\n`;
+function workerLiteral(): string {
+  const named = `${workerCode.node}//# sourceURL=rusty-boat/${workerModule}\n`;
   return `\`${named.replaceAll(/[\\`]|\$(?=\{)/g, "\\$&")}\``;
 }
 
@@ -201,7 +209,7 @@ async function writeEntryPoint(path: string): Promise<void> {
     plugins: path === "index" ? [] : [sharesIndex],
     conditions,
     external: [`*/${workerModule}`, `*/${backupModule}`, ...Object.keys(adapted)],
-    define: { bunWorkerFile: JSON.stringify(bunWorkerFile) },
+    define: { workerFiles: JSON.stringify(workerFiles) },
   };
   const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
   const commonJs = toAscii(withBuiltins(await bundle(path, { ...options, format: "cjs", banner })));

@@ -230,12 +230,28 @@ test.skipIf(lacks("Node.js 24", node24 !== null))(
   },
 );
 
-test("on Bun, the application does not load the embedded worker's code as a string", async () => {
-  const program = `const boat = await require("rusty-boat/embedded").open({ data: "from-file" });
+/** A program that prints how many modules with the worker's code the main thread has loaded. */
+const countsWorkerModules = (data: string): string => `
+  require("rusty-boat/embedded").open({ data: "${data}" }).then(async (boat) => {
     await boat.dispose();
-    console.log(Object.keys(require.cache).filter((path) => path.includes("embedded-worker")).length);`;
-  expect(await run([process.execPath, "-e", program])).toBe("0\n");
-});
+    console.log(Object.keys(require.cache).filter((path) => path.includes("embedded-worker")).length);
+  });`;
+
+for (const [name, runtime] of Object.entries({ Bun: process.execPath, "Node.js": node }))
+  test.skipIf(runtime === null)(
+    `on ${name}, the application does not load the embedded worker's code as a string`,
+    async () => {
+      expect(await run([runtime!, "-e", countsWorkerModules("from-file")])).toBe("0\n");
+    },
+  );
+
+test.skipIf(node === null)(
+  "if the package is in an archive, the embedded worker starts from the string",
+  async () => {
+    const inArchive = 'require("node:fs").statfsSync = () => { throw new Error("ENOTDIR"); };';
+    expect(await run([node!, "-e", inArchive + countsWorkerModules("from-string")])).toBe("1\n");
+  },
+);
 
 test("on Bun, two embedded nodes elect a leader while the third node's port is closed", async () => {
   const program = `const { open } = require("rusty-boat/embedded");

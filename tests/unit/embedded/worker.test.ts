@@ -202,7 +202,7 @@ test.each([true, false])(
 );
 
 test("on Bun, the package starts the worker from its own file if that file exists", () => {
-  const defined = { moduleFolder: "/package", bunWorkerFile: "worker.js" };
+  const defined = { moduleFolder: "/package", workerFiles: { bun: "worker.js" } };
   Object.assign(globalThis, defined);
   try {
     stub(threads, "Worker", (file, options) => ({ file, options }));
