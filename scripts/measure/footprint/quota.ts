@@ -2,7 +2,8 @@
  * Measures the quota that results from each memory limit, and the peak memory of three nodes whose
  * store is filled to that quota. Where possible, each node runs in a memory cgroup of that size,
  * and the run fails if a node is killed. This process generates the load. For embedded nodes, the
- * memory of an idle application is added to the limit and subtracted from the peak. Linux only.
+ * private memory of an idle application is added to the limit, and its resident memory is
+ * subtracted from the peak. Linux only.
  */
 import { randomBytes } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -38,7 +39,12 @@ type Site = {
   /** Returns a node's command line, and the baseline memory of the same process without a node. */
   readonly prepare: () => Promise<Program>;
 };
-type Program = { readonly words: (member: Member) => string[]; readonly bareBytes: number };
+type Program = {
+  readonly words: (member: Member) => string[];
+  readonly bareBytes: number;
+  /** The part of `bareBytes` that is not mapped from files, so the kernel cannot reclaim it. */
+  readonly barePrivateBytes: number;
+};
 
 const standalone = (memoryMib: number): Site => ({
   name: `--memory-max ${memoryMib}MiB`,
@@ -49,11 +55,14 @@ const standalone = (memoryMib: number): Site => ({
       ...["--listen", listen, "--memory-max", `${memoryMib}MiB`],
     ],
     bareBytes: 0,
+    barePrivateBytes: 0,
   }),
 });
 
 const programs = {
-  "bare.mjs": "setTimeout(() => console.log(process.memoryUsage.rss()), 200);",
+  "bare.mjs": `
+    import { readFileSync } from "node:fs";
+    setTimeout(() => console.log(readFileSync("/proc/self/status", "utf8")), 200);`,
   "node.mjs": `
     import { open } from "rusty-boat/embedded";
     const onFailure = (error) => { throw error; };
@@ -70,9 +79,13 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
       const [bare, node] = [join(application, "bare.mjs"), join(application, "node.mjs")];
+      const status = await output([path, bare]);
+      const bytesOf = (field: string): number =>
+        1024 * Number(new RegExp(`^${field}:\\s*(\\d+)`, "m").exec(status)?.[1]);
       return {
         words: (member) => [path, node, JSON.stringify({ ...member, insecure: true, memoryBytes })],
-        bareBytes: Number(await output([path, bare])),
+        bareBytes: bytesOf("VmRSS"),
+        barePrivateBytes: bytesOf("RssAnon"),
       };
     },
   }));
@@ -144,9 +157,9 @@ class Run {
       this.#removeCgroups();
     });
     try {
-      const { limitBytes, bareBytes } = this.#program;
+      const { limitBytes, barePrivateBytes } = this.#program;
       for (const id of ids)
-        this.#cgroups.set(id, createCgroup(`node${id}`, limitBytes + bareBytes));
+        this.#cgroups.set(id, createCgroup(`node${id}`, limitBytes + barePrivateBytes));
       if (this.#cgroups.get(1) === null) say("  without cgroups, which need root and cgroup v1");
       for (const id of ids) this.#start(id);
       await using boat = await connect({ nodes: this.#addresses, ...callOptions });
