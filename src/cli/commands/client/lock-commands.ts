@@ -43,7 +43,7 @@ const textOfBytes = (min: number, max: number, example: string): ValueType<strin
 });
 
 const lockArgs = {
-  name: argument("Name of the lock", textOfBytes(1, nameBytesMax, "deploy")),
+  name: argument("Name of the lock or election", textOfBytes(1, nameBytesMax, "deploy")),
   ttl: option(
     "Lease duration: how long others wait if this process crashes",
     durationIn({ min: 1_000, max: 60 * 60 * 1_000, example: 10_000 }),
