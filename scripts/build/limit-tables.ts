@@ -261,7 +261,7 @@ const tables: Readonly<Record<string, string>> = {
     [
       "`onError`",
       "Process warnings",
-      "Called for each error of a handler or of the worker. The worker keeps running.",
+      "Called when an attempt fails or the worker has an error. The worker keeps running.",
     ],
     ["`onCompleted`", "None", "Called after a completed job has been committed."],
   ]),
