@@ -195,7 +195,7 @@ const tables: Readonly<Record<string, string>> = {
     ["WebSocket clients", count(relayLimits.clientsMax), "HTTP 503"],
     ["gRPC message", formatBytes(messageBytesMax), "`RESOURCE_EXHAUSTED`"],
     [
-      "Operations in an etcd transaction",
+      "Operations in one branch of an etcd transaction",
       count(operationsMax),
       "`too many operations in txn request`",
     ],

@@ -76,12 +76,12 @@ export const tuningArgs = {
     { default: formatDuration(nodeDefaults.electionMsMin) },
   ),
   "segment-size": option(
-    "Size at which the node starts a new log file. A node with little memory or disk space does so earlier",
+    "Size at which the node starts a new log file. A single node, or one with little memory or disk space, may do so earlier",
     sizeIn({ min: nodeLimits.segmentBytesMin, max: nodeLimits.segmentBytesMax }),
     { default: formatSize(nodeDefaults.segmentBytesMax) },
   ),
   "snapshot-every": option(
-    "Number of log entries between snapshots; with the default, a node also takes a snapshot earlier if that shortens its startup",
+    "Target number of log entries between snapshots; with the default, a node also takes a snapshot earlier if that shortens its startup",
     countIn({ min: 1, max: nodeLimits.snapshotEntriesMax }),
     { valueHint: "entries", default: `${nodeDefaults.snapshotEntries}` },
   ),

@@ -127,7 +127,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_pending_writes", "etcd_server_proposals_pending"],
     type: "gauge",
-    help: "Writes waiting to be committed. Nonzero only on the leader.",
+    help: "Uncommitted writes that the node accepted as the leader.",
     samples: ({ number }) => number("waiting", "writes"),
   },
   {

@@ -67,7 +67,7 @@ const benchArgs = {
     { default: "64" },
   ),
   connections: option(
-    `Number of connections, each with its own socket, session and keys (default: one per ${benchLimits.clientsPerConnection} clients)`,
+    `Number of connections, each with its own socket and session (default: one per ${benchLimits.clientsPerConnection} clients)`,
     countIn({ min: 1, max: benchLimits.connectionsMax }),
   ),
   seconds: option("Duration of the measurement (default: 10)", seconds),

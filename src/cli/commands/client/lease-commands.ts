@@ -50,7 +50,7 @@ const keepAliveCommand = command({
 });
 
 const listLeasesCommand = command({
-  description: "List all leases, ordered by id.",
+  description: "List the leases, ordered by id.",
   args: clientArgs,
   examples: { "rusty-boat client lease ls": "" },
   run: (call) =>

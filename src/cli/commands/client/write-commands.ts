@@ -394,7 +394,7 @@ const repliesWithoutChange: readonly Reply["kind"][] = [
  */
 export const outcomeCommand = command({
   description:
-    "Determine whether a request was applied, and cancel it if it was not. Exit 0 if it was applied, otherwise 1.",
+    "Determine whether a request was applied, and cancel it if it was not. Exit 0 if it was applied, 1 if it was not.",
   args: {
     id: argument("Request id from the error message, like 12-3", requestIdType),
     ...clientArgs,

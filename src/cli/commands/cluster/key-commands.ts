@@ -83,7 +83,7 @@ const sender =
     (await execute(scope, { name, operation })).reply;
 
 const createCommand = command({
-  description: "Create a key with access to some prefixes, and print it. It is shown only once.",
+  description: "Create a key with access to some prefixes, and print it.",
   args: {
     ...nameArgs,
     write: option("Allow reading and writing keys with this prefix; can be repeated", prefixes),

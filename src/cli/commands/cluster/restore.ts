@@ -88,7 +88,7 @@ const restoreArgs = {
 } as const;
 
 export const restoreCommand = command({
-  description: "Restore a cluster's keys to exactly their state at one point in a backup.",
+  description: "Restore a cluster's keys to their state at one point in a backup.",
   args: restoreArgs,
   examples: {
     "rusty-boat cluster restore backups": "restore the latest state into a new cluster",

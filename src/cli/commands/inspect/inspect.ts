@@ -82,7 +82,7 @@ const inspectArgs = {
 } as const;
 
 export const inspectCommand = command({
-  description: "Read a node's log: its records, the history of a key, or the state at any index.",
+  description: "Read a node's log: its records, the history of a key, or the state at an index.",
   args: inspectArgs,
   rest: {
     name: "file",
