@@ -168,11 +168,7 @@ const tables: Readonly<Record<string, string>> = {
     ],
   ]),
   cluster: limitTable([
-    [
-      "Members",
-      `2 × voters + learners ≤ ${membershipLimits.membersMax}`,
-      "`too-many-members`",
-    ],
+    ["Members", `2 × voters + learners ≤ ${membershipLimits.membersMax}`, "`too-many-members`"],
     ["Node ID", `1 to ${count(idLimits.nodeIdMax)}`, "`bad-value`"],
     ["Watched keys and prefixes per node", count(watcherLimits.filtersMax), "`too-many-watches`"],
     [

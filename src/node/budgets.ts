@@ -137,8 +137,7 @@ export function budgetsFor(machine: {
     // Divide by 8 because keys and their indexes can take up several times as much space in memory
     // as they do in a snapshot.
     secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),
-    // The segment size also depends on the available memory, because a node reads each journal
-    // segment into memory in full at startup.
+    // Old entries are deleted a segment at a time, so a small node needs small segments.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     // Raising the level must never lower the quota.
     storeBytes: quotaWithin(Math.max(roomBytes, earlierRoomBytes)),

@@ -58,7 +58,7 @@ const kindList: ValueType<ReadonlySet<string>> = {
 const inspectArgs = {
   brief: flag("Print terms, votes and a short line for each entry. The default in a terminal"),
   records: flag("Print every record in full, with offsets and sessions. The default in a pipe"),
-  verify: flag("Check whether a node could start from these files. Exit 6 if not"),
+  verify: flag("Check these files for damage. Exit 6 if a check fails"),
   summary: flag("Print the node, the range of entries, the terms and the size of the store"),
   from: option("Print entries from this index", logPosition(1)),
   to: option("Print entries up to this index", logPosition(1)),
