@@ -9,6 +9,7 @@ import { wrapLine } from "../../../src/cli/output/layout.ts";
 import { withOptionNames } from "../../../src/embedded/errors.ts";
 import { limitUseOfSexp, limitUseToSexp } from "../../../src/machine/shared-limits.ts";
 import { explainUsage } from "../../../src/store/operations/queue-usage.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
 
@@ -46,30 +47,33 @@ const adviceFor = (queue: string, group: string) =>
     largest: { group, waiting: 1, delayed: 0, running: 0, failed: 0, isPaused: false },
   });
 
-test("the command in `doctor` survives the node's status, the added flags, line wrapping and a shell", () => {
-  const commands = names.map((name) => {
-    const { content, remedy } = adviceFor(name, name);
-    const sent = { limit: "bytes", used: 9, max: 9, top: { name: content, used: 9, remedy } };
-    const status = formatSexp(limitUseToSexp(sent));
-    // Clients search the status text for lists, so a name must not open one.
-    expect(status.match(/\(/g)).toHaveLength(7);
-    const use = limitUseOfSexp(parseSexp(status));
-    expect(use).toEqual(sent);
-    const [line] = remedyLines([use], { data: "my state" });
-    expect(line).not.toMatch(/\p{Cc}|\u202e/u);
-    return splitAtCode(wrapLine(line, 30))[1];
-  });
-  const start = ["rusty-boat", "client", "queue", "cancel"];
-  expect(wordsOf(commands)).toEqual(
-    names.map((name) =>
-      name.startsWith("-")
-        ? [...start, `--group=${name}`, "--data", "my state", "--", name]
-        : [...start, name, "--group", name, "--data", "my state"],
-    ),
-  );
-});
+posixTest(
+  "the command in `doctor` survives the node's status, the added flags, line wrapping and a shell",
+  () => {
+    const commands = names.map((name) => {
+      const { content, remedy } = adviceFor(name, name);
+      const sent = { limit: "bytes", used: 9, max: 9, top: { name: content, used: 9, remedy } };
+      const status = formatSexp(limitUseToSexp(sent));
+      // Clients search the status text for lists, so a name must not open one.
+      expect(status.match(/\(/g)).toHaveLength(7);
+      const use = limitUseOfSexp(parseSexp(status));
+      expect(use).toEqual(sent);
+      const [line] = remedyLines([use], { data: "my state" });
+      expect(line).not.toMatch(/\p{Cc}|\u202e/u);
+      return splitAtCode(wrapLine(line, 30))[1];
+    });
+    const start = ["rusty-boat", "client", "queue", "cancel"];
+    expect(wordsOf(commands)).toEqual(
+      names.map((name) =>
+        name.startsWith("-")
+          ? [...start, `--group=${name}`, "--data", "my state", "--", name]
+          : [...start, name, "--group", name, "--data", "my state"],
+      ),
+    );
+  },
+);
 
-test("a quoted word stands for the same bytes in a shell", () => {
+posixTest("a quoted word stands for the same bytes in a shell", () => {
   expect(wordsOf([names.map(shellQuote).join(" ")])).toEqual([names]);
 });
 
@@ -87,16 +91,19 @@ test("no command is suggested for a name that a shell would cut short", () => {
   expect(formatAdvice(adviceFor("q", "acme\0x").remedy)).toStartWith("the library's `cancel`");
 });
 
-test("the command in a `store-full` error is printable, and deletes the jobs of that group", async () => {
-  const [name, group] = ["-app/q", "-a\u001b`b"];
-  const secret = await t.boat.createKey("app", { write: "-app/", quotaBytes: 200_000 });
-  const queue = (await t.cluster.connect({ secret })).queue(name);
-  await queue.addMany(times(10, () => ({ data: "x".repeat(10_000), group })));
-  await queue.add(0, { group: "-a" });
-  const { message } = await errorOf(queue.add("x".repeat(150_000)));
-  expect(message).not.toContain("\u001b");
-  const command = splitAtCode(message).find((part) => part.startsWith("rusty-boat client queue"));
-  const [[, , , verb, ...words]] = wordsOf([command]);
-  const run = await queueCommands(t);
-  expect((await run([verb, "--yes", ...words].join(" "))).stdout).toBe("ok  10 jobs cancelled\n");
-});
+posixTest(
+  "the command in a `store-full` error is printable, and deletes the jobs of that group",
+  async () => {
+    const [name, group] = ["-app/q", "-a\u001b`b"];
+    const secret = await t.boat.createKey("app", { write: "-app/", quotaBytes: 200_000 });
+    const queue = (await t.cluster.connect({ secret })).queue(name);
+    await queue.addMany(times(10, () => ({ data: "x".repeat(10_000), group })));
+    await queue.add(0, { group: "-a" });
+    const { message } = await errorOf(queue.add("x".repeat(150_000)));
+    expect(message).not.toContain("\u001b");
+    const command = splitAtCode(message).find((part) => part.startsWith("rusty-boat client queue"));
+    const [[, , , verb, ...words]] = wordsOf([command]);
+    const run = await queueCommands(t);
+    expect((await run([verb, "--yes", ...words].join(" "))).stdout).toBe("ok  10 jobs cancelled\n");
+  },
+);
