@@ -35,7 +35,7 @@
  */
 
 import { assert, must } from "../base/assert.ts";
-import { concat, emptyBytes, fromBinaryString } from "../base/bytes.ts";
+import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import { type FeatureLevel, featureLevel, logIndex, millis, term } from "../base/ids.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
 import { runAllSteps, type Steps } from "../base/steps.ts";
@@ -202,7 +202,12 @@ export class SnapshotDecoder {
   problem: SnapshotFormatProblem | null = null;
   /** File offset just past the last valid block. */
   offset = 0;
+  /**
+   * Space for the block that continues in the next chunk, or for its frame if the block's length is
+   * not known yet. The first `#filledBytes` have arrived.
+   */
   #remainder: Uint8Array = emptyBytes;
+  #filledBytes = 0;
   #previousChecksum = 0;
   #blocks = 0;
   #header: SnapshotHeader | null = null;
@@ -219,15 +224,15 @@ export class SnapshotDecoder {
   push(bytes: Uint8Array): readonly SnapshotPart[] {
     const parts: SnapshotPart[] = [];
     let rest = bytes;
-    // Copy only the block that spans two chunks. If the block's frame is itself split, the loop
+    // Copy only a block that spans several chunks. If the block's frame is itself split, the loop
     // runs twice: first to read the block's length, and then to complete the block.
     while (this.#remainder.length > 0 && rest.length > 0 && this.problem === null) {
       const remainder = this.#remainder;
-      const length =
-        remainder.length < frameBytes ? frameBytes : recordBytes(payloadBytesAt(remainder, 0));
-      const missing = rest.subarray(0, length - remainder.length);
+      const missing = rest.subarray(0, remainder.length - this.#filledBytes);
       rest = rest.subarray(missing.length);
-      this.#readBlocks(concat([remainder, missing]), parts);
+      remainder.set(missing, this.#filledBytes);
+      this.#filledBytes += missing.length;
+      if (this.#filledBytes === remainder.length) this.#readBlocks(remainder, parts);
     }
     if (rest.length > 0) this.#readBlocks(rest, parts);
     if (this.#isEnded && this.#remainder.length > 0) this.problem ??= "trailing-data";
@@ -245,7 +250,12 @@ export class SnapshotDecoder {
       parts.push(part);
       at += length;
     }
-    this.#remainder = data.slice(at);
+    this.#filledBytes = data.length - at;
+    this.#remainder = emptyBytes;
+    if (this.#filledBytes === 0 || this.problem !== null) return;
+    const hasFrame = this.#filledBytes >= frameBytes;
+    this.#remainder = new Uint8Array(hasFrame ? recordBytes(payloadBytesAt(data, at)) : frameBytes);
+    this.#remainder.set(data.subarray(at));
   }
 
   #readBlock(data: Uint8Array, at: number, length: number): SnapshotPart | null {

@@ -3,7 +3,7 @@
  * invalid ones.
  */
 
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
@@ -257,6 +257,20 @@ describe("a snapshot file", () => {
       }
       expect([size, parts, decoder.isComplete]).toEqual([size, 4, true]);
     }
+  });
+
+  test("is copied only once if a block spans many chunks", () => {
+    const store = createStore();
+    putValue(store, "large", new Uint8Array(1_000_000), { revision: revision(2), lease: 0 });
+    const last = { index: logIndex(9), term: term(1) };
+    const metadata = { last, time: millis(0), configuration: three, cluster: 1 };
+    const { bytes } = encodeSnapshot(metadata, storeSections(store));
+    const decoder = new SnapshotDecoder();
+    using copies = spyOn(Object.getPrototypeOf(Uint8Array.prototype), "set");
+    for (let at = 0; at < bytes.length; at += 10_000) decoder.push(bytes.subarray(at, at + 10_000));
+    expect(decoder.isComplete).toBe(true);
+    const copiedBytes = copies.mock.calls.reduce((sum, [source]) => sum + source.length, 0);
+    expect(copiedBytes).toBeWithin(1_000_000, bytes.length + 100);
   });
 
   test("preserves every value, even those that are much larger than its buffers", () => {
