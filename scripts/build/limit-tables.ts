@@ -20,6 +20,7 @@ import {
   backoffMsDefault,
   checkWorkOptions,
 } from "../../src/library/recipes/queue/worker/work-options.ts";
+import { latestLevel } from "../../src/machine/feature-level.ts";
 import { budgetsFor } from "../../src/node/budgets.ts";
 import { nodeLimits } from "../../src/node/config.ts";
 import { channelLimits } from "../../src/protocol/channel/limits.ts";
@@ -31,7 +32,7 @@ import {
   compactKeyOverheadBytes,
   leaseBytes,
   storeLimits,
-  ttlBytes,
+  ttlBytesAt,
 } from "../../src/store/operations/limits.ts";
 import { groupBytesMax } from "../../src/store/operations/timed-command.ts";
 import { userLimits } from "../../src/store/operations/user-commands.ts";
@@ -72,12 +73,12 @@ function quotaTable(setting: "--memory-max" | "memoryBytes", sizesMib: readonly 
     segmentBytesMax: nodeLimits.segmentBytesMax,
     isEmbedded: setting === "memoryBytes",
   };
-  const quotas = sizes.map((memoryBytes) => budgetsFor({ ...machine, memoryBytes }).storeBytes);
+  const budgets = sizes.map((memoryBytes) => budgetsFor({ ...machine, memoryBytes }));
   return table(
     [`\`${setting}\``, ...sizes.map(formatBytes)],
     [
-      ["quota", ...quotas.map(formatBytes)],
-      ["typical jobs", ...quotas.map(jobsIn)],
+      ["quota", ...budgets.map(({ storeBytes }) => formatBytes(storeBytes))],
+      ["typical jobs", ...budgets.map((own) => jobsIn(own.storeBytes - own.surchargeBytes))],
     ],
   );
 }
@@ -141,7 +142,7 @@ const tables: Readonly<Record<string, string>> = {
     ["Item", "Size in bytes"],
     [
       ["Each key", `\`key length + value length + ${compactKeyOverheadBytes}\``],
-      ["Each key with a TTL", `An additional ${ttlBytes}`],
+      ["Each key with a TTL", `An additional ${ttlBytesAt(latestLevel)}`],
       [
         "Each lease",
         `${leaseBytes}, and \`key length + ${attachedKeyBytes(0)}\` for each attached key`,

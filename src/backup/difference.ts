@@ -3,8 +3,9 @@
  * one page of each list needs to be in memory.
  */
 import { bytesEqual } from "../base/bytes.ts";
+import { latestLevel } from "../machine/feature-level.ts";
 import { type KeyVersion, noLease } from "../store/operations/command.ts";
-import { leaseBytes, ttlBytes } from "../store/operations/limits.ts";
+import { leaseBytes, ttlBytesAt } from "../store/operations/limits.ts";
 
 /**
  * The effect of a restore on one key. `version` is the key's version in the backup. For a "deleted"
@@ -58,7 +59,7 @@ export async function* compareKeys(
       if (next?.key === item.key) {
         const hasSameLease = isSameLease(next, item);
         const isEqual = hasSameLease && bytesEqual(next.value!, item.value!);
-        const newLeaseBytes = next.expiresAt === undefined ? leaseBytes : ttlBytes;
+        const newLeaseBytes = next.expiresAt === undefined ? leaseBytes : ttlBytesAt(latestLevel);
         const addedBytes = next.lease === noLease || hasSameLease ? 0 : newLeaseBytes;
         const grows = next.value!.length + addedBytes > item.value!.length;
         add(isEqual ? "unchanged" : "changed", next, grows);

@@ -12,6 +12,11 @@ export type StateCapacity = {
    * the disk has plenty of free space.
    */
   readonly diskBytes: number;
+  /**
+   * Memory that the server needs in addition if the state consists of many small items. The state
+   * machine counts up to this much more for such a state. Omitted if it is 0, and below level 6.
+   */
+  readonly surchargeBytes?: number | undefined;
 };
 
 export type Capacity = StateCapacity & {
@@ -33,6 +38,16 @@ export const quotaBytesOf = ({ memoryBytes, diskBytes }: StateCapacity): number 
 export function diskBytesOfMajority(rooms: readonly StateCapacity[], voterCount: number): number {
   const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);
   return sizes[Math.floor(voterCount / 2)] ?? sizes.at(-1) ?? Number.POSITIVE_INFINITY;
+}
+
+/** Returns the memory limit and the surcharge with which a state fits into each of `rooms`. */
+export function smallestMemory(rooms: readonly StateCapacity[]): Omit<StateCapacity, "diskBytes"> {
+  const memoryBytes = Math.min(...rooms.map((room) => room.memoryBytes));
+  const smallItemsBytes = Math.min(
+    ...rooms.map((room) => room.memoryBytes - (room.surchargeBytes ?? 0)),
+  );
+  const surchargeBytes = memoryBytes - smallItemsBytes;
+  return surchargeBytes === 0 ? { memoryBytes } : { memoryBytes, surchargeBytes };
 }
 
 export type Resource = "memory" | "disk";

@@ -24,6 +24,16 @@ const overheads = {
   thread: { bytesMin: 62 * mib, baseBytes: 62 * mib },
   threadOnBun: { bytesMin: 67 * mib, baseBytes: 67 * mib },
 } as const;
+/**
+ * A busy thread needs more than its amount in `overheads`, but its quota cannot fall below that of
+ * earlier releases. A nearly full store therefore leaves this much less for the backlog.
+ */
+const threadBorrowedBytes = 5 * mib;
+/**
+ * With many small keys, a thread on Bun also needs this much for compiled code and for partly used
+ * pages. The store counts it as a surcharge, which does not affect what fitted at lower levels.
+ */
+const bunThreadSurchargeBytes = 8 * mib;
 const overheadPerStoreByte = 1 / 5;
 /** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
 const memoryPerHistoryByte = 1.25;
@@ -67,6 +77,8 @@ export type Budgets = {
    * leader throttles writes to keep the backlog within this limit. Watches borrow from it.
    */
   readonly backlogBytes: number;
+  /** The last part of the store, which takes its memory from the backlog. */
+  readonly borrowedStoreBytes: number;
   /** Maximum amount of snapshot data written in one replica turn. */
   readonly sliceBytes: number;
   /** Size of the chunks in which a snapshot is sent to a follower. */
@@ -75,6 +87,8 @@ export type Budgets = {
   readonly secondStateBytes: number;
   /** Size of the largest store that fits in memory. */
   readonly storeBytes: number;
+  /** The part of `storeBytes` that a store of small keys cannot use (see machine/quota.ts). */
+  readonly surchargeBytes: number;
   /** Like `storeBytes`, but for a store below `compactKeysLevel`. */
   readonly earlierStoreBytes: number;
 };
@@ -128,6 +142,7 @@ export function budgetsFor(machine: {
     historyBytes,
     watchBytes,
     backlogBytes,
+    borrowedStoreBytes: host === "thread" ? threadBorrowedBytes : 0,
     sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
     // The leader holds each unacknowledged chunk twice: as it was read, and as a message.
     chunkBytes: Math.min(
@@ -141,6 +156,7 @@ export function budgetsFor(machine: {
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     // Raising the level must never lower the quota.
     storeBytes: quotaWithin(Math.max(roomBytes, earlierRoomBytes)),
+    surchargeBytes: host === "thread" && isOnBun ? bunThreadSurchargeBytes : 0,
     earlierStoreBytes: quotaWithin(earlierRoomBytes),
   };
 }
@@ -177,7 +193,7 @@ export function capacityOf(
   { roomBytes, snapshotBytes }: DiskUse,
   level: number = latestLevel,
 ): Capacity {
-  const { historyBytes } = budgets;
+  const { historyBytes, surchargeBytes } = budgets;
   const storeBytes = storeBytesAt(budgets, level);
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
   // `copyBytes` is the disk space allotted to one copy of the store. If the store has shrunk, the
@@ -186,7 +202,14 @@ export function capacityOf(
   // by the amount that the snapshot exceeds its allotment.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
-  return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };
+  const capacity = {
+    memoryBytes: storeBytes,
+    diskBytes: Math.min(storeBytes, onDisk),
+    historyBytes,
+  };
+  return level >= compactKeysLevel && surchargeBytes > 0
+    ? { ...capacity, surchargeBytes }
+    : capacity;
 }
 
 const wholeMib = (bytes: number): number => Math.floor(bytes / mib) * mib;

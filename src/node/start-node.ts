@@ -595,6 +595,7 @@ const replicaSettings = (
     keptBytesMax: budgets.keptLogBytes,
     backlogBytesMax: budgets.backlogBytes,
     stateBytesMax: budgets.storeBytes,
+    borrowedStateBytes: budgets.borrowedStoreBytes,
     secondStateBytesMax: budgets.secondStateBytes,
     sliceBytesMax: budgets.sliceBytes,
     chunkBytes: budgets.chunkBytes,

@@ -32,6 +32,7 @@ import {
   level,
   nullable,
   oneOf,
+  optional,
   positive,
   type Schema,
   struct,
@@ -341,6 +342,13 @@ export const identityMessageSchema = union({
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 
+export const capacitySchema = struct({
+  memoryBytes: uint,
+  diskBytes: uint,
+  historyBytes: uint,
+  surchargeBytes: optional(positive),
+});
+
 export const clientUrlsSchema = array(text, clientUrlLimits.urlsMax).where(areClientUrls);
 
 /**
@@ -355,7 +363,7 @@ export const levelMessageSchema = union({
   request: [0, { level, askedAt: uint }],
   response: [1, { level, askedAt: uint }],
   // A member's memory and disk capacity. Sent from feature level 2 on (store/facts/capacity.ts).
-  capacity: [2, { capacity: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
+  capacity: [2, { capacity: capacitySchema }],
   // The URLs of a member's etcd API. Sent at every feature level (store/facts/client-urls.ts).
   "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
   // A member's wall-clock time. Sent from feature level 3 on (store/facts/time-of-day.ts).

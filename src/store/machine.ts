@@ -26,7 +26,7 @@ import { clientUrlsFact } from "./facts/client-urls.ts";
 import { StoreUses } from "./facts/limit-uses.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
 import { addToHash } from "./keys/content-hash.ts";
-import { storedBytes } from "./keys/quota.ts";
+import { storedBytes, surcharge } from "./keys/quota.ts";
 import { Slices } from "./keys/slices.ts";
 import { StoreExpiry } from "./leases/store-expiry.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -184,6 +184,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       stateBytes: () => store.keys.liveBytes + store.keys.historyBytes,
       memoryBytes: () =>
         storedBytes(store) +
+        surcharge(store) +
         store.queues.indexBytes +
         Math.max(0, store.keys.historyBytes - store.keys.limits.historyBytesMax),
       heldBytes: () => store.keys.heldBytes,

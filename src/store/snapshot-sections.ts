@@ -218,22 +218,28 @@ function deserializeJump({ leases }: Store, block: Uint8Array): boolean {
 
 // Quota block
 
-const quotaBlockBytes = 18;
+const quotaBlockBytes = { plain: 18, withSurcharge: 24 } as const;
 
 function serializeQuota({ quota }: Store): Iterator<Uint8Array> {
   if (quota === null) return [].values();
-  const block = new Uint8Array(quotaBlockBytes);
+  const { surchargeBytes } = quota;
+  const { plain, withSurcharge } = quotaBlockBytes;
+  const block = new Uint8Array(surchargeBytes === undefined ? plain : withSurcharge);
   writeU48(block, 0, quota.memoryBytes);
   writeU48(block, 6, quota.diskBytes);
   writeU48(block, 12, quota.historyBytes);
+  if (surchargeBytes !== undefined) writeU48(block, 18, surchargeBytes);
   return [block].values();
 }
 
 function deserializeQuota(store: Store, block: Uint8Array): boolean {
-  if (block.length !== quotaBlockBytes || store.quota !== null) return false;
+  const hasSurcharge = block.length === quotaBlockBytes.withSurcharge;
+  if (!(hasSurcharge || block.length === quotaBlockBytes.plain) || store.quota !== null)
+    return false;
   const memoryBytes = readU48(block, 0);
   const diskBytes = readU48(block, 6);
-  setQuota(store, { memoryBytes, diskBytes, historyBytes: readU48(block, 12) });
+  const surcharge = hasSurcharge ? { surchargeBytes: readU48(block, 18) } : {};
+  setQuota(store, { memoryBytes, diskBytes, historyBytes: readU48(block, 12), ...surcharge });
   return true;
 }
 

@@ -2,6 +2,7 @@
  * Predicts the size of the store after a restore, as the quota counts it (store/keys/quota.ts).
  */
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
+import type { SpaceBreakdown } from "../../client/status/node-status.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
 import {
   chargedIndexBytes,
@@ -12,9 +13,11 @@ import { droppableBytesOf } from "../../store/operations/job-record.ts";
 import {
   attachedKeyBytes,
   compactKeysLevel,
+  compactSavings,
   itemBytesAt,
   leaseBytes,
-  ttlBytes,
+  surchargeFor,
+  ttlBytesAt,
 } from "../../store/operations/limits.ts";
 import { queueNameOf } from "../../store/operations/queue-keys.ts";
 import { queueRulesAt } from "../../store/operations/queue-rules.ts";
@@ -40,6 +43,7 @@ export class Size {
   droppableIndexBytes = 0;
   readonly leases = new Set<LeaseId>();
   #keyBytes = 0;
+  readonly #totals = { keys: 0, keyLengths: 0, ttls: 0, attachedBytes: 0 };
   readonly #rules: SizeRules;
   /** Sorted keys arrive queue by queue, so only the current queue's groups are remembered. */
   #queue: { readonly name: string; readonly index: IndexGrowth } | null = null;
@@ -54,7 +58,14 @@ export class Size {
 
   /** The size without the index. */
   get bytes(): number {
-    return this.#keyBytes + this.leases.size * leaseBytes;
+    const { ttls, attachedBytes } = this.#totals;
+    const ttlBytes = ttls * ttlBytesAt(this.#rules.level);
+    return this.#keyBytes + ttlBytes + attachedBytes + this.leases.size * leaseBytes;
+  }
+
+  /** The amount from which a quota's surcharge is calculated. */
+  get savedBytes(): number {
+    return compactSavings(this.#totals);
   }
 
   /**
@@ -67,6 +78,7 @@ export class Size {
 
   add(items: readonly KeyVersion[]): void {
     const { level, becomesTtl } = this.#rules;
+    const totals = this.#totals;
     const itemBytes = itemBytesAt(level);
     const { chargesIndex, dropsData } = queueRulesAt(level);
     for (const item of items) {
@@ -75,11 +87,12 @@ export class Size {
       if (this.#batches.add({ key, value }) !== null)
         this.#droppableBytesBeforeBatch = this.droppableBytes;
       this.#keyBytes += itemBytes(key.length, value.length);
-      if (lease !== noLease && (expiresAt !== undefined || becomesTtl(lease)))
-        this.#keyBytes += ttlBytes;
+      totals.keys += 1;
+      totals.keyLengths += key.length;
+      if (lease !== noLease && (expiresAt !== undefined || becomesTtl(lease))) totals.ttls += 1;
       else if (lease !== noLease) {
         this.leases.add(lease);
-        if (level >= compactKeysLevel) this.#keyBytes += attachedKeyBytes(key.length);
+        if (level >= compactKeysLevel) totals.attachedBytes += attachedKeyBytes(key.length);
       }
       if (chargesIndex) this.#addToIndex(key, value);
       if (dropsData === "on-demand") this.#addDroppable(key, value);
@@ -114,14 +127,19 @@ export function predictFit(
   space: ClusterSpace,
   { saved, replaced }: Readonly<Record<"saved" | "replaced", Size>>,
 ): Fit {
-  const current = space.breakdown ?? {
+  const current: SpaceBreakdown = space.breakdown ?? {
     storedBytes: space.usedBytes,
     indexBytes: 0,
     droppableBytes: 0,
     droppableIndexBytes: 0,
   };
   const charged = (bytes: number): number => chargedIndexBytes(bytes, space.quota);
-  const keptBytes = Math.max(0, current.storedBytes - replaced.bytes);
+  const { savedBytes = 0 } = current;
+  const surcharge = surchargeFor(
+    Math.max(0, savedBytes - replaced.savedBytes) + saved.savedBytes,
+    space.quota,
+  );
+  const keptBytes = Math.max(0, current.storedBytes - replaced.bytes) + surcharge;
   const kept = (part: "indexBytes" | "droppableBytes" | "droppableIndexBytes"): number =>
     Math.max(0, current[part] - replaced[part]);
   const indexBytes = kept("indexBytes") + saved.indexBytes;
@@ -132,7 +150,8 @@ export function predictFit(
     kept("droppableIndexBytes") + saved.droppableIndexBytes - batchBytesMax,
   );
   return {
-    currentBytes: current.storedBytes + charged(current.indexBytes),
+    currentBytes:
+      current.storedBytes + charged(current.indexBytes) + surchargeFor(savedBytes, space.quota),
     neededBytes: keptBytes + saved.bytes + charged(indexBytes),
     neededBytesMin:
       keptBytes - kept("droppableBytes") + saved.bytesMin + charged(indexBytes - freedIndexBytes),

@@ -157,6 +157,8 @@ export type SpaceBreakdown = {
   /** The parts of these two sizes that dropping the data of all completed jobs would free. */
   readonly droppableBytes: number;
   readonly droppableIndexBytes: number;
+  /** The amount from which the quota's surcharge is calculated. Only present if there is one. */
+  readonly savedBytes?: number;
 };
 
 /**
@@ -274,7 +276,9 @@ function spaceOf(space: Sexp): NodeSpace | null {
   const roomOf = (name: string): StateCapacity | null => {
     const memoryBytes = getIntegerField(getListField(space, name), "memory");
     const diskBytes = getIntegerField(getListField(space, name), "disk");
-    return memoryBytes === null || diskBytes === null ? null : { memoryBytes, diskBytes };
+    const surchargeBytes = getIntegerField(getListField(space, name), "surcharge");
+    if (memoryBytes === null || diskBytes === null) return null;
+    return { memoryBytes, diskBytes, ...(surchargeBytes !== null && { surchargeBytes }) };
   };
   const usedBytes = getIntegerField(space, "used");
   const capacity = roomOf("capacity");
@@ -294,11 +298,13 @@ function spaceOf(space: Sexp): NodeSpace | null {
 function breakdownOf(value: Sexp): SpaceBreakdown | null {
   const storedBytes = getIntegerField(value, "stored");
   if (storedBytes === null) return null;
+  const savedBytes = getIntegerField(value, "savings");
   return {
     storedBytes,
     indexBytes: getIntegerField(value, "index") ?? 0,
     droppableBytes: getIntegerField(value, "droppable") ?? 0,
     droppableIndexBytes: getIntegerField(value, "droppable-index") ?? 0,
+    ...(savedBytes !== null && { savedBytes }),
   };
 }
 

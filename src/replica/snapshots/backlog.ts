@@ -101,7 +101,10 @@ type Follower = { readonly progress: Progress; step: number; askedAt: Millis };
 export type SnapshotWork = { readonly kind: "writing" | "loading"; readonly bytes: number };
 
 type BacklogOptions = {
-  readonly settings: Pick<SnapshotSettings, "backlogBytesMax" | "stateBytesMax">;
+  readonly settings: Pick<
+    SnapshotSettings,
+    "backlogBytesMax" | "stateBytesMax" | "borrowedStateBytes"
+  >;
   readonly state: RaftState;
   readonly applier: Pick<Applier, "machine" | "isLoading" | "level">;
 };
@@ -164,7 +167,7 @@ export class Backlog {
    */
   measure(journalBytes: number, work: SnapshotWork | null): boolean {
     const { settings, state, applier } = this.#options;
-    const { backlogBytesMax, stateBytesMax = 0 } = settings;
+    const { backlogBytesMax, stateBytesMax = 0, borrowedStateBytes = 0 } = settings;
     if (backlogBytesMax === undefined) return false;
     const { freeShare, loadingShare, unmeasuredShare, measureMs, stepShares } = backlogLimits;
     const { log, now, commitIndex } = state;
@@ -176,7 +179,8 @@ export class Backlog {
     this.#heldBytes = Math.max(0, -freeBytes);
     const serviceBytes = (pacing?.serviceBytes ?? 0) - backlogLimits.freeServiceBytes;
     const lentBytesMax = (1 - backlogLimits.ownShare) * backlogBytesMax;
-    const lentBytes = Math.min(Math.max(0, serviceBytes), lentBytesMax);
+    const stateBytes = borrowedStateBytes - Math.max(0, freeBytes);
+    const lentBytes = Math.min(Math.max(0, serviceBytes) + Math.max(0, stateBytes), lentBytesMax);
     this.#roomBytes = applier.isLoading
       ? loadingShare * backlogBytesMax
       : backlogBytesMax - lentBytes + freeShare * Math.max(0, freeBytes);

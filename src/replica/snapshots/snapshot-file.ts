@@ -57,6 +57,8 @@ export type SnapshotSettings = {
    * (backlog.ts) may borrow some of the unused memory. Defaults to 0.
    */
   readonly stateBytesMax?: number;
+  /** The last part of `stateBytesMax`, which the state borrows from the backlog. Defaults to 0. */
+  readonly borrowedStateBytes?: number;
   /** Approximate size of a block, the unit in which the state is encoded. */
   readonly blockBytes: number;
   /**

@@ -10,11 +10,16 @@
  */
 import { addMs, type FeatureLevel, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
-import { type Capacity, diskBytesOfMajority, scarceResource } from "../../machine/quota.ts";
+import {
+  type Capacity,
+  diskBytesOfMajority,
+  scarceResource,
+  smallestMemory,
+} from "../../machine/quota.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { type SizedKeys, storedBytes } from "../keys/quota.ts";
+import { type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
@@ -74,10 +79,10 @@ export function capacityFact(
         const recent = reportsOf(ids).filter(({ at }) => now < addMs(at, diskSilenceMsMax));
         return diskBytesOfMajority(recent, ids.length);
       });
-      const memoryBytes = Math.min(...reports.map((report) => report.memoryBytes));
+      const memory = smallestMemory(reports);
       const quota = {
-        memoryBytes,
-        diskBytes: Math.min(memoryBytes, ...disks),
+        ...memory,
+        diskBytes: Math.min(memory.memoryBytes, ...disks),
         historyBytes: Math.min(...reports.map((report) => report.historyBytes)),
       };
       if (current !== null && isSimilar(current, quota)) return null;
@@ -104,10 +109,12 @@ export function capacityFact(
   };
 }
 
-/** Describes the parts of the store's size, if its queues make that size more than a simple sum. */
+/** Describes the parts of the store's size, if that size is more than a simple sum. */
 function describeBreakdown(store: SizedKeys): readonly Sexp[] {
   const { indexBytes, droppable, droppableIndexBytes } = store.queues;
-  if (indexBytes === 0 || !queueRulesAt(store.level).chargesIndex) return [];
+  const savings = surcharge(store) === 0 ? [] : [tagged("savings", savedBytes(store))];
+  if (savings.length === 0 && (indexBytes === 0 || !queueRulesAt(store.level).chargesIndex))
+    return [];
   return [
     tagged(
       "breakdown",
@@ -115,15 +122,20 @@ function describeBreakdown(store: SizedKeys): readonly Sexp[] {
       tagged("index", indexBytes),
       tagged("droppable", droppable.bytes),
       tagged("droppable-index", droppableIndexBytes),
+      ...savings,
     ),
   ];
 }
 
 const isSimilar = (a: Capacity, b: Capacity): boolean =>
   a.memoryBytes === b.memoryBytes &&
+  a.surchargeBytes === b.surchargeBytes &&
   a.historyBytes === b.historyBytes &&
   scarceResource(a) === scarceResource(b) &&
   Math.abs(a.diskBytes - b.diskBytes) <= diskTolerance * a.diskBytes;
 
-const describeCapacity = (name: string, { memoryBytes, diskBytes }: Capacity): Sexp =>
-  tagged(name, tagged("memory", memoryBytes), tagged("disk", diskBytes));
+function describeCapacity(name: string, capacity: Capacity): Sexp {
+  const { memoryBytes, diskBytes, surchargeBytes } = capacity;
+  const extra = surchargeBytes === undefined ? [] : [tagged("surcharge", surchargeBytes)];
+  return tagged(name, tagged("memory", memoryBytes), tagged("disk", diskBytes), ...extra);
+}

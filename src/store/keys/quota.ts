@@ -18,6 +18,7 @@ import {
   authorBytes,
   compactKeyOverheadBytes,
   compactKeysLevel,
+  compactSavings,
   freeAuthors,
   itemBytes,
   keyOverheadBytes,
@@ -25,7 +26,8 @@ import {
   rateLimitShares,
   reserveBytesOf,
   reserveLevel,
-  ttlBytes,
+  surchargeFor,
+  ttlBytesAt,
 } from "../operations/limits.ts";
 import { queuesPrefix } from "../operations/queue-keys.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
@@ -86,14 +88,31 @@ export function storedBytes({ keys, keyLengths, leases, authors, level }: SizedK
     keys.liveBytes -
     size * versionOverheadBytes +
     leases.byId.size * leaseBytes +
-    leases.ttls.size * ttlBytes;
+    leases.ttls.size * ttlBytesAt(level);
   if (level < compactKeysLevel) return commonBytes + size * keyOverheadBytes + keyLengths;
   const authorsBytes = Math.max(0, authors.length - freeAuthors) * authorBytes;
   return commonBytes + size * compactKeyOverheadBytes + leases.attachedBytes + authorsBytes;
 }
 
 /** Returns the number of bytes that count toward the store's quota. */
-export const usedBytes = (store: SizedKeys): number => storedBytes(store) + indexCharge(store);
+export const usedBytes = (store: SizedKeys): number =>
+  storedBytes(store) + indexCharge(store) + surcharge(store);
+
+/** Returns how much less the store's keys count than they would below `compactKeysLevel`. */
+export const savedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
+  compactSavings({
+    keys: keys.size,
+    keyLengths,
+    ttls: leases.ttls.size,
+    attachedBytes: leases.attachedBytes,
+  });
+
+/** Returns the surcharge for small keys, after their savings have grown by `growthBytes`. */
+export function surcharge(store: SizedKeys, growthBytes = 0): number {
+  const { quota } = store;
+  if (quota?.surchargeBytes === undefined) return 0;
+  return surchargeFor(savedBytes(store) + growthBytes, quota);
+}
 
 /**
  * Returns the part of the queues' memory that counts toward the store's quota, after that memory
@@ -284,7 +303,7 @@ function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   for (const [key, write] of writes) {
     // Assume the worst case of two leases per key. The full check in `shortageOfWrites` counts at
     // most one TTL or lease for the key's old version, and at most one more for the new version.
-    bytes += 2 * Math.max(leaseBytes, ttlBytes);
+    bytes += 2 * Math.max(leaseBytes, ttlBytesAt(store.level));
     if (write === null) continue;
     bytes += itemBytes(key.length, write.value.length);
     if (key.startsWith(queuesPrefix)) indexBytes += indexChargeMax(key.length);
@@ -302,14 +321,17 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
   if (fitsWithoutFreeing(store, writes)) return null;
   let keyGrowthBytes = 0;
   const addedKeys = new Map<LeaseId, number>();
-  let addedTtls = 0;
-  let attachedBytes = 0;
+  const added = { keys: 0, keyLengths: 0, ttls: 0, attachedBytes: 0 };
   const add = (key: string, version: KeyWrite | undefined, count: number): void => {
-    const id = version?.lease ?? noLease;
-    if (version?.expiresAt !== undefined) addedTtls += count;
+    if (version === undefined || version === null) return;
+    added.keys += count;
+    added.keyLengths += count * key.length;
+    const id = version.lease ?? noLease;
+    if (version.expiresAt !== undefined) added.ttls += count;
     else if (id !== noLease) {
       addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
-      if (store.level >= compactKeysLevel) attachedBytes += count * attachedKeyBytes(key.length);
+      if (store.level >= compactKeysLevel)
+        added.attachedBytes += count * attachedKeyBytes(key.length);
     }
   };
   for (const [key, write] of writes) {
@@ -320,7 +342,7 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
     add(key, stored, -1);
     add(key, write, 1);
   }
-  let growthBytes = keyGrowthBytes + addedTtls * ttlBytes + attachedBytes;
+  let growthBytes = keyGrowthBytes + added.ttls * ttlBytesAt(store.level) + added.attachedBytes;
   // Add `leaseBytes` for each new lease, and subtract it for each lease that ends because it loses
   // its last key. A put that renews a key's TTL replaces one lease with another, so the two amounts
   // cancel out.
@@ -333,7 +355,8 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
   const indexGrowthBytes = queueRulesAt(store.level).chargesIndex
     ? indexCharge(store, store.queues.indexGrowth(writes)) - indexCharge(store)
     : 0;
-  const fullWithIndex = overrunOfStore(store, growthBytes + indexGrowthBytes);
+  const surchargeBytes = surcharge(store, compactSavings(added)) - surcharge(store);
+  const fullWithIndex = overrunOfStore(store, growthBytes + indexGrowthBytes + surchargeBytes);
   if (keyFull === null && fullWithIndex === null) return null;
   const use = reserveUseOf(writes, Math.max(growthBytes, keyGrowthBytes), {
     level: store.level,
@@ -352,7 +375,7 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
   return {
     ofKey,
     ofStore,
-    growthBytes: Math.max(growthBytes + indexGrowthBytes, keyGrowthBytes),
+    growthBytes: Math.max(growthBytes + indexGrowthBytes + surchargeBytes, keyGrowthBytes),
     writtenKeys,
   };
 }

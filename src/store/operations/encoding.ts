@@ -13,7 +13,7 @@ import { assert } from "../../base/assert.ts";
 import { idLimits, type Millis } from "../../base/ids.ts";
 import { entryLimits } from "../../protocol/entry.ts";
 import { packer } from "../../protocol/messagepack.ts";
-import { clientUrlsSchema } from "../../protocol/peer-messages.ts";
+import { capacitySchema, clientUrlsSchema } from "../../protocol/peer-messages.ts";
 import {
   array,
   boolean,
@@ -341,7 +341,7 @@ const command: Schema<StoreCommand> = union({
     },
   ],
   expire: [2, { leases: expiredLeases }],
-  quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
+  quota: [3, { quota: capacitySchema }],
   "client-urls": [4, { members: memberUrlsSchema }],
   "store-id": [5, { id: storeIdSchema, leasesAbove: uint, isRecovery: boolean }],
   time: [6, { unixMs: integer<number>(0, 2 ** 47), doubtMs: uint }],

@@ -19,7 +19,7 @@
  *    (queues/make-space.ts). The memory of queues and groups counts toward the store's quota
  *    (index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
  *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
- *    "queue-query", and waking workers when a group's pause expires.
+ *    "queue-query", and waking workers when a group's pause expires. The quota's surcharge.
  *
  * queue-rules.ts lists the rules for queues at each level.
  */
@@ -91,6 +91,7 @@ export function levelOfCommand(command: StoreCommand, table = levelTable): Featu
       command.kind === "expire" && command.leases.length > secondLevelLimits.expiryLeasesMax
         ? 3
         : 1,
+      command.kind === "quota" && command.quota.surchargeBytes !== undefined ? 6 : 1,
       command.kind === "request" ? levelIn(table, command.operation) : 1,
     ),
   );

@@ -3,6 +3,7 @@
  * so the limits of a released level must never change. To change a limit at a new level, add a new
  * limits object, assign the object to `storeLimits`, and list the object in levels.ts.
  */
+import type { StateCapacity } from "../../machine/quota.ts";
 
 export const secondLevelLimits = {
   /**
@@ -178,10 +179,11 @@ export const compactKeyOverheadBytes = 72;
 /** Approximate memory used by a lease. */
 export const leaseBytes = 512;
 /**
- * Approximate memory used by a key's TTL. At feature level 3 and above, a TTL is counted as this
- * many bytes instead of `leaseBytes` (leases/ttl-table.ts).
+ * Returns what the quota charges for a key's TTL. At feature level 3 and above, this amount takes
+ * the place of `leaseBytes`. From `compactKeysLevel` on, it is the real memory use: a row in
+ * leases/ttl-table.ts, a snapshot's copy of that row, and the lease fields in the key's record.
  */
-export const ttlBytes = 40;
+export const ttlBytesAt = (level: number): number => (level >= compactKeysLevel ? 80 : 40);
 /**
  * Maximum number of key TTLs that one log entry may expire, in addition to `expiryLeasesMax`
  * leases. Deleting this many keys in one go would block the node for too long, so the node applies
@@ -214,6 +216,23 @@ export const itemBytesAt = (level: number): typeof itemBytes =>
  */
 export const attachedKeyBytes = (keyLength: number): number =>
   keyOverheadBytes - compactKeyOverheadBytes + keyLength;
+
+/** The numbers that determine what the quota charges for some keys, apart from their values. */
+export type KeyTotals = Readonly<Record<"keys" | "keyLengths" | "ttls" | "attachedBytes", number>>;
+
+/** Returns how much less the quota charges for these keys at `compactKeysLevel` than below it. */
+export const compactSavings = ({ keys, keyLengths, ttls, attachedBytes }: KeyTotals): number =>
+  keys * (keyOverheadBytes - compactKeyOverheadBytes) +
+  keyLengths -
+  attachedBytes -
+  ttls * (ttlBytesAt(compactKeysLevel) - ttlBytesAt(compactKeysLevel - 1));
+
+/**
+ * Returns the surcharge (machine/quota.ts) for keys that save `savedBytes`. It only takes back the
+ * savings, so whatever fitted into a quota below `compactKeysLevel` still fits.
+ */
+export const surchargeFor = (savedBytes: number, quota: StateCapacity | null): number =>
+  Math.min(savedBytes, quota?.surchargeBytes ?? 0);
 
 /**
  * The store remembers the name of every named key and user that has ever existed. From

@@ -762,8 +762,13 @@ export function commandToSexp(command: StoreCommand): Sexp {
       return tagged(command.kind, tagged("unix", command.unixMs), ...doubt);
     }
     case "quota": {
-      const { memoryBytes, diskBytes, historyBytes } = command.quota;
-      const sizes = { memory: memoryBytes, disk: diskBytes, history: historyBytes };
+      const { memoryBytes, diskBytes, historyBytes, surchargeBytes } = command.quota;
+      const sizes = {
+        memory: memoryBytes,
+        disk: diskBytes,
+        history: historyBytes,
+        surcharge: surchargeBytes,
+      };
       return tagged("quota", ...numberFields(sizes, Object.keys(sizes)));
     }
     default:

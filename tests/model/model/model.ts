@@ -169,7 +169,7 @@ function growthOf(call: Call, before: { keyBytes: number; jobs: Job[] }, after: 
   const known = new Set(before.jobs.map(({ id }) => id));
   const added = [...after.queue.jobs.keys()].filter((id) => !known.has(id)).length;
   const mayFree = call.kind === "transact" && call.steps.some(({ kind }) => kind === "cancel");
-  const ttlBytes = isKeyCall(call) || call.kind === "transact" ? 40 * 4 : 0;
+  const ttlBytes = isKeyCall(call) || call.kind === "transact" ? 80 * 4 : 0;
   const storesMore = [
     "rateLimit",
     "refund",

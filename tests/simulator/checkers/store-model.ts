@@ -185,7 +185,7 @@ export class StoreModel {
       size += this.level >= 6 && !isAttached ? 72 + key.length : 160 + 2 * key.length;
       size += held.value.length;
       if (held.expiresAt === undefined) leases.add(held.lease);
-      else size += 40;
+      else size += this.level >= 6 ? 80 : 40;
     }
     return size + 512 * (leases.size - 1);
   }

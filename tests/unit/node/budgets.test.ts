@@ -184,3 +184,18 @@ test("the smallest embedded node has a larger quota on Node.js than on Bun", () 
     budgetsFor({ ...machine, isEmbedded: true, isOnBun }).storeBytes / mib;
   expect([false, true].map(quotaOn)).toEqual([36, 32]);
 });
+
+test("only an embedded node on Bun asks for a surcharge, and only at level 6", () => {
+  const surchargeOf = (isEmbedded: boolean, isOnBun: boolean, level: number) => {
+    const machine = { memoryBytes: 256 * mib, diskBytes: Infinity, segmentBytesMax: mib };
+    const own = budgetsFor({ ...machine, isEmbedded, isOnBun });
+    return capacityOf(own, { roomBytes: Infinity, snapshotBytes: 0 }, level).surchargeBytes;
+  };
+  expect(surchargeOf(true, true, 6)).toBe(8 * mib);
+  const others = [
+    surchargeOf(true, true, 5),
+    surchargeOf(true, false, 6),
+    surchargeOf(false, true, 6),
+  ];
+  expect(others).toEqual([undefined, undefined, undefined]);
+});

@@ -217,3 +217,20 @@ test("the memory that watches use is taken from the backlog, which keeps a third
   };
   expect([0, 1, 5, 100].map(capacityWith)).toEqual([12, 12, 8, 4]);
 });
+
+test.each([
+  [8, 14],
+  [4, 13],
+  [2, 10.5],
+  [0, 8],
+])(
+  "if the last 4 MiB of the state are borrowed and %d MiB are free, the backlog has %d MiB",
+  (freeMib, expectedMib) => {
+    const [stateBytesMax, borrowedStateBytes] = [64 << 20, 4 << 20];
+    const trio = new Trio({ backlogBytesMax: 12 << 20, stateBytesMax, borrowedStateBytes });
+    const replica = replicaOf(trio.leader);
+    replica.applier.machine.pacing!.memoryBytes = () => stateBytesMax - (freeMib << 20);
+    trio.run(trio.overwrite());
+    expect((4 * replica.snapshots.backlog.keptLogBytesMax) / 2 ** 20).toBeCloseTo(expectedMib, 0);
+  },
+);

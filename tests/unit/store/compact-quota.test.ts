@@ -1,8 +1,12 @@
 /** Tests the charges of feature level 6, and the change to them when the level is raised. */
 import { expect, test } from "bun:test";
+import { predictFit, Size } from "../../../src/backup/restore/fit.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
+import { smallestMemory } from "../../../src/machine/quota.ts";
 import { budgetsFor } from "../../../src/node/budgets.ts";
 import {
+  savedBytes,
+  storedBytes,
   tombstoneBytes,
   unboundedDeletionBytesMax,
   usedBytes,
@@ -10,6 +14,7 @@ import {
 import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
+import { levelOfCommand } from "../../../src/store/operations/levels.ts";
 import { compactKeyOverheadBytes, keyOverheadBytes } from "../../../src/store/operations/limits.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
@@ -149,5 +154,72 @@ test("a key whose lease becomes a TTL when the level is raised is no longer char
   finish(bench);
   bench.apply({ kind: "time", unixMs: 1.8e12, doubtMs: 0 });
   finish(bench);
-  expect(usedBytes(bench.store)).toBe(72 + 3 + 5 + 40);
+  expect(usedBytes(bench.store)).toBe(72 + 3 + 5 + 80);
+});
+
+const surcharged = (memoryBytes: number, surchargeBytes: number) =>
+  ({
+    kind: "quota",
+    quota: { memoryBytes, diskBytes: memoryBytes, historyBytes: 999, surchargeBytes },
+  }) as const;
+
+test("a surcharge takes back the savings of level 6, up to its limit, and survives a restart", () => {
+  const [before, bench] = [5, 6].map((level) => {
+    const one = new SessionStore(featureLevel(level));
+    one.apply({ kind: "time", unixMs: 1.8e12, doubtMs: 0 });
+    one.write({ kind: "lease-grant", lease: 77, ttlMs: 60_000 });
+    one.write(put("plain", 5));
+    one.write(onLease("attached", 5));
+    one.write(put("expiring", 5, { expiry: { kind: "ttl", ttlMs: 60_000 } }));
+    expect(one.store.keys.size).toBe(3);
+    return one;
+  });
+  bench.apply(surcharged(1e6, 1000));
+  expect(usedBytes(bench.store)).toBe(usedBytes(before.store));
+  bench.apply(surcharged(1e6, 100));
+  bench.restart();
+  expect(usedBytes(bench.store)).toBe(storedBytes(bench.store) + 100);
+  expect(levelOfCommand(surcharged(1e6, 100))).toBe(6);
+});
+
+test.each([
+  [2 * (160 + 2 + 5), 1000, "transacted"],
+  [2 * (160 + 2 + 5) - 1, 1000, "store-full"],
+  [2 * (72 + 1 + 5) + 50, 50, "transacted"],
+  [2 * (72 + 1 + 5) + 49, 50, "store-full"],
+])("with a quota of %d and a surcharge of %d, two small keys are %s", (quota, surcharge, kind) => {
+  const bench = new SessionStore();
+  bench.apply(surcharged(quota, surcharge));
+  expect(bench.write(batch(put("a", 5), put("b", 5))).kind).toBe(kind);
+});
+
+test.each([30, 1000])("a restore predicts a surcharge of at most %d bytes", (surchargeBytes) => {
+  const bench = new SessionStore();
+  const { quota } = surcharged(1e6, surchargeBytes);
+  bench.apply({ kind: "quota", quota });
+  const sizeOf = (...keys: string[]) => {
+    const size = new Size({ level: 6, becomesTtl: () => false });
+    size.add(keys.map((key) => ({ key, value: new Uint8Array(5), lease: 0 })));
+    return size;
+  };
+  for (const key of ["kept", "old"]) bench.write(put(key, 5));
+  const breakdown = {
+    ...{ storedBytes: storedBytes(bench.store), savedBytes: savedBytes(bench.store) },
+    ...{ indexBytes: 0, droppableBytes: 0, droppableIndexBytes: 0 },
+  };
+  const fit = predictFit(
+    { quota, breakdown },
+    { saved: sizeOf("a", "b"), replaced: sizeOf("old") },
+  );
+  expect(fit.currentBytes).toBe(usedBytes(bench.store));
+  bench.write(batch({ kind: "delete", key: "old", revision: 0 }, put("a", 5), put("b", 5)));
+  expect(fit.neededBytes).toBe(usedBytes(bench.store));
+});
+
+test.each([
+  [{ memoryBytes: 36 }, { memoryBytes: 32, surchargeBytes: 8 }],
+  [{ memoryBytes: 30 }, { memoryBytes: 30, surchargeBytes: 6 }],
+  [{ memoryBytes: 24 }, { memoryBytes: 24 }],
+])("a member with a surcharge and one with %j have the quota %j", (other, expected) => {
+  expect(smallestMemory([other, { memoryBytes: 32, surchargeBytes: 8 }])).toEqual(expected);
 });
