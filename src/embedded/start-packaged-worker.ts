@@ -4,6 +4,7 @@
  * is also shipped as a string inside a module, so bundlers do not have to find a separate file.
  */
 import { existsSync, statfsSync } from "node:fs";
+import { isAbsolute } from "node:path";
 import { Worker } from "node:worker_threads";
 import type { startWorker as startFromSource } from "./start-worker.ts";
 
@@ -22,8 +23,9 @@ function findWorkerFile(): string | null {
   // Deno would ask the user for permission to look for the file.
   if (deno !== undefined) return null;
   const file = `${moduleFolder}/${bun === undefined ? workerFiles.node : workerFiles.bun}`;
-  const isLoadable = bun === undefined ? isOnDisk : existsSync;
-  return isLoadable(file) ? file : null;
+  // A bundler can make `moduleFolder` relative, which Node.js does not accept for a worker.
+  const isLoadable = bun === undefined ? isAbsolute(file) && isOnDisk(file) : existsSync(file);
+  return isLoadable ? file : null;
 }
 
 /**
