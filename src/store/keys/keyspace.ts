@@ -21,6 +21,7 @@ import {
   type StoreLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
+import { attachedKeyBytes } from "../operations/limits.ts";
 import { withExpiry } from "../operations/times.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";
@@ -89,6 +90,10 @@ export function deleteKeys(store: Keyspace, keys: readonly string[], revision: R
   store.slices.add(keys.length, (at) => deleteKey(store, keys[at]!, revision));
 }
 
+/** Returns true if a lease has its own copy of the key, which a deletion frees at once. */
+const isAttached = ({ keys, leases }: Keyspace, key: string): boolean =>
+  leases.attachedBytes > 0 && leases.byId.has(keys.peek(key)?.lease ?? noLease);
+
 /** Number of keys that `deleteUnboundedRange` lists at a time. */
 const deletionBatchKeys = 256;
 
@@ -109,6 +114,7 @@ export function deleteUnboundedRange(
     if (!isInRange(range, key)) break;
     count += 1;
     leftBytes -= tombstoneBytes(key.length);
+    if (isAttached(store, key)) leftBytes += attachedKeyBytes(key.length);
     if (leftBytes < 0) return null;
   }
   if (count > 0) keys.advanceTo(revision);

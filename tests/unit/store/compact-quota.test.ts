@@ -118,6 +118,15 @@ test.each([5, 100, 4000])(
   },
 );
 
+test("an unbounded delete can use the memory that its keys free in their leases", () => {
+  const bench = new SessionStore();
+  bench.write({ kind: "lease-grant", lease: 77, ttlMs: 60_000 });
+  for (let at = 0; at < 100; at++) bench.write(onLease(`a/${at}`.padEnd(100_000), 0));
+  setQuota(bench, usedBytes(bench.store));
+  const range = { kind: "delete-range", prefix: "a/", from: "", to: "", isUnbounded: true };
+  expect(bench.write(range)).toMatchObject({ keys: 100 });
+});
+
 test("an unbounded delete of many keys takes one revision, and leaves the keys around its range", () => {
   const bench = new SessionStore();
   for (const key of ["a", "b/", "c"]) bench.write(put(key, 0));
