@@ -20,6 +20,15 @@ export type Difference = {
 
 export type Page = { readonly items: readonly KeyVersion[] };
 
+type Comparison = {
+  readonly isSameLease?: (saved: KeyVersion, current: KeyVersion) => boolean;
+  /** The cluster's feature level, which determines whether a change increases the store's size. */
+  readonly level?: number;
+};
+
+const hasSameLeaseId = (saved: KeyVersion, current: KeyVersion): boolean =>
+  saved.lease === current.lease;
+
 /**
  * Compares the saved keys with the current keys, and yields the results in groups, in ascending key
  * order.
@@ -30,7 +39,7 @@ export type Page = { readonly items: readonly KeyVersion[] };
 export async function* compareKeys(
   saved: Iterable<readonly KeyVersion[]>,
   current: AsyncIterable<Page> | Iterable<Page>,
-  isSameLease = (saved: KeyVersion, current: KeyVersion): boolean => saved.lease === current.lease,
+  { isSameLease = hasSameLeaseId, level = latestLevel }: Comparison = {},
 ): AsyncGenerator<readonly Difference[]> {
   const rest = versionsOf(saved);
   let next = rest.next().value;
@@ -59,7 +68,7 @@ export async function* compareKeys(
       if (next?.key === item.key) {
         const hasSameLease = isSameLease(next, item);
         const isEqual = hasSameLease && bytesEqual(next.value!, item.value!);
-        const newLeaseBytes = next.expiresAt === undefined ? leaseBytes : ttlBytesAt(latestLevel);
+        const newLeaseBytes = next.expiresAt === undefined ? leaseBytes : ttlBytesAt(level);
         const addedBytes = next.lease === noLease || hasSameLease ? 0 : newLeaseBytes;
         const grows = next.value!.length + addedBytes > item.value!.length;
         add(isEqual ? "unchanged" : "changed", next, grows);

@@ -40,13 +40,14 @@ export function diskBytesOfMajority(rooms: readonly StateCapacity[], voterCount:
   return sizes[Math.floor(voterCount / 2)] ?? sizes.at(-1) ?? Number.POSITIVE_INFINITY;
 }
 
+/** Returns the maximum size of a state of many small items that fits in memory. */
+export const smallItemsBytesOf = ({ memoryBytes, surchargeBytes = 0 }: StateCapacity): number =>
+  memoryBytes - surchargeBytes;
+
 /** Returns the memory limit and the surcharge with which a state fits into each of `rooms`. */
 export function smallestMemory(rooms: readonly StateCapacity[]): Omit<StateCapacity, "diskBytes"> {
   const memoryBytes = Math.min(...rooms.map((room) => room.memoryBytes));
-  const smallItemsBytes = Math.min(
-    ...rooms.map((room) => room.memoryBytes - (room.surchargeBytes ?? 0)),
-  );
-  const surchargeBytes = memoryBytes - smallItemsBytes;
+  const surchargeBytes = memoryBytes - Math.min(...rooms.map(smallItemsBytesOf));
   return surchargeBytes === 0 ? { memoryBytes } : { memoryBytes, surchargeBytes };
 }
 

@@ -501,8 +501,9 @@ test("abandoning a restore lets clients use the keys restored so far", async () 
 
 test("a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
   const { old, target } = await savedSite();
-  // At level 6, the 20 keys also stop paying for their copies in the leases.
-  const needed = usedBytes(old.store()) + restoredGrowth - 20 * (88 + 4);
+  // At level 6, the 20 keys also stop paying for their copies in the leases, and a TTL counts as
+  // 40 bytes more.
+  const needed = usedBytes(old.store()) + restoredGrowth - 20 * (88 + 4 - 40);
   for (const [quota, prefix, code] of [
     [needed - 1, "", "store-full"],
     [needed, "", undefined],

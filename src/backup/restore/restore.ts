@@ -25,7 +25,7 @@ import {
 } from "../../client/restore-mark.ts";
 import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import { readPages } from "../../connection/pages.ts";
-import { firstLevel } from "../../machine/feature-level.ts";
+import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
 import { systemRandom } from "../../platform/system.ts";
 import {
   type KeyVersion,
@@ -121,6 +121,8 @@ class Restore {
   readonly #options: RestoreOptions;
   readonly #destination: Destination;
   readonly #prefix: string;
+  /** The cluster's feature level, once the check of its quota has read it. */
+  #level: number = latestLevel;
   readonly #counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
   readonly #warnings: string[] = [];
 
@@ -327,6 +329,7 @@ class Restore {
     const { copy } = work.loaded;
     const statuses = await this.#destination.source.statuses();
     const level = Math.max(firstLevel, ...statuses.map((status) => status.level));
+    this.#level = level;
     const saved = new Size({ level, becomesTtl: () => work.store.identity.id !== noStore });
     const unknownTtls = new UnknownTtls();
     for (const page of copy.pages()) {
@@ -407,7 +410,8 @@ class Restore {
       return adopts?.({ id, ttlMs: copy.ttlOf(id) }, current.lease) === true;
     };
     let bytes = 0;
-    for await (const compared of compareKeys(copy.pages(), this.#listCurrent(work), isSameLease)) {
+    const comparison = { isSameLease, level: this.#level };
+    for await (const compared of compareKeys(copy.pages(), this.#listCurrent(work), comparison)) {
       this.#destination.throwIfAborted();
       const group = await withoutExpired(compared, work, pass !== "growing");
       for (const { kind, version } of group) {

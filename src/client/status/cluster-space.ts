@@ -9,6 +9,7 @@ import {
   type Resource,
   type StateCapacity,
   scarceResource,
+  smallItemsBytesOf,
 } from "../../machine/quota.ts";
 import type { TopUser } from "../../machine/shared-limits.ts";
 import { mostUpToDate } from "./cluster-status.ts";
@@ -64,8 +65,10 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   const quota = newest.space.quota ?? smallest ?? newest.space.capacity;
   const quotaBytes = quotaBytesOf(quota);
   const resource = scarceResource(quota);
-  const limiting = members.filter(({ memoryBytes, diskBytes }) =>
-    resource === "memory" ? memoryBytes <= quotaBytes : diskBytes <= diskSpread * quotaBytes,
+  const limiting = members.filter((member) =>
+    resource === "memory"
+      ? member.memoryBytes <= quotaBytes || smallItemsBytesOf(member) <= smallItemsBytesOf(quota)
+      : member.diskBytes <= diskSpread * quotaBytes,
   );
   const { usedBytes, breakdown } = newest.space;
   const top = newest.limits.find(({ limit }) => limit === "bytes")?.top;

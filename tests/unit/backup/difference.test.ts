@@ -54,3 +54,12 @@ test("the comparison reports each key from either side exactly once", async () =
     "g added",
   ]);
 });
+
+test("whether a shorter value makes up for a new TTL depends on the feature level", async () => {
+  const growsAt = async (level: number) => {
+    const saved = version("k", 1, { lease: 4, expiresAt: 1 });
+    const groups = compareKeys([[saved]], [{ items: [version("k", 60)] }], { level });
+    return (await groups.next()).value[0].grows;
+  };
+  expect([await growsAt(5), await growsAt(6)]).toEqual([false, true]);
+});

@@ -17,3 +17,17 @@ test("the smallest member determines the quota, and capacities are compared as n
     limitedBy: [2],
   });
 });
+
+test("a member also limits the quota if its surcharge leaves the least space for small keys", () => {
+  const quota = { memoryBytes: 32, diskBytes: 32, surchargeBytes: 4 };
+  const statuses = [
+    { memoryBytes: 32 },
+    { memoryBytes: 36, surchargeBytes: 8 },
+    { memoryBytes: 36 },
+  ].map((capacity, at) => ({
+    ...{ id: at + 1, term: 1, commit: 1, last: 1, limits: [] },
+    members: { voters: [1, 2, 3], outgoing: [], learners: [] },
+    space: { usedBytes: 0, quota, capacity: { ...capacity, diskBytes: 2 ** 40 } },
+  }));
+  expect(clusterSpace(statuses).limitedBy).toEqual([1, 2]);
+});
