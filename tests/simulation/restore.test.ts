@@ -19,10 +19,11 @@ import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { OperatorError } from "../../src/base/error.ts";
 import { revision } from "../../src/base/ids.ts";
+import { parseNodeStatus } from "../../src/client/status/node-status.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { storeOf } from "../../src/simulator/server.ts";
-import { storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
+import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
 import { keysOfLease } from "../../src/store/leases/leases.ts";
 import { listAllKeys, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
@@ -504,20 +505,27 @@ test("a restore that exceeds the quota writes nothing, and one that just fits su
   // At level 6, the 20 keys also stop paying for their copies in the leases, and a TTL counts as
   // 40 bytes more.
   const needed = usedBytes(old.store()) + restoredGrowth - 20 * (88 + 4 - 40);
-  for (const [quota, prefix, code] of [
+  for (const [quota, prefix, code, surchargeBytes] of [
     [needed - 1, "", "store-full"],
     [needed, "", undefined],
+    [needed + 499, "", "store-full", 500],
+    [needed + 500, "", undefined, 500],
     [needed, "k", "store-full"],
     [needed + 1000, "k", undefined],
   ] as const) {
     const site = await createSite();
     await site.put("k-replaced", "x".repeat(2000));
     await site.put("other", "1");
-    site.server.capacity = { memoryBytes: quota, diskBytes: 1 << 30, historyBytes: 1 << 20 };
+    const capacity = { memoryBytes: quota, diskBytes: 1 << 30, historyBytes: 1 << 20 };
+    site.server.capacity = capacity;
+    await site.cluster.advance("3s");
+    site.server.capacity = { ...capacity, surchargeBytes };
     await site.cluster.advance("3s");
     const { revision } = site.store().keys;
     expect((await failureOf(site.restore(target, { prefix, overwrites: true })))?.code).toBe(code);
     expect(site.store().keys.revision === revision).toBe(code !== undefined);
+    const { breakdown } = parseNodeStatus(site.server.replica.describe()).space;
+    expect(breakdown?.savedBytes).toBe(surchargeBytes && savedBytes(site.store()));
     expect(site.store().identity.restoreMark).toBeNull();
   }
 });

@@ -232,3 +232,38 @@ test.each([
 ])("a member with a surcharge and one with %j have the quota %j", (other, expected) => {
   expect(smallestMemory([other, { memoryBytes: 32, surchargeBytes: 8 }])).toEqual(expected);
 });
+
+test.each([
+  [5, 160 + 2 + 5 + 40],
+  [6, 72 + 1 + 5 + 80],
+])("at level %d, a transaction that writes a key with a TTL needs %d bytes", (level, bytes) => {
+  const kindWith = (quotaBytes: number) => {
+    const bench = new SessionStore(featureLevel(level));
+    bench.apply({ kind: "time", unixMs: 1.8e12, doubtMs: 0 });
+    setQuota(bench, quotaBytes);
+    return bench.write(batch(put("k", 5, { expiry: { kind: "ttl", ttlMs: 60_000 } }))).kind;
+  };
+  expect([bytes - 1, bytes].map(kindWith)).toEqual(["store-full", "transacted"]);
+});
+
+test.each([5, 6])("at level %d, a restore counts an attached key as the store does", (level) => {
+  const bench = new SessionStore(featureLevel(level));
+  bench.write({ kind: "lease-grant", lease: 77, ttlMs: 60_000 });
+  bench.write(onLease("key", 5));
+  const size = new Size({ level, becomesTtl: () => false });
+  size.add([{ key: "key", value: new Uint8Array(5), lease: 77 }]);
+  expect(size.bytes).toBe(usedBytes(bench.store));
+});
+
+test("a restore counts the charged part of the index toward the store's current size", () => {
+  const empty = new Size({ level: 6, becomesTtl: () => false });
+  const quota = { memoryBytes: 1e9, diskBytes: 1e9 };
+  const breakdown = {
+    storedBytes: 7,
+    indexBytes: 3 << 20,
+    droppableBytes: 0,
+    droppableIndexBytes: 0,
+  };
+  const fit = predictFit({ quota, breakdown }, { saved: empty, replaced: empty });
+  expect(fit.currentBytes).toBe(7 + (2 << 20));
+});
