@@ -40,7 +40,7 @@ test("handlers that update the same key are serializable, and a conflict does no
 });
 
 test("a rejected completion does not affect other completions in the same transaction", async (t) => {
-  const [queue, lease] = [t.boat.queue<number>("q"), await t.boat.lease({ ttlMs: 1000 })];
+  const [queue, lease] = [t.boat.queue<number>("q"), await t.boat.lease({ ttlMs: 60_000 })];
   await lease.revoke();
   await t.boat.transact((tx) => times(10, (at) => tx.add(queue, at)));
   await queue.work(({ data }, { tx }) => tx.put(`done/${data}`, "", data === 5 ? { lease } : {}), {

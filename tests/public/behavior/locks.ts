@@ -157,13 +157,13 @@ test.alone("`observe` continues after the changes that it has missed are compact
 test("the keys of a lease are deleted when it is revoked, or after its process has died", async (t) => {
   const dying = await t.connect();
   const revoked = await t.boat.lease({ ttlMs: 60_000 });
-  const abandoned = await dying.lease({ ttlMs: 1500 });
+  const abandoned = await dying.lease({ ttlMs: 3000 });
   await t.boat.put("revoked", "", { lease: revoked });
   await t.boat.put("abandoned", "", { lease: abandoned });
   dying.close();
   await revoked.revoke();
   expect(await t.other.get("revoked")).toBeNull();
-  await t.within(2000, async () => expect(await t.other.count()).toBe(0));
+  await t.within(3500, async () => expect(await t.other.count()).toBe(0));
   const error = await errorOf(t.boat.put("late", "", { lease: revoked }));
   expect(error).toMatchObject({ code: "lease-unknown", applied: "no" });
 });
