@@ -25,8 +25,8 @@ const overheads = {
   threadOnBun: { bytesMin: 67 * mib, baseBytes: 67 * mib },
 } as const;
 /**
- * A busy thread needs more than its amount in `overheads`, but its quota cannot fall below that of
- * earlier releases. A nearly full store therefore leaves this much less for the backlog.
+ * A busy thread needs more than its amount in `overheads`, but its quota must not be lower than at
+ * level 5. A nearly full store therefore leaves this much less for the backlog.
  */
 const threadBorrowedBytes = 5 * mib;
 /**
