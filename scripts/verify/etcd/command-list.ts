@@ -11,8 +11,10 @@
 
 export type CommandLine = {
   readonly line: string;
-  /** If set, the command is stopped with SIGTERM as soon as its output contains this text. */
+  /** If set, the command is stopped as soon as its output contains this text. */
   readonly until?: string;
+  /** The signal that stops the command. The default is SIGTERM, which lets it release a lock. */
+  readonly signal?: "SIGKILL";
   /**
    * Why the output is expected to differ from etcd's, as documented in docs/reference/etcd-api.md.
    */
@@ -27,10 +29,14 @@ const lines = (text: string): readonly CommandLine[] =>
     .filter((line) => line !== "")
     .map((line) => ({ line }));
 
-/** Returns an `etcdctl watch` command that runs until its output contains `until`. */
+/**
+ * Returns an `etcdctl watch` command that runs until its output contains `until`. After SIGTERM,
+ * `etcdctl` would sometimes have time to report that the command it ran for an event was stopped.
+ */
 const watch = (words: string, until: string): CommandLine => ({
   line: `etcdctl watch ${words}`,
   until,
+  signal: "SIGKILL",
 });
 
 /**

@@ -47,7 +47,7 @@ export class EtcdctlShell {
     };
   }
 
-  async run({ line, until }: CommandLine): Promise<string> {
+  async run({ line, until, signal }: CommandLine): Promise<string> {
     if (line.includes("REV"))
       this.#variables["REV"] = (await this.#ask("kv/range", { key: "AA==" })).header.revision;
     if (line.includes("MEMBER")) {
@@ -59,7 +59,7 @@ export class EtcdctlShell {
       // Put the shell and its background processes in their own process group.
       detached: true,
     });
-    const end = (): boolean => process.kill(-child.pid, "SIGTERM");
+    const end = (): boolean => process.kill(-child.pid, signal ?? "SIGTERM");
     let isLate = false;
     const timer = setTimeout(() => {
       isLate = true;

@@ -236,11 +236,13 @@ test("a job that keeps throwing fails without writing anything, and can be retri
 test("a cancelled job never commits, and its handler and the callers of `result` are told", async (t) => {
   const queue = t.boat.queue("q");
   const started = Promise.withResolvers<AbortSignal>();
+  // A renewal that overtakes the notification would find the job gone and report it as lost.
+  const withoutRenewals = { ttlMs: 600_000, ...silent };
   const worker = await t.other.queue("q").work(async (_, { signal, tx }) => {
     tx.put("written", "");
     started.resolve(signal);
     await untilAborted(signal);
-  }, silent);
+  }, withoutRenewals);
   await queue.add(0, { id: "running" });
   const signal = await started.promise;
   await queue.add(0, { id: "delayed", delayMs: 3_600_000 });
