@@ -118,7 +118,9 @@ test.withKeys("revoking a key ends its lock waits, held locks and leases", async
   const { name, operator, billing } = await setUp(t);
   await operator.lock("billing/taken");
   const waiting = billing.lock("billing/taken").catch((error) => error);
-  const [lock, lease] = [await billing.lock("billing/own"), await billing.lease({ ttlMs: 3000 })];
+  const lock = await billing.lock("billing/own");
+  // The lease ends at its first renewal, after a third of its TTL. A slow grant needs a longer TTL.
+  const lease = await billing.lease({ ttlMs: t.isExact ? 3000 : 6000 });
   await operator.revokeKey(name);
   expect(await waiting).toMatchObject({ message: t.wording("was revoked") });
   await t.within(1000, () =>

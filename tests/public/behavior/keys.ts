@@ -11,6 +11,12 @@ async function fill(t: Context, prefix: string, count: number): Promise<string[]
   return keys;
 }
 
+/**
+ * Writes a key and returns its revision, which is an upper bound for all earlier revisions. Even a
+ * `test.alone` can see gaps between its revisions, because the leases of earlier tests expire.
+ */
+const nextRevision = async (t: Context): Promise<number> => (await t.boat.put("next", "")).revision;
+
 test("text, bytes and JSON are read back unchanged", async (t) => {
   const { revision } = await t.boat.put("text", "blau\nü");
   await t.boat.put("bytes", new Uint8Array([0, 255]));
@@ -68,12 +74,15 @@ test.alone(
     const first = await t.boat.put("a", "1");
     const { revision } = await t.boat.put("b", "2");
     const entries = await t.boat.list({ prefix: "a" });
-    expect([entries.revision, Object.keys(entries)]).toEqual([revision, ["0"]]);
-    expect((await t.boat.list({ prefix: "none" })).revision).toBe(revision);
+    const empty = await t.boat.list({ prefix: "none" });
+    expect(Object.keys(entries)).toEqual(["0"]);
     expect(await t.boat.list({}, { keysOnly: true })).toStrictEqual([
       { key: "a", revision: first.revision },
-      { key: "b", revision: first.revision + 1 },
+      { key: "b", revision },
     ] as never);
+    const next = await nextRevision(t);
+    for (const list of [entries, empty]) expect(list.revision).toBeWithin(revision, next);
+    if (t.isExact) expect([revision, next]).toEqual([first.revision + 1, first.revision + 2]);
   },
 );
 
@@ -139,19 +148,21 @@ test.alone("count and history can read both current and past revisions", async (
     "new",
     "k/0000",
   ]);
+  const deletedAt = versions[0]!.revision;
+  expect(deletedAt).toBeWithin(revision + 1, await nextRevision(t));
   expect(await t.boat.history("k/0000", { limit: 1 })).toEqual([
-    { type: "delete", key: "k/0000", revision: revision + 1 },
+    { type: "delete", key: "k/0000", revision: deletedAt },
   ]);
 });
 
 test.alone("earlier revisions can be read until they are compacted", async (t) => {
   const { revision } = await t.boat.put("k", "1");
-  await t.boat.put("k", "2");
+  const second = await t.boat.put("k", "2");
   await t.boat.put("other", "");
   expect((await t.boat.get("k", { at: revision }))?.text()).toBe("1");
   expect(await t.boat.list({}, { at: revision })).toHaveLength(1);
-  await t.boat.compact(revision + 1);
-  expect((await t.boat.get("k", { at: revision + 1 }))?.text()).toBe("2");
+  await t.boat.compact(second.revision);
+  expect((await t.boat.get("k", { at: second.revision }))?.text()).toBe("2");
   const unavailable = { code: "revision-unavailable", applied: "no" };
   expect(await errorOf(t.boat.get("k", { at: revision }))).toMatchObject(unavailable);
   expect(await errorOf(t.boat.compact(revision + 1000))).toMatchObject(unavailable);
@@ -316,7 +327,7 @@ test("key calls in a namespace see only its keys, with the prefix stripped", asy
 });
 
 test("closing a namespace does not close its client", async (t) => {
-  const lock = await t.boat.lock("l");
+  const lock = await t.boat.lock("l", { ttlMs: 60_000 });
   {
     await using app = t.boat.namespace("app/");
     await app.put("a", "1");

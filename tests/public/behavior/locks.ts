@@ -14,7 +14,8 @@ test("a lock is held by one client at a time, in fencing token order", async (t)
     await t.boat.get("anything");
     holders -= 1;
   };
-  await Promise.all([t.boat, t.other, t.boat, t.other].map((client) => client.lock("one", work)));
+  const clients = [t.boat, t.other, t.boat, t.other];
+  await Promise.all(clients.map((client) => client.lock("one", { ttlMs: 60_000 }, work)));
   expect(tokens).toEqual([...tokens].sort((a, b) => a - b));
   expect(new Set(tokens).size).toBe(4);
 });
@@ -73,7 +74,7 @@ test("a holder that has lost or released its lock is told so, and `isHeld` fence
   const first = await t.boat.lock("größe");
   expect(await write(first)).toBe(true);
   await (await t.connect({ isRoot: true })).delete({ prefix: `lock/${t.prefix}größe/` });
-  const second = await t.other.lock("größe");
+  const second = await t.other.lock("größe", { ttlMs: 60_000 });
   expect([await write(first), await write(second)]).toEqual([false, true]);
   await t.within(5000, () => expect(first.signal.reason).toMatchObject({ code: "lock-lost" }));
   await second.release();
@@ -157,9 +158,11 @@ test.alone("`observe` continues after the changes that it has missed are compact
 test("the keys of a lease are deleted when it is revoked, or after its process has died", async (t) => {
   const dying = await t.connect();
   const revoked = await t.boat.lease({ ttlMs: 60_000 });
-  const abandoned = await dying.lease({ ttlMs: 3000 });
   await t.boat.put("revoked", "", { lease: revoked });
-  await t.boat.put("abandoned", "", { lease: abandoned });
+  // On a busy machine, this short lease can expire before its key is written.
+  await t.within(0, async () =>
+    t.boat.put("abandoned", "", { lease: await dying.lease({ ttlMs: 3000 }) }),
+  );
   dying.close();
   await revoked.revoke();
   expect(await t.other.get("revoked")).toBeNull();

@@ -25,7 +25,7 @@ test.embedded.long(
     const options = { data: temporaryFolder(), ...quiet };
     const first = await open(options);
     const { revision } = await first.put("k", "v", { ttlMs: 3_600_000 });
-    const { token } = await first.lock("l");
+    const { token } = await first.lock("l", { ttlMs: 60_000 });
     await first.queue("q").add("data", { id: "a" });
     await first.queue("q").repeat("nightly", 0, { cron: "0 3 1 1 *" });
     expect((await errorOf(open(options))).code).toBe("folder-locked");

@@ -98,11 +98,12 @@ test("a schedule adds one job for each run, however many workers there are, unti
   for (const boat of [t.boat, t.other]) await boat.queue("q").work(({ id }) => void ids.push(id));
   const { nextAt } = await queue.repeat("beat", 0, { everyMs: 1000 });
   expect((await t.other.queue("q").repeat("beat", 0, { everyMs: 1000 })).changed).toBe(false);
-  await t.within(2500, () => expect(ids.length).toBeGreaterThanOrEqual(2));
-  expect([ids[0], new Set(ids).size]).toEqual([
-    `beat@${new Date(nextAt).toISOString()}`,
-    ids.length,
-  ]);
+  await t.within(2500, () => {
+    expect(ids.length).toBeGreaterThanOrEqual(2);
+    // If the worker that claimed the first job stalls, the second job can start earlier.
+    expect(ids.toSorted()[0]).toBe(`beat@${new Date(nextAt).toISOString()}`);
+  });
+  expect(new Set(ids).size).toBe(ids.length);
   expect(await queue.schedules()).toMatchObject([{ name: "beat", everyMs: 1000 }]);
   expect([await queue.removeSchedule("beat"), await queue.schedules()]).toEqual([true, []]);
 });

@@ -20,8 +20,13 @@ test("a rate limit is shared by all clients, and can be checked, refunded and re
 });
 
 test("a rate limit allows calls again when its window has passed", async (t) => {
-  const call = () => t.boat.rateLimit("api", { limit: 1, windowMs: 300 });
-  const results = await Promise.all([call(), call()]);
-  expect(results.map(({ allowed }) => allowed)).toEqual([true, false]);
-  await t.within(results[1]!.retryAfterMs, async () => expect((await call()).allowed).toBe(true));
+  const windowMs = 300;
+  const call = () => t.boat.rateLimit("api", { limit: 1, windowMs });
+  const began = t.now;
+  const [first, second] = await Promise.all([call(), call()]);
+  // On a busy machine, the calls can reach the store in different windows.
+  const isOneWindow = t.isExact || t.now - began < windowMs;
+  if (isOneWindow) expect([first.allowed, second.allowed]).toEqual([true, false]);
+  else expect([first.allowed, second.allowed]).toContain(true);
+  await t.within(second.retryAfterMs, async () => expect((await call()).allowed).toBe(true));
 });

@@ -5,10 +5,11 @@ import { errorOf, gate, keysOf, test, untilAborted } from "../suite.ts";
 
 test("`dispose` releases locks and leases and aborts their signals, but keeps keys with a TTL", async (t) => {
   const boat = await t.connect();
-  const lease = await boat.lease({ ttlMs: 60_000 });
+  const ttlMs = 60_000;
+  const lease = await boat.lease({ ttlMs });
   await boat.put("leased", "v", { lease });
   await boat.put("timed", "v", { ttlMs: 600_000 });
-  const locks = [await boat.lock("a"), await boat.semaphore("b", 1)];
+  const locks = [await boat.lock("a", { ttlMs }), await boat.semaphore("b", 1, { ttlMs })];
   await boat[Symbol.asyncDispose]();
   expect(keysOf(await t.other.list())).toEqual(["timed"]);
   expect([lease, ...locks].map(({ signal }) => signal.aborted)).toEqual([true, true, true]);

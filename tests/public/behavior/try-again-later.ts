@@ -70,11 +70,13 @@ test("a job counts how often a stopping worker interrupted it, and keeps its att
     const boat = await t.connect();
     const started = gate();
     const options = { ...silent, maxCrashes: 2 };
-    await boat.queue("q").work((_, { signal }) => {
+    const worker = await boat.queue("q").work((_, { signal }) => {
       started.open();
       return untilAborted(signal);
     }, options);
     await started.opened;
+    // `dispose` waits only two seconds for the job to be requeued, but `stop` waits for the reply.
+    if (!t.isExact) await worker.stop({ timeoutMs: 0 });
     await boat.dispose({ timeoutMs: 0 });
   }
   const [interrupted, untouched] = [await queue.get("a"), await queue.get("b")];

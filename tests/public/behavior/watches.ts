@@ -151,8 +151,9 @@ test.alone("a mirror that falls behind a compaction catches up", async (t) => {
   await using mirror = await t.boat.mirror({ schema: { "~standard": { validate } } });
   await t.within(1000, () => expect(mirror.get("k")?.value).toBe("new"));
   await t.other.delete("later");
-  await t.within(1000, () => expect(keysOf(mirror.list())).toEqual(["k"]));
-  expect([mirror.isCurrent, mirror.error]).toEqual([true, null]);
+  await t.within(1000, () =>
+    expect([keysOf(mirror.list()), mirror.isCurrent, mirror.error]).toEqual([["k"], true, null]),
+  );
 });
 
 test("a mirror follows its prefix, and reports each transaction as one update", async (t) => {
