@@ -82,6 +82,8 @@ test("values are stored unchanged, and a retry with the same request id is appli
   expect((await client(["get", "k"])).stdout).toBe("two\nlines\n");
   const { stdout } = await client(["put", "k", "v", "--json"]);
   const { revision } = JSON.parse(stdout);
+  // Node 1 may be a follower that has not received the entry yet.
+  await cluster.caughtUp();
   const entries = await runExecutable(["inspect", cluster.file(1), "--key", "k", "--json"]);
   const { session } = JSON.parse(entries.stdout.trim().split("\n").at(-1) ?? "");
   // This was the first request of the session.
@@ -94,7 +96,7 @@ test("values are stored unchanged, and a retry with the same request id is appli
 
 test("each role key permits only its role's operations, and the errors explain what was denied", async () => {
   const folder = temporaryFolder();
-  const nodes = ["--nodes", `127.0.0.1:${basePort}`, "--timeout", "1s", "--data", folder];
+  const nodes = ["--nodes", `127.0.0.1:${basePort}`, "--data", folder];
   const withKey = async (role: string, ...words: readonly string[]) => {
     const { stdout } = await runExecutable([
       "cluster",
@@ -106,7 +108,7 @@ test("each role key permits only its role's operations, and the errors explain w
     ]);
     const file = join(folder, role);
     writeFileSync(file, stdout, { mode: 0o600 });
-    return runExecutable([...words, ...nodes, "--secret-file", file]);
+    return runExecutable([...words, ...nodes, "--timeout", "15s", "--secret-file", file]);
   };
   expect((await withKey("client", "client", "put", "k", "v")).exit).toBe(0);
   expect((await withKey("reader", "client", "get", "k")).stdout).toBe("v");
@@ -115,8 +117,11 @@ test("each role key permits only its role's operations, and the errors explain w
   );
   const { stderr } = await withKey("client", "cluster", "remove", "3");
   expect(stderr).toContain("an operator key");
-  const withOtherSecret = await runExecutable(["client", "get", "k", ...nodes]);
-  expect(withOtherSecret.stderr).toContain("has another secret");
+  // The client can only give this reason if the node responds within the timeout.
+  const withOtherSecret = await eventually("the client reports the other secret", async () => {
+    const result = await runExecutable(["client", "get", "k", ...nodes, "--timeout", "1s"]);
+    return result.stderr.includes("has another secret") ? result : null;
+  });
   expect(withOtherSecret.stderr).toContain("--secret-file FILE");
 });
 

@@ -4,7 +4,12 @@ import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
-import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
+import {
+  buildExecutable,
+  type ExecutableResult,
+  eventually,
+  RealCluster,
+} from "../harness/real-cluster.ts";
 import { step } from "../harness/step.ts";
 
 const basePort = await freePorts();
@@ -17,6 +22,21 @@ beforeAll(async () => {
 afterAll(() => cluster.destroy());
 
 const doctor = () => cluster.runClusterCommand("doctor");
+
+/**
+ * Runs `doctor` until `isSettled` accepts its result. On a busy machine, it may briefly report a
+ * silent node, a slow disk or an election, and the leader may change.
+ */
+const settledDoctor = (isSettled: (result: ExecutableResult, leader: number) => boolean) =>
+  eventually(
+    "doctor reports the expected state",
+    async () => {
+      const result = await doctor();
+      const leader = await cluster.leader();
+      return isSettled(result, leader) ? { ...result, leader } : null;
+    },
+    60_000,
+  );
 
 test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, or is stopped", async () => {
   await step(
@@ -45,20 +65,22 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
   );
 
   await step("all nodes are healthy and follow the leader", async () => {
-    const leader = await cluster.leader();
-    const others = [1, 2, 3].filter((id) => id !== leader);
     // Right after startup, a node may not have received a probe yet.
-    const { stdout } = await eventually("exit 0", async () => {
-      const result = await doctor();
-      return result.exit === 0 ? result : null;
-    });
+    const { stdout, leader } = await settledDoctor(
+      ({ exit, stdout }, leader) => exit === 0 && stdout.startsWith(`Node ${leader} `),
+    );
+    const others = [1, 2, 3].filter((id) => id !== leader);
     expect(stdout).toBe(
       `Node ${leader} is the leader, and nodes ${others.join(" and ")} follow.\n`,
     );
   });
 
   await step("a suspect job is named, without changing the exit code", async () => {
-    const boat = await connect({ nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile });
+    const boat = await connect({
+      nodes: `127.0.0.1:${basePort}`,
+      secretFile: cluster.secretFile,
+      timeoutMs: 30_000,
+    });
     const queue = boat.queue("q");
     await queue.add(0, { id: "`rusty-boat client`" });
     for (const _ of [1, 2]) {
@@ -73,11 +95,17 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
       await started.promise;
       await worker.stop({ timeoutMs: 0 });
     }
-    const { exit, stdout } = await cluster.runClusterCommand("doctor", "--timeout=5s");
-    expect([exit, stdout.split("\n")[1]]).toEqual([
-      0,
+    const { stdout } = await eventually(
+      "doctor exits with 0",
+      async () => {
+        const result = await cluster.runClusterCommand("doctor", "--timeout=10s");
+        return result.exit === 0 ? result : null;
+      },
+      60_000,
+    );
+    expect(stdout.split("\n")[1]).toBe(
       '  job "`rusty-boat client`" in queue "q" may be a poison job: 2 interruptions',
-    ]);
+    );
     await queue.remove();
     boat.close();
   });
@@ -86,20 +114,20 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
     const leader = await cluster.leader();
     const [victim] = [1, 2, 3].filter((id) => id !== leader) as [number];
     await cluster.runClusterCommand("kill", `${victim}`);
-    const killed = await doctor();
+    const namesOnlyVictim = ({ stdout }: ExecutableResult, current: number) =>
+      stdout.startsWith(
+        `Node ${current} is the leader, but node ${victim} does not respond (stopped).\n`,
+      );
+    const killed = await settledDoctor(namesOnlyVictim);
     expect(killed.exit).toBe(1);
-    const [sentence, files] = killed.stdout.split("\n");
-    expect(sentence).toBe(
-      `Node ${leader} is the leader, but node ${victim} does not respond (stopped).`,
-    );
-    expect(files).toMatch(
+    expect(killed.stdout.split("\n")[1]).toMatch(
       new RegExp(`^  node ${victim} can start from its files: they are intact up to entry \\d+`),
     );
 
     const bytes = readFileSync(cluster.file(victim));
     bytes[100]! ^= 0xff;
     writeFileSync(cluster.file(victim), bytes);
-    const damaged = await doctor();
+    const damaged = await settledDoctor(namesOnlyVictim);
     expect(damaged.exit).toBe(1);
     expect(damaged.stdout).toContain(
       `node ${victim} cannot start: ${cluster.file(victim)} is damaged`,

@@ -100,15 +100,20 @@ test("the feed contains the elections and writes of all nodes since they started
 });
 
 posixTest("a killed gateway is restarted, and the leader and term do not change", async () => {
-  await cluster.leader();
-  const before = await cluster.status();
+  // A status has no leader if the leader was too slow to respond.
+  const statusWithLeader = () =>
+    eventually("a leader", async () => {
+      const status = await cluster.status();
+      return status.leader === null ? null : status;
+    });
+  const before = await statusWithLeader();
   const pid = await cluster.gatewayPid();
   process.kill(pid, "SIGKILL");
   await eventually("another process", async () =>
     (await cluster.gatewayPid()) === pid ? null : true,
   );
   await eventually("it responds", () => fetch(`${url}/livez`).catch(() => null));
-  const after = await cluster.status();
+  const after = await statusWithLeader();
   expect([after.leader, after.term]).toEqual([before.leader, before.term]);
 });
 

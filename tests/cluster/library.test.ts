@@ -36,15 +36,19 @@ test("a client that was given only one node's address keeps working after that n
   const client = await connect({
     nodes: `127.0.0.1:${basePort}`,
     secretFile: cluster.secretFile,
+    timeoutMs: 30_000,
   });
   await client.put("k", "before");
   await cluster.runClusterCommand("kill", "1");
-  await client.put("k", "after", { timeoutMs: 15_000 });
+  await client.put("k", "after");
   expect((await client.get("k"))?.text()).toBe("after");
   const change = client.watch({ prefix: "k" }).next();
   await client.put("k", "watched");
   expect((await change).value).toMatchObject({ key: "k" });
-  expect(await client.status({ timeoutMs: 300 })).toMatchObject({ quorum: "yes" });
+  await eventually(
+    "the status reports a quorum",
+    async () => (await client.status({ timeoutMs: 300 })).quorum === "yes" || null,
+  );
   client.close();
   await cluster.runClusterCommand("restart", "1");
 });

@@ -147,14 +147,14 @@ posixTest(
   "if the lock is lost, the command and its child processes are killed, even if they ignore signals",
   async () => {
     const mortal = `sh -c 'trap "" HUP; echo $$ > mortal; while ${testsRun}; do sleep 0.02; done'; :`;
-    const args = ["client", "lock", "j", "--ttl", "1s", "--data", cluster.folder];
+    const args = ["client", "lock", "j", "--ttl", "2s", "--data", cluster.folder];
     const onTerminal = Bun.spawn([executable, ...args, "--", "sh", "-c", mortal], {
       ...{ cwd: folder, terminal: { data: () => undefined } },
     });
     const script =
       `trap '' TERM; sh -c 'trap "" TERM; echo $$ > below; while ${testsRun}; do sleep 0.02; done' & ` +
       `echo $$ > above; while ${testsRun}; do sleep 0.02; done`;
-    const holder = start("lock", "e", "--ttl", "1s", "--", "sh", "-c", script);
+    const holder = start("lock", "e", "--ttl", "2s", "--", "sh", "-c", script);
     const pids = [
       Number(await appears("above")),
       Number(await appears("below")),

@@ -52,12 +52,14 @@ test("mirrors and calls switch to a new cluster at the same address, unless the 
   const byId = ends.use(
     await connectWith({ RUSTY_BOAT_NODES: address, RUSTY_BOAT_CLUSTER_ID: "00000000aaaa" }),
   );
+  // The clients' short timeout is only meant for the calls that must fail.
+  const timeoutMs = 20_000;
   const mirrors = await Promise.all([
-    byAddress.mirror({ prefix: "c/" }),
-    byAddress.namespace("c/").mirror(),
-    byFile.mirror({ prefix: "c/" }),
+    byAddress.mirror({ prefix: "c/", timeoutMs }),
+    byAddress.namespace("c/").mirror({ timeoutMs }),
+    byFile.mirror({ prefix: "c/", timeoutMs }),
   ]);
-  const bound = await byId.mirror({ prefix: "c/" });
+  const bound = await byId.mirror({ prefix: "c/", timeoutMs });
   const watch = byAddress.watch();
   await watch.ready;
   const watched = watch.next().catch((error) => error.code);
@@ -79,7 +81,7 @@ test("mirrors and calls switch to a new cluster at the same address, unless the 
   await show("blue");
 
   expect(await watched).toBe("replaced");
-  expect((await byAddress.get("c/color"))?.text()).toBe("blue");
+  expect((await byAddress.get("c/color", { timeoutMs }))?.text()).toBe("blue");
   await expect(byId.get("c/color")).rejects.toThrow("belongs to cluster 00000000bbbb");
   await eventually(
     "the bound mirror has tried to list",

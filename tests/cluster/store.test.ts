@@ -5,7 +5,12 @@
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import { type Boat, connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
-import { buildExecutable, RealCluster, runExecutable } from "../harness/real-cluster.ts";
+import {
+  buildExecutable,
+  eventually,
+  RealCluster,
+  runExecutable,
+} from "../harness/real-cluster.ts";
 
 let cluster: RealCluster;
 let boat: Boat;
@@ -153,13 +158,15 @@ test("`mput` writes one log entry, and a transaction sees all of its keys", asyn
   expect(done).toMatchObject({ ok: true, branch: "then" });
   expect((await client(["txn", both, "--json"])).exit).toBe(1);
   expect((await client(["get", "b", "--revision"])).stdout).toBe(`${done.revision}\n`);
-  const history = await runExecutable(["inspect", cluster.file(1), "--key", "b", "--json"]);
-  const last = history.stdout
-    .trim()
-    .split("\n")
-    .map((line) => JSON.parse(line));
-  const found = last.find(({ reply }) =>
-    reply?.includes(`(transacted (revision ${done.revision})`),
-  );
+  // Node 1 may be a follower that is behind the others.
+  const found = await eventually("node 1 has recorded the commit", async () => {
+    const { stdout } = await runExecutable(["inspect", cluster.file(1), "--key", "b", "--json"]);
+    const entries = stdout
+      .split("\n")
+      .filter((line) => line !== "")
+      .map((line) => JSON.parse(line));
+    const wanted = `(transacted (revision ${done.revision})`;
+    return entries.find(({ reply }) => reply?.includes(wanted)) ?? null;
+  });
   expect(found).toMatchObject({ op: "txn", compare: { kind: "and" } });
 });

@@ -80,8 +80,9 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     await page.getByLabel("Give up after 1 s").check();
     await click("Isolate node 1", "cluster partition 1");
     await click("Put", "client put color red --timeout 1s");
-    await see(".command", "the outcome is unknown");
+    // Look for the summary first, because it changes as soon as the next leader commits an entry.
     await see(".summary", "Not committed yet");
+    await see(".command", "the outcome is unknown");
     await runNextCommand();
     await newLeader.waitFor();
     await see(".cluster-events li", "Node 1 steps down: no quorum");

@@ -86,7 +86,7 @@ describe.skipIf(isSkipped)("node-cron", () => {
       return task;
     });
     await eventually("three runs", () =>
-      refused.filter((date) => executed.includes(date)).length === 3 ? true : null,
+      refused.filter((date) => executed.includes(date)).length >= 3 ? true : null,
     );
     for (const task of tasks) await task.destroy();
     other.close();

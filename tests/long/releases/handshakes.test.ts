@@ -21,10 +21,16 @@ describe.skipIf(names.some(lacksRelease))("a new cluster", () => {
   afterAll(cluster.stopAll);
 
   const logs = async () => (await Promise.all(ids.map((id) => cluster.logOf(id).text()))).join("");
-  const doctor = async () => {
-    const { exit, stdout } = await run(executable, "cluster", "doctor");
-    return [exit, stdout.replaceAll(/\s+/g, " ")];
-  };
+  /** Waits until `doctor` exits with 0, because a node may briefly be slow or not ready. */
+  const healthyDoctor = () =>
+    eventually(
+      "doctor exits with 0",
+      async () => {
+        const { exit, stdout } = await run(executable, "cluster", "doctor");
+        return exit === 0 ? stdout.replaceAll(/\s+/g, " ") : null;
+      },
+      60_000,
+    );
 
   test("serves older clients until that is turned off, and tells older nodes why they cannot join", async () => {
     await buildExecutable();
@@ -32,6 +38,8 @@ describe.skipIf(names.some(lacksRelease))("a new cluster", () => {
     const last = releases.at(-1);
     for (const id of ids) cluster.start(id, executable);
     for (const id of ids) await cluster.caughtUp(id);
+    // If a node did not respond during the first election, the cluster would stay at level 1.
+    await cluster.upgrade();
     await eventually("the level", async () => (await cluster.status()).level >= noiseLevel || null);
 
     await step("the library of every release connects, and `doctor` adds a note", async () => {
@@ -40,7 +48,7 @@ describe.skipIf(names.some(lacksRelease))("a new cluster", () => {
         await using boat = await old.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
         expect(await boat.increment("counter")).toBe(at + 1);
       }
-      expect(await doctor()).toEqual([0, expect.stringContaining("secrecy: host 127.0.0.1.")]);
+      expect(await healthyDoctor()).toContain("secrecy: host 127.0.0.1.");
     });
 
     await step("an older node that tries to join exits with `release-too-old`", async () => {
@@ -52,12 +60,15 @@ describe.skipIf(names.some(lacksRelease))("a new cluster", () => {
     await step("with --no-legacy-handshake, only current clients are served", async () => {
       flags.push("--no-legacy-handshake");
       for (const id of ids) await cluster.restart(id, executable);
-      const refused = await run(last.executable, "client", "get", "counter", "--timeout", "1s");
-      expect([refused.exit, refused.stdout]).toEqual([3, ""]);
+      // On a busy machine, the old client can time out before its handshake has been refused.
+      await eventually("a node logs that it has refused the old client", async () => {
+        const refused = await run(last.executable, "client", "get", "counter", "--timeout", "1s");
+        expect([refused.exit, refused.stdout]).toEqual([3, ""]);
+        return (await logs()).includes("refuses to talk to a client at 127.0.0.1") || null;
+      });
       await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
       expect((await boat.get("counter")).text()).toBe(`${releases.length}`);
-      expect(await logs()).toContain("refuses to talk to a client at 127.0.0.1");
-      expect(await doctor()).toEqual([0, expect.stringContaining("turned off: host 127.0.0.1.")]);
+      expect(await healthyDoctor()).toContain("turned off: host 127.0.0.1.");
     });
   });
 });

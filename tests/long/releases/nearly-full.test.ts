@@ -20,7 +20,12 @@ test("a nearly full store keeps every record after the upgrade, until a write ne
   const recorded = unpackNearlyFull(data);
   await acceptCopiedData({ data });
   const lines = [];
-  await using boat = await open({ data, memoryBytes, log: ({ message }) => lines.push(message) });
+  await using boat = await open({
+    data,
+    memoryBytes,
+    timeoutMs: 60_000,
+    log: ({ message }) => lines.push(message),
+  });
   expect(lines.filter((line) => line.includes("feature level"))).toContainEqual(
     expect.stringContaining(`from 4 to ${latestLevel}`),
   );

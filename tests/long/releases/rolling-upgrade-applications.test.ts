@@ -39,7 +39,10 @@ for (const { commit, version, level } of releases)
   describe.skipIf(lacksRelease(commit))(`a cluster running ${commit}`, () => {
     const hasLowerLevel = level < latestLevel;
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);
-    const { url, secretFile, run, status } = cluster;
+    const { url, secretFile, run } = cluster;
+    /** Waits longer than by default, because a silent node counts as holding back the level. */
+    const status = async () =>
+      JSON.parse((await run(executable, "cluster", "status", "--json", "--timeout=10s")).stdout);
     const current: Release = {
       ...{ name: "new", executable, connect, open, etcdAddress: `127.0.0.1:${basePort + 8}` },
     };

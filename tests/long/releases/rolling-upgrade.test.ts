@@ -24,7 +24,10 @@ const basePort = await freePorts();
 describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
   const cluster = mixedCluster(basePort, ["--snapshot-every", "200"]);
   const { ids, folder, secretFile, url, nodeWords, logOf } = cluster;
-  const { run, status, start, stop, caughtUp, restart } = cluster;
+  const { run, start, stop, caughtUp, restart } = cluster;
+  /** Waits longer than by default, because a silent node counts as holding back the level. */
+  const status = async () =>
+    JSON.parse((await run(executable, "cluster", "status", "--json", "--timeout=10s")).stdout);
   let released: Release;
   let oldLibrary: { connect: typeof connect };
 
@@ -112,7 +115,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
             1,
             expect.stringContaining("node 3 runs release 0.1.0"),
           ]);
-          expect((await run(executable, "cluster", "doctor")).stdout).toContain(
+          expect((await run(executable, "cluster", "doctor", "--timeout=10s")).stdout).toContain(
             "held back: node 3",
           );
           await restart(3, executable);
