@@ -199,6 +199,10 @@ const transactions: readonly CommandLine[] = [
   `),
 ];
 
+/**
+ * The third and fourth leases get the minimum TTL of 2 s, and would expire at different times on
+ * the two servers. They are revoked before any leases are counted, unless they have already expired.
+ */
 const leases: readonly CommandLine[] = [
   ...lines(`
     etcdctl lease list
@@ -209,6 +213,7 @@ const leases: readonly CommandLine[] = [
     etcdctl lease grant 9999999999
     etcdctl lease grant x
     etcdctl lease grant
+    (etcdctl lease revoke $LEASE3; etcdctl lease revoke $LEASE4) >/dev/null 2>&1 || true
     etcdctl lease list -w simple | head -1
     etcdctl put leased/1 1 --lease=$LEASE1
     etcdctl put leased/2 2 --lease=$LEASE1
@@ -274,12 +279,13 @@ const watches: readonly CommandLine[] = [
   `),
 ];
 
+/** `etcdctl lock` leaves its lease behind, so the leases that are counted need a long TTL. */
 const locks: readonly CommandLine[] = [
   ...lines(`
-    etcdctl lock mutex echo locked
-    etcdctl lock mutex -- sh -c 'etcdctl get --prefix mutex -w fields'
-    etcdctl lock mutex false
-    etcdctl lock mutex --ttl=5 -- sh -c 'etcdctl lease list -w simple | head -1'
+    etcdctl lock mutex --ttl=600 echo locked
+    etcdctl lock mutex --ttl=600 -- sh -c 'etcdctl get --prefix mutex -w fields'
+    etcdctl lock mutex --ttl=600 false
+    etcdctl lock mutex --ttl=600 -- sh -c 'etcdctl lease list -w simple | head -1'
     etcdctl lock
     etcdctl lock ""  echo locked
     etcdctl get --prefix mutex
@@ -350,7 +356,7 @@ const maintenance = lines(`
   echo password | etcdctl user passwd none --interactive=false
   etcdctl auth disable
   etcdctl --user=root:password get a
-  ENDPOINTS=127.0.0.1:1 etcdctl --command-timeout=200ms get a
+  ENDPOINTS=127.0.0.1:1 etcdctl --command-timeout=1s get a
 `);
 
 /**

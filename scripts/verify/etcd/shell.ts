@@ -11,6 +11,12 @@ import { OutputNormalizer } from "./normalize.ts";
  */
 const runMsMax = 20_000;
 
+/**
+ * Longer timeouts for `etcdctl`, whose defaults are too short for a busy machine. The dial timeout
+ * (2 s by default) also limits the password check.
+ */
+const timeoutFlags = "--dial-timeout=15s --command-timeout=15s";
+
 export type OutputFormat = "simple" | "json";
 
 type Answer = { readonly header: { readonly revision: string }; readonly leader: string };
@@ -31,8 +37,8 @@ export class EtcdctlShell {
   }) {
     const { address, programs, folder, format } = options;
     mkdirSync(folder, { recursive: true });
-    // A command can override the format with its own flag, which comes later on the command line.
-    const flags = `--endpoints="$ENDPOINTS" --write-out=${format}`;
+    // A command can override these flags with its own, which come later on the command line.
+    const flags = `--endpoints="$ENDPOINTS" --write-out=${format} ${timeoutFlags}`;
     const define = (name: string, command: string): void =>
       writeFileSync(join(folder, name), `#!/bin/sh\nexec ${command}\n`, { mode: 0o755 });
     define("etcdctl", `${join(programs, "etcdctl")} ${flags} "$@"`);

@@ -75,16 +75,21 @@ for (const { name, program } of runtimes) {
       expect(await run(program!, { ...variables, KEY: "key", KILL: "1" })).toBe(
         "1 11 loaded with age",
       );
-      const objects = new Map(s3.objects);
-      expect([...objects.values()].filter((bytes) => bytes.includes("large/"))).toEqual([]);
-      expect(await run(program!, variables)).toBe("BoatError backup-key-missing");
-      expect(await run(program!, { ...variables, KEY: "other-key" })).toBe(
+      expect([...s3.objects.values()].filter((bytes) => bytes.includes("large/"))).toEqual([]);
+      // The killed process may still have an upload in flight, so these runs have their own S3 user.
+      const refused = { ...variables, S3_ACCESS_KEY_ID: "refused" };
+      expect(await run(program!, refused)).toBe("BoatError backup-key-missing");
+      expect(await run(program!, { ...refused, KEY: "other-key" })).toBe(
         "BoatError backup-key-wrong",
       );
-      expect(await run(program!, { ...variables, KEY: "no-key" })).toBe(
+      expect(await run(program!, { ...refused, KEY: "no-key" })).toBe(
         "BoatError backup-key-invalid",
       );
-      expect([...s3.objects.keys()]).toEqual([...objects.keys()]);
+      const kinds = s3.requests
+        .filter(({ headers }) => headers.get("authorization")?.includes("Credential=refused/"))
+        .map(({ kind }) => kind);
+      expect(kinds).toContain("list");
+      expect(kinds.filter((kind) => kind !== "list" && kind !== "get")).toEqual([]);
       expect(await run(program!, { ...variables, KEY: "key" })).toBe("2 11 loaded with age");
     },
   );

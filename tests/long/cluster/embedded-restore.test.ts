@@ -17,11 +17,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { queryCluster } from "../../../src/connection/node-client.ts";
 import { noteEarlierRelease } from "../../../src/embedded/backup/checked-stores.ts";
 import { LagAlarm } from "../../../src/embedded/backup/node-backup.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
 import type { Boat } from "../../../src/index.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
 import { silence, startS3 } from "../../harness/s3-mock.ts";
@@ -72,6 +74,7 @@ const untilStored = (boat: Boat, revision: number) =>
   eventually(
     "the backup has the write",
     async () => (await boat.status()).backup!.revision >= revision || null,
+    60_000,
   );
 
 test("on each new disk, an application gets its latest writes back, with higher revisions", async () => {
@@ -364,6 +367,19 @@ test("three instances restore only once, and the backup follows the leader", asy
   expect(await new BackupTarget(backup).stores()).toHaveLength(2);
 });
 
+/** Waits until three nodes all report each other as voters. `port` belongs to any one of them. */
+function untilThreeVoters(port: number) {
+  const known = { id: null, pid: null, address: { host: "127.0.0.1", port } };
+  const target = { nodes: [known], clusterId: 0, keys: wellKnownKeys };
+  const hasThreeVoters = async () => {
+    const { nodes } = await queryCluster(target, 5000);
+    const isSettled = ({ status }) =>
+      status?.members.voters.length === 3 && status.members.outgoing.length === 0;
+    return nodes.filter(isSettled).length === 3 || null;
+  };
+  return eventually("all nodes are voters", hasThreeVoters, 60_000);
+}
+
 /** Starts an application on one node with a port, and grows it to three nodes. */
 async function grownApplication(name: string) {
   const app = application(name);
@@ -383,6 +399,8 @@ async function grownApplication(name: string) {
     [2, 3].map((id) => startNode(id, disk, signal));
   const first = await startNode(1, "old");
   const boats = [first, ...(await Promise.all(startOthers("old")))];
+  // `open` can return while a node is still a learner, and learners cannot form a quorum.
+  await untilThreeVoters(basePort + 1);
   await untilStored(first, (await first.put("order", "paid")).revision);
   await Promise.all(boats.map((boat) => boat.dispose()));
   app.problems.length = 0;

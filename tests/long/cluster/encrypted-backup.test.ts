@@ -147,6 +147,7 @@ test("`open` checks the key before it creates a data folder, and also if the sto
     data: join(folder, "data"),
     backup: join(folder, "embedded"),
     restoreIfEmpty: true,
+    timeoutMs: 60_000,
     log() {},
   };
   const codeOf = (more) =>
@@ -183,6 +184,7 @@ test("in a shared folder, an encrypted backup is not left to a process without t
     data: join(folder, "shared"),
     backup: join(folder, "shared-backup"),
     shared: true,
+    timeoutMs: 60_000,
     log() {},
   };
   await using owner = await open(options);

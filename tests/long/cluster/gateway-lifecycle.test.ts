@@ -140,11 +140,14 @@ test.each([
     const { pid } = start(...words, `--http=${http}`, `--etcd=${etcd}`);
     await untilOk(`http://${etcd}/version`);
     const children = Bun.spawnSync(["ps", "-A", "-ww", "-o", "pid=,ppid=,args="]).stdout.toString();
-    process.kill(Number(new RegExp(`(\\d+) +${pid} .*cluster etcd`).exec(children)![1]), "SIGKILL");
+    const gateway = Number(new RegExp(`(\\d+) +${pid} .*cluster etcd`).exec(children)![1]);
+    // Pause the parent, so that it cannot restart the gateway before this test has taken the port.
+    process.kill(pid, "SIGSTOP");
+    process.kill(gateway, "SIGKILL");
     const listen = { hostname: "127.0.0.1", port: ports.etcd, socket: { data: () => undefined } };
     const other = await eventually("the port is free", () =>
       Promise.try(() => Bun.listen(listen)).catch(() => null),
-    );
+    ).finally(() => process.kill(pid, "SIGCONT"));
     const reason = `the etcd API is not being served: cannot serve the etcd API on ${etcd}`;
     await eventually("/readyz has the reason", async () => {
       const response = await ask(`http://${http}/readyz`);

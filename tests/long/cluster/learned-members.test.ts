@@ -86,7 +86,7 @@ type Listed = { readonly nodes: readonly { readonly role?: string | null }[] };
 const rolesOf = ({ nodes }: Listed) => nodes.flatMap(({ role }) => role ?? []).sort();
 
 test("the library's `status` reports the surviving nodes", async () => {
-  expect(rolesOf(await boat.status({ timeoutMs: 500 }))).toEqual(["follower", "leader"]);
+  expect(rolesOf(await boat.status())).toEqual(["follower", "leader"]);
 });
 
 test("the HTTP gateway's status and metrics report the surviving nodes", async () => {

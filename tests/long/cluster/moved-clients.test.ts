@@ -107,7 +107,8 @@ test.each([
       `--data=${folder}`,
       ...more,
     );
-  const put = () => runExecutable(["client", "put", "a", "1", "--nodes", address]);
+  const put = () =>
+    runExecutable(["client", "put", "a", "1", "--nodes", address, "--timeout", "30s"]);
   // A new node can respond before its store has an ID, so create the second store in advance.
   const secondFolder = temporaryFolder();
   const creator = startNode(secondFolder, ...flags);

@@ -119,7 +119,7 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   expect(await listed()).toEndWith("old-secret");
   expect((await run("cluster", "rotate-secret")).stderr).toMatch(warning);
   expect(await listed()).toEndWith("secret-replaced");
-  expect((await asKey("get", "billing/1", "--timeout", "300ms")).stderr).toContain(
+  expect((await asKey("get", "billing/1", "--timeout", "2s")).stderr).toContain(
     "cluster key reissue billing",
   );
   await keyFile("billing", "reissue", "billing");

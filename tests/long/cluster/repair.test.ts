@@ -27,6 +27,7 @@ beforeAll(async () => {
   cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
   client = await cluster.client();
   for (let at = 0; at < keys; at++) await putText(client, `key-${at}`, `value-${at}`);
+  await cluster.caughtUp();
 });
 
 afterAll(async () => {

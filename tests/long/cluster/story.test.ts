@@ -3,7 +3,6 @@
  * leader, inspects the log and restarts the cluster.
  */
 import { beforeAll, expect, onTestFinished, test } from "bun:test";
-import { must } from "../../../src/base/assert.ts";
 import { UserFolder } from "../../harness/installation.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
@@ -50,7 +49,9 @@ test("five nodes keep a key through a failover, a restart and a loss of quorum",
   });
 
   await step("the key can be read after the leader was killed", async () => {
-    const leader = must((await cluster.status()).leader, "the cluster has a leader");
+    // The next step reads the log of node 1, which may not have been part of the write's quorum.
+    await cluster.caughtUp();
+    const leader = await cluster.leader();
     expect((await cluster.runClusterCommand("kill", `${leader}`)).exit).toBe(0);
     expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
   });
