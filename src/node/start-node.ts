@@ -30,6 +30,7 @@ import type { StreamTo } from "../protocol/stream/status.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
+import type { MachineDefinition } from "../replica/machine-definition.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
 import { defaultCostRule } from "../replica/snapshots/cost-policy.ts";
@@ -102,6 +103,8 @@ export type Admission = {
    * if that does not succeed in time.
    */
   readonly raiseLevel: () => Promise<boolean>;
+  /** Resolves with true if the store would be short of space at the latest feature level. */
+  readonly fillsUpAtLatestLevel: () => Promise<boolean>;
   /** Returns the store's current size, as counted against the quota. */
   readonly storeBytes: () => number;
 };
@@ -217,20 +220,21 @@ async function serve(
   if (checked === "stopped") return;
   garbageCollector.setMemoryMax(config.memoryBytesMax);
   const monitor = await startCapacityMonitor(config);
+  const definition: MachineDefinition = storeDefinition({
+    hashSeed: randomId(),
+    watchBytesMax: monitor.budgets.watchBytes,
+    capacity: monitor.capacity,
+    chooseId: () => chooseStoreId(systemRandom(), Date.now()),
+    unixMs: Date.now,
+    onWork: (bytes) => garbageCollector.onWork(bytes),
+    clientUrls: () => config.clientUrls ?? [],
+  });
   const opened = await openReplica(config, {
     machine,
     monitor,
     streamTo: (to, receiver) => socket.streamTo(to, receiver),
     probePort: (address) => socket.probePort?.(address),
-    definition: storeDefinition({
-      hashSeed: randomId(),
-      watchBytesMax: monitor.budgets.watchBytes,
-      capacity: monitor.capacity,
-      chooseId: () => chooseStoreId(systemRandom(), Date.now()),
-      unixMs: Date.now,
-      onWork: (bytes) => garbageCollector.onWork(bytes),
-      clientUrls: () => config.clientUrls ?? [],
-    }),
+    definition,
     disk,
     addresses,
     keys,
@@ -338,6 +342,10 @@ async function serve(
       members: memberIds(replica.state.membership.current),
       level: start.isLogEmpty ? null : replica.levelInLog(),
       raiseLevel: () => raiseLevel(driver, replica, signal),
+      async fillsUpAtLatestLevel() {
+        await awaitReplay(replica, signal);
+        return definition.fillsUpAt?.(replica.applier.machine, latestLevel) ?? false;
+      },
       storeBytes: () => replica.applier.machine.pacing?.memoryBytes() ?? 0,
     });
   updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
@@ -490,6 +498,15 @@ async function takeLastSnapshot(driver: ReplicaDriver, { snapshots }: Replica): 
   const deadline = systemClock.now() + lastSnapshotTiming.waitMs;
   while (!snapshots.isReadyToStop && systemClock.now() < deadline)
     await sleep(lastSnapshotTiming.pollMs);
+}
+
+/** Waits until the only member of a cluster has applied the entries that are now in its log. */
+async function awaitReplay({ state, applier }: Replica, signal: AbortSignal): Promise<void> {
+  const deadline = systemClock.now() + levelTiming.waitMs;
+  const { lastIndex } = state.log;
+  const isReplayed = (): boolean => applier.applied >= lastIndex && !applier.isLoading;
+  while (!isReplayed() && systemClock.now() < deadline && !signal.aborted)
+    await sleep(levelTiming.pollMs);
 }
 
 async function raiseLevel(

@@ -1,7 +1,7 @@
 /** Everything that a replica needs in order to run a particular kind of state machine. */
 
 import type { Address } from "../base/address.ts";
-import type { Millis, NodeId, Term } from "../base/ids.ts";
+import type { FeatureLevel, Millis, NodeId, Term } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
@@ -46,6 +46,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    * Called on every replica turn.
    */
   responseTrailer?(machine: Machine): Uint8Array | null;
+  /** Returns true if raising the feature level to `level` would leave the state short of space. */
+  fillsUpAt?(machine: Machine, level: FeatureLevel): boolean;
   /** Returns the fields to add to the node's status. */
   describe?(machine: Machine): readonly Sexp[];
   /**

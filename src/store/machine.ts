@@ -26,6 +26,7 @@ import { clientUrlsFact } from "./facts/client-urls.ts";
 import { StoreUses } from "./facts/limit-uses.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
 import { addToHash } from "./keys/content-hash.ts";
+import { fillsUpAt } from "./keys/level-room.ts";
 import { storedBytes, surcharge } from "./keys/quota.ts";
 import { Slices } from "./keys/slices.ts";
 import { StoreExpiry } from "./leases/store-expiry.ts";
@@ -107,6 +108,7 @@ type StoreOptions = {
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
+  const { capacity = () => null } = options;
   const create = (): StoreMachine => {
     const store = createStore({}, options.hashSeed);
     store.slices = new Slices(options.sliceKeys);
@@ -132,16 +134,16 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     readChanges: ({ store }, query, features) => readChangePage(store, query, features),
     summarize,
     responseTrailer: (machine) => machine.tag,
+    fillsUpAt: ({ store }, level) => fillsUpAt(store, level, capacity),
     describe: (machine) => machine.describe(),
     createLimitMeter: () => {
       const uses = new StoreUses();
       return {
-        measure: ({ store }, now) =>
-          uses.measure(store, options.capacity?.(store.level) ?? null, now),
+        measure: ({ store }, now) => uses.measure(store, capacity(store.level), now),
       };
     },
     createFacts: (host) => [
-      capacityFact(host, options.capacity ?? (() => null)),
+      capacityFact(host, capacity),
       clientUrlsFact(host, options.clientUrls?.() ?? []),
       ...(options.unixMs === undefined ? [] : [timeOfDayFact(host, options.unixMs)]),
     ],

@@ -1,14 +1,20 @@
-/** Checks that a nearly full store of 0.4.0 keeps every record when its feature level is raised. */
+/** Checks that raising the feature level costs a nearly full store neither records nor its room. */
 import { afterAll, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { acceptCopiedData, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { expectApplicationData } from "../../harness/application-data.ts";
 import { memoryBytes, readMetric, unpackNearlyFull } from "../../harness/nearly-full-data.ts";
 import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacksRelease } from "../../harness/skip.ts";
 
 const data = temporaryFolder();
-afterAll(() => rmSync(data, { recursive: true }));
+const groupsData = temporaryFolder();
+afterAll(() => {
+  for (const folder of [data, groupsData]) rmSync(folder, { recursive: true });
+});
 
 /** Waits until the leader's timer has deleted a key, so that its other work has been due as well. */
 async function letTimePass(boat) {
@@ -55,3 +61,27 @@ test("a nearly full store keeps every record after the upgrade, until a write ne
   ]);
   expect(lines).toContainEqual(expect.stringContaining(`dropped the data of ${jobs} completed`));
 });
+
+test.skipIf(lacksRelease("ea85b51c"))(
+  "a store whose groups would fill it at the new level keeps its level until it has more memory",
+  async () => {
+    const lines = [];
+    const log = ({ message }) =>
+      /(stays at|raised the) feature level/.test(message) && lines.push(message);
+    const options = { data: groupsData, memoryBytes: 128 << 20, timeoutMs: 60_000, log };
+    const jobs = Array.from({ length: 36_000 }, (_, at) => ({ data: at, group: `user-${at}` }));
+    const old = await import(join((await buildRelease("ea85b51c")).library!, "embedded.js"));
+    {
+      await using boat = await old.open(options);
+      await boat.queue("q").addMany(jobs);
+    }
+    {
+      await using boat = await open(options);
+      expect(lines).toEqual([expect.stringMatching(/stays at feature level 5 .* nearly full/)]);
+      await boat.queue("q").add(0, { group: "one more" });
+    }
+    await using boat = await open({ ...options, memoryBytes: 256 << 20 });
+    expect(lines.at(-1)).toContain(`from 5 to ${latestLevel}`);
+    expect(await boat.queue("q").counts()).toMatchObject({ waiting: jobs.length + 1 });
+  },
+);

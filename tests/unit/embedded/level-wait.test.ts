@@ -28,10 +28,28 @@ test.each([
     setTimeout(() => Object.assign(guests, { releases: "current" }), ms);
     const lines = [];
     const log = { warn: (line) => lines.push(`${time.now()} ${line}`) };
-    const node = { raiseLevel: async () => agrees };
+    const node = { raiseLevel: async () => agrees, fillsUpAtLatestLevel: async () => false };
     await time.finish(raiseLevel({ node, guests, log, folder: "/d", level: 2 }));
     expect(lines).toEqual(expected.slice(0, 1));
     await time.advance(2000);
     expect(lines).toEqual(expected);
   },
 );
+
+test.each([
+  [0, 0],
+  [1000, 1500],
+])("a store that has no room from %d ms on keeps its level", async (fullAt, warnedAt) => {
+  const time = stubTime();
+  const lines = [];
+  const log = { warn: (line) => lines.push(`${time.now()} ${line}`) };
+  const node = {
+    raiseLevel: async () => true,
+    fillsUpAtLatestLevel: async () => time.now() >= fullAt,
+  };
+  const guests = { releases: "current" };
+  await time.finish(raiseLevel({ node, guests, log, folder: "/d", level: 2 }));
+  expect(lines).toEqual([
+    expect.stringContaining(`${warnedAt} ${stays}: the store would be nearly full`),
+  ]);
+});
