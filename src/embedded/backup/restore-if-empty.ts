@@ -166,7 +166,7 @@ class Examiner {
     this.#listing = null;
   }
 
-  /** Marks the store that has just been restored if it could be a stray (lone-marks.ts). */
+  /** Marks the store that has just been restored if it could be a stray (stray-stores.ts). */
   async markIfLone(): Promise<void> {
     const { hasPeers, hasPort, target, signal, log } = this.#context;
     if (hasPeers || !hasPort) return;
@@ -220,6 +220,9 @@ class Examiner {
       ? await explainMissingData({ source, target, identity, cluster }, saved)
       : "the folder has a new store";
     if (lack === null) return { kind: "ready" };
+    // Without the node's list of members, a lone successor could be mistaken for a replacement.
+    if (status === null && this.#context.hasPeers)
+      return { kind: "unknown", reason: "the node did not report its status in time" };
     const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
     const { id, restoreMark } = await source.identity();
     if (id !== identity.id || restoreMark !== null)

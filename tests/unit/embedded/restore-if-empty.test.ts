@@ -29,7 +29,8 @@ const restored = { revision: 7, timeMs: 0, counts: { added: 2, unchanged: 1 } };
  * the next item of `looks`, and the last item repeats.
  *
  * An item can set the store's `keys` and `revision`, a description of the backup data that the
- * store is missing (`lack`), the `identities` that successive reads return, or an `error`.
+ * store is missing (`lack`), the `identities` that successive reads return, or an `error`. If it
+ * sets `isSilent`, the node does not report its status.
  */
 async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}) {
   const { hasPeers = false, isInCharge = true, isChecked = false } = options;
@@ -45,6 +46,7 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
     async status() {
       now += lookMs;
       look = looks[Math.min(seen.looks++, looks.length - 1)];
+      if (look.isSilent) return null;
       return status && { ...status, revision: look.revision ?? status.revision };
     },
   };
@@ -326,4 +328,11 @@ test("an abort cancels a wait, a listing or a restore, and the abort reason is r
     [[{}], { restores: [new Error("other")] }],
   ])
     expect((await run(looks, { ...options, stopping })).error).toBe("why");
+});
+
+test("a member is not rejected because of a check in which it did not report its status", async () => {
+  const looks = [{ ...used(["a"]), isSilent: true }, { revision: 4 }];
+  const status = { identity, revision: 4, members: { voters: [1], outgoing: [], learners: [] } };
+  const { error, looks: count } = await run(looks, { hasPeers: true, status });
+  expect([error, count]).toEqual([undefined, 2]);
 });
