@@ -412,7 +412,7 @@ const jsonApi: readonly CommandLine[] = [
   `),
   { line: `curl -sN $ENDPOINTS/v3/election/observe -d '{"name": "dm90ZQ=="}'`, until: "vote/1" },
   {
-    line: `curl -sN $ENDPOINTS/v3/watch -d '{"create_request": {"key": "YQ==", "start_revision": "'$((REV - 2))'"}}'`,
+    line: `curl -sN $ENDPOINTS/v3/watch -d '{"create_request": {"key": "dm90ZS8x", "start_revision": "'$REV'"}}'`,
     until: "mod_revision",
   },
 ];
