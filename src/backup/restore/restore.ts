@@ -362,7 +362,7 @@ class Restore {
         { purpose: "see which node sets the quota", command: "cluster doctor" },
         {
           commandLine: `give the nodes more ${space.resource}, or restore some keys with --prefix`,
-          embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore some keys with \`rusty-boat cluster restore --prefix\``,
+          embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore some keys with \`rusty-boat cluster restore TARGET --prefix PREFIX\``,
         },
       ],
       exitCode: exitCodes.negative,

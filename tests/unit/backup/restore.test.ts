@@ -292,7 +292,7 @@ test("the quota check counts keys, TTLs and leases, minus the keys that are repl
       { purpose: "see which node sets the quota", command: "cluster doctor" },
       {
         commandLine: "give the nodes more disk, or restore some keys with --prefix",
-        embedded: expect.stringContaining("give the nodes more disk space"),
+        embedded: expect.stringMatching(/^give the nodes more disk space.* --prefix PREFIX`$/),
       },
     ],
     exitCode: 1,
