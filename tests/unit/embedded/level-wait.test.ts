@@ -50,6 +50,6 @@ test.each([
   const guests = { releases: "current" };
   await time.finish(raiseLevel({ node, guests, log, folder: "/d", level: 2 }));
   expect(lines).toEqual([
-    expect.stringContaining(`${warnedAt} ${stays}: the store would be nearly full`),
+    expect.stringMatching(new RegExp(`^${warnedAt} ${stays}: the store would be nearly full`)),
   ]);
 });

@@ -336,3 +336,8 @@ test("a member is not rejected because of a check in which it did not report its
   const { error, looks: count } = await run(looks, { hasPeers: true, status });
   expect([error, count]).toEqual([undefined, 2]);
 });
+
+test("a node without peers needs no status to be rejected", async () => {
+  const { error } = await run([{ ...used(["a"]), isSilent: true }, { revision: 4 }]);
+  expect(error.details.code).toBe("backup-of-other-store");
+});

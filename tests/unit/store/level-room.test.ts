@@ -1,14 +1,15 @@
 /** Tests the prediction of whether a store has room at a higher feature level. */
 import { expect, test } from "bun:test";
 import { fillsUpAt } from "../../../src/store/keys/level-room.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
+import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { Queue, times } from "./queue-store.ts";
 
 const quotaOf = (bytes) => () => ({ memoryBytes: bytes, diskBytes: bytes, historyBytes: 1 << 20 });
 
-/** Returns a store at level 5 with many jobs, each in its own group unless it is plain. */
+/** Returns a store with many jobs, each in its own group unless it is plain. */
 function storeWith(job, level = 5) {
   const bench = new Queue(5);
   for (let first = 0; first < 5000; first += 500)
@@ -29,16 +30,24 @@ test("a store fills up if its groups would take it beyond 80% of the quota", () 
   expect(fillsUpAt(store, 6, () => null)).toBe(false);
 });
 
-test("a full store that would have more room at the new level does not fill up", () => {
-  const bytes = usedBytes(storeWith(jobs.plain, 6));
-  expect(fillsUpAt(storeWith(jobs.plain), 6, quotaOf(bytes))).toBe(false);
+test("a full store that would have no less room at the new level does not fill up", () => {
+  const store = storeWith(jobs.plain);
+  const quota = quotaOf(usedBytes(store))();
+  // The surcharge takes back all that the keys save, so the store is equally full at both levels.
+  const withSurcharge = (level) => (level < 6 ? quota : { ...quota, surchargeBytes: 8 << 20 });
+  expect([fillsUpAt(store, 6, () => quota), fillsUpAt(store, 6, withSurcharge)]).toEqual([
+    false,
+    false,
+  ]);
 });
 
-test("the data of completed jobs does not count, because a write can drop it", () => {
+test("the data of completed jobs and its index do not count, because a write can drop them", () => {
   const raised = storeWith(jobs.completed, 6);
-  const { droppable } = raised.queues;
-  const capacityAt = (bytes) => (level) => quotaOf(level < 6 ? 1e9 : bytes)();
+  const { droppable, droppableIndexBytes, indexBytes } = raised.queues;
+  const keptIndexBytes = Math.max(0, indexBytes - droppableIndexBytes - freeIndexBytes);
+  const bytes = storedBytes(raised) - droppable.bytes + keptIndexBytes;
   const store = storeWith(jobs.completed);
-  expect(fillsUpAt(store, 6, capacityAt(usedBytes(raised)))).toBe(false);
-  expect(fillsUpAt(store, 6, capacityAt(usedBytes(raised) - droppable.bytes))).toBe(true);
+  const fillsUp = (share) =>
+    fillsUpAt(store, 6, (level) => quotaOf(level < 6 ? 1e9 : bytes / share)());
+  expect([fillsUp(0.81), fillsUp(0.79)]).toEqual([true, false]);
 });
