@@ -266,7 +266,7 @@ describe("a snapshot file", () => {
     const metadata = { last, time: millis(0), configuration: three, cluster: 1 };
     const { bytes } = encodeSnapshot(metadata, storeSections(store));
     const decoder = new SnapshotDecoder();
-    using copies = spyOn(Object.getPrototypeOf(Uint8Array.prototype), "set");
+    using copies = spyOn(Uint8Array.prototype, "set");
     for (let at = 0; at < bytes.length; at += 10_000) decoder.push(bytes.subarray(at, at + 10_000));
     expect(decoder.isComplete).toBe(true);
     const copiedBytes = copies.mock.calls.reduce((sum, [source]) => sum + source.length, 0);
