@@ -5,7 +5,7 @@ import { indexCharge, type SizedKeys, usedBytes } from "./quota.ts";
 
 /**
  * Returns true if the store would be nearly full at `level`, and fuller than it is now.
- * `capacityAt` returns the quota at a level, or null if there is none.
+ * `capacityAt` returns the quota at a level, or null if the store is unlimited.
  */
 export function fillsUpAt(
   store: SizedKeys,
