@@ -20,6 +20,7 @@ export const releaseNames = [
   "8616dc7d",
   "33629a68",
   "ea85b51c",
+  "f4ce60a5",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -30,6 +31,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   "8616dc7d": "8616dc7daa8e64a918fd2c63e83decfca7c2d9ff",
   "33629a68": "33629a68fe315921472023869f3e48a3d0c2d851",
   ea85b51c: "ea85b51c9c391c110ed2fe5eee7ad7374bd9969d",
+  f4ce60a5: "f4ce60a5cf5b7feb7f9bd6587a697f879b5eb864",
 };
 
 export type Release = {

@@ -28,6 +28,7 @@ export const recordings: readonly Recording[] = [
   { level: 3, release: "8616dc7d", folder: join(fixturesFolder, "level-3") },
   { level: 4, release: "33629a68", folder: join(fixturesFolder, "level-4") },
   { level: 5, release: "ea85b51c", folder: join(fixturesFolder, "level-5") },
+  { level: 6, release: "f4ce60a5", folder: join(fixturesFolder, "level-6") },
 ];
 
 /** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */

@@ -195,8 +195,15 @@ describe.each([...recordings])("the files written by $release", (recording) => {
   const [, successor, parent] =
     /\.(\w+)-from-(\w+)\.full/.exec(readdirSync(restore[2]!).join()) ?? [];
   const backup = parent === undefined ? restore : [...restore, `--store=${parent}`];
+  const encrypted = ["cluster", "restore", join(recording.folder, "encrypted-backup")];
+  const keyFiles = level < 6 ? [] : ["backup.key", "recovery.key"];
 
   test.each([
+    ...keyFiles.map((name) => [
+      `the encrypted backup is restored with ${name}`,
+      [...encrypted, `--backup-key-file=${join(recording.folder, name)}`],
+      recorded,
+    ]),
     ["the backup is restored, including its changes", backup, recorded],
     [
       "the backup is restored to the revision of its full copy",

@@ -33,6 +33,7 @@ const releases = [
   { commit: "8616dc7d", version: "0.3.0", level: 3 },
   { commit: "33629a68", version: "0.4.0", level: 4 },
   { commit: "ea85b51c", version: "0.4.0", level: 5 },
+  { commit: "f4ce60a5", version: "0.5.0", level: 6 },
 ] as const;
 
 for (const { commit, version, level } of releases)
