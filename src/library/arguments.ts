@@ -37,6 +37,11 @@ export function checkValue(
   if (!isValid) throw argumentError(`${rule}, not ${describeValue(value)}`, call);
 }
 
+/** @internal Maps another library's options to what the caller should use instead. */
+export type Replacements = Readonly<Record<string, string>>;
+
+const noReplacements: Replacements = {};
+
 /**
  * @internal Throws a BoatError unless the value is an object with only the listed fields. Without
  * this check, an unknown field would be silently ignored. If the caller passed a harmless object by
@@ -47,6 +52,7 @@ export function checkFields(
   fields: readonly string[],
   call?: string,
   what = "the argument",
+  replacements: Replacements = noReplacements,
 ): void {
   const given = fieldsOf(value);
   const unknown = given === null ? null : given.find((field) => !fields.includes(field));
@@ -56,12 +62,9 @@ export function checkFields(
     const text = `the ${tagOf(value)} is ignored: ${rule}`;
     return warnOnce("ignored-argument", call === undefined ? text : `${call}: ${text}`);
   }
-  throw argumentError(
-    unknown === null
-      ? `${rule}; received ${describeValue(value)}`
-      : `\`${shorten(unknown)}\` is unknown; ${rule}`,
-    call,
-  );
+  if (unknown === null) throw argumentError(`${rule}; received ${describeValue(value)}`, call);
+  const advice = Object.hasOwn(replacements, unknown) ? `use ${replacements[unknown]}` : rule;
+  throw argumentError(`\`${shorten(unknown)}\` is unknown; ${advice}`, call);
 }
 
 /**
@@ -125,8 +128,9 @@ export function checkOptions(
   options: Parameters<typeof checkLimits>[0],
   fields: readonly string[],
   call: string,
+  replacements?: Replacements,
 ): void {
-  checkFields(options, fields, call, "the options");
+  checkFields(options, fields, call, "the options", replacements);
   checkLimits(options, call);
 }
 

@@ -53,6 +53,7 @@ export type JobMessage = TracingMessage<{
   readonly "messaging.destination.name": string;
   readonly "messaging.message.id"?: string;
   readonly "messaging.batch.message_count"?: number;
+  readonly "rusty_boat.job.name"?: string;
   readonly "rusty_boat.job.attempt"?: number;
 }> & {
   /**

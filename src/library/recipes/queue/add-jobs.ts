@@ -13,6 +13,7 @@ import { AddManyError, BoatError } from "../../errors.ts";
 import type { JobTrace } from "../../tracing.ts";
 import type { Scheduled } from "../../transaction.ts";
 import { warnOnce } from "../warnings.ts";
+import { bullmqJobOptions } from "./bullmq-options.ts";
 import { addFailedJob } from "./failed-jobs.ts";
 import { explainFullGroup } from "./full-groups.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
@@ -79,7 +80,7 @@ export function checkDefaults(name: string, options: QueueOptions | undefined): 
   }
   const call = "queue";
   const { defaults = {} } = options;
-  checkFields(defaults, ["delayMs", ...ruleOptions], call, "`defaults`");
+  checkFields(defaults, ["delayMs", ...ruleOptions], call, "`defaults`", bullmqJobOptions);
   checkJobRules(defaults, { call, hasId: false });
   checkJobTime(defaults, call);
   return { ...defaults };
@@ -92,7 +93,7 @@ export async function addJob(
   options: AddOptions,
 ): Promise<AddedJob> {
   const call = "add";
-  checkOptions(options, [...jobOptions, "failedWith", ...callOptions], call);
+  checkOptions(options, [...jobOptions, "failedWith", ...callOptions], call, bullmqJobOptions);
   const job = newJob(producer, { data, call }, options);
   const { failedWith, delayMs, runAt } = options;
   if (failedWith !== undefined) {
@@ -108,8 +109,9 @@ export async function addJob(
       added: await addFailedJob(producer, { job, thrown: failedWith }, limitsIn(options)),
     };
   }
-  const [result] = await traceAdd({ keys: producer.keys, operation: "send", id: job.id }, (trace) =>
-    commitJobs(producer, { jobs: [job], trace }, limitsIn(options)),
+  const [result] = await traceAdd(
+    { keys: producer.keys, operation: "send", id: job.id, name: options.name },
+    (trace) => commitJobs(producer, { jobs: [job], trace }, limitsIn(options)),
   );
   return result!;
 }
@@ -159,7 +161,7 @@ function planCommits(producer: Producer, jobs: readonly NewJob[]): CheckedJob[][
   let commitBytes = 0;
   for (const [at, given] of jobs.entries()) {
     const call = `addMany: jobs[${at}]`;
-    checkFields(given, newJobFields, call, "a job");
+    checkFields(given, newJobFields, call, "a job", bullmqJobOptions);
     const job = newJob(producer, { data: given.data, call }, given);
     callBytes += job.bytes;
     if (callBytes > callLimits.bytes) throw tooManyError(`${callLimits.bytes >> 20} MiB of jobs`);

@@ -18,6 +18,7 @@ import {
   deleteId,
   enqueueAgain,
   type JobRecord,
+  nameOf,
   needsLevel3,
   needsLevel4,
   type Producer,
@@ -28,6 +29,7 @@ import { explainFullStore } from "./queue-groups.ts";
 /** A job that has failed and will not be retried automatically. */
 export type FailedJob<Data = unknown> = {
   readonly id: string;
+  readonly name?: string;
   readonly data: Data;
   readonly attempts: number;
   /** The message of the last error, truncated to 1,000 characters. */
@@ -54,8 +56,10 @@ export async function failedJobs(
 }
 
 /** @internal */
-export function toFailedJob({ id, data, failures, error = "" }: JobRecord): FailedJob {
-  return { id, data, attempts: failures, error };
+export function toFailedJob(record: JobRecord): FailedJob {
+  const { id, data, failures, error = "" } = record;
+  const name = nameOf(record);
+  return { id, ...(name === undefined ? {} : { name }), data, attempts: failures, error };
 }
 
 /** @internal Returns the records of a queue's failed jobs, sorted by ID. */

@@ -6,7 +6,7 @@
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { Channel, type JobMessage, type JobTrace, within } from "../../tracing.ts";
 import { type AnyTxnStep, withTracedValue } from "../../transaction.ts";
-import { type JobRecord, needsLevel4, type QueueKeys } from "./jobs.ts";
+import { type JobRecord, nameOf, needsLevel4, type QueueKeys } from "./jobs.ts";
 
 type Attributes = JobMessage["attributes"];
 type Operation = Attributes["messaging.operation.name"];
@@ -35,11 +35,16 @@ function readTrace(trace: JobTrace | undefined, isLinked: boolean): JobTrace | u
   };
 }
 
-const attributesOf = (keys: QueueKeys, operation: Operation): Attributes => ({
+const attributesOf = (
+  keys: QueueKeys,
+  operation: Operation,
+  name: string | undefined,
+): Attributes => ({
   "messaging.system": "rusty-boat",
   "messaging.operation.name": operation,
   "messaging.operation.type": operation,
   "messaging.destination.name": keys.name,
+  ...(name === undefined ? {} : { "rusty_boat.job.name": name }),
 });
 
 /**
@@ -50,6 +55,7 @@ export type Addition = {
   readonly keys: QueueKeys;
   readonly operation: "send" | "create";
   readonly id?: string;
+  readonly name?: string | undefined;
   readonly count?: number;
 };
 
@@ -59,13 +65,13 @@ export type Addition = {
  * channel's subscriber provides.
  */
 export function traceAdd<T>(
-  { keys, operation, id, count }: Addition,
+  { keys, operation, id, name, count }: Addition,
   add: (trace: JobTrace | undefined) => Promise<T>,
 ): Promise<T> {
   if (!adds.hasSubscribers) return add(undefined);
   const message: JobMessage = {
     attributes: {
-      ...attributesOf(keys, operation),
+      ...attributesOf(keys, operation, name),
       ...(id === undefined ? {} : { "messaging.message.id": id }),
       ...(count === undefined ? {} : { "messaging.batch.message_count": count }),
     },
@@ -98,7 +104,7 @@ export function withTrace(
  */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {
-    ...attributesOf(keys, "process"),
+    ...attributesOf(keys, "process", nameOf(record)),
     "messaging.message.id": record.id,
     "rusty_boat.job.attempt": record.failures + 1,
   },

@@ -5,12 +5,14 @@
 import { parseRunning, parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { Entry } from "../../entry.ts";
 import type { JobError } from "./job-errors.ts";
-import type { JobRecord, QueueKeys } from "./jobs.ts";
+import { type JobRecord, nameOf, type QueueKeys, snoozesOf } from "./jobs.ts";
 import { msUntil, type QueueTime } from "./queue-time.ts";
 
 /** A job as it is passed to the handler. */
 export type Job<Data = unknown> = {
   readonly id: string;
+  /** The job's name, if it has one. */
+  readonly name?: string;
   readonly data: Data;
   /** The attempt number. It starts at 1 and increases with each failed attempt. */
   readonly attempt: number;
@@ -20,6 +22,16 @@ export type Job<Data = unknown> = {
    * non-enumerable and is always set by workers.
    */
   readonly isLastAttempt?: boolean;
+  /**
+   * When the job was added, in Unix milliseconds. This property is non-enumerable. It is absent
+   * only if the job's producer supports no more than feature level 2.
+   */
+  readonly addedAt?: number;
+  /**
+   * The number of times the job has been snoozed with a SnoozeError. This property is
+   * non-enumerable and is always set by workers.
+   */
+  readonly snoozes?: number;
   /** The job's group, if it has one. */
   readonly group?: string;
 };
@@ -55,6 +67,7 @@ export type JobTimes = {
 /** The details of a job, as returned by `get` and `list`. */
 export type JobInfo<Data = unknown, Result = unknown> = {
   readonly id: string;
+  readonly name?: string;
   readonly state: JobState;
   /**
    * The job's data. Undefined for a completed job if the data was larger than 16 KiB or was dropped
@@ -75,6 +88,8 @@ export type JobInfo<Data = unknown, Result = unknown> = {
    * make a job fail. Absent if there were none, or if the job has finished.
    */
   readonly interruptions?: number;
+  /** The number of times the job was snoozed. Absent if it never was, or if it has completed. */
+  readonly snoozes?: number;
   readonly times: JobTimes;
   /** The errors from failed attempts, oldest first. */
   readonly errors: readonly JobError[];
@@ -134,6 +149,7 @@ export function describeJob(
   } = record;
   return withoutUndefined({
     id,
+    name: nameOf(record),
     state: place !== "queued" ? place : (waitMs ?? 0) > 0 ? "delayed" : "waiting",
     data,
     priority,
@@ -141,6 +157,7 @@ export function describeJob(
     attempts: failures,
     crashes: record.expiries || undefined,
     interruptions: Number(record.interruptions) || undefined,
+    snoozes: snoozesOf(record) || undefined,
     times: withoutUndefined({
       addedAt,
       runAt: waitMs === null ? undefined : now!.unixMs + waitMs,

@@ -5,6 +5,7 @@
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { describeValue } from "../../../base/describe-value.ts";
+import { storeLimits } from "../../../store/operations/command.ts";
 import { groupOf, rankOf } from "../../../store/operations/job-record.ts";
 import {
   formatGroup,
@@ -75,8 +76,8 @@ export type JobRules = {
    */
   readonly keepIdMs?: number;
   /**
-   * Milliseconds to keep the job after it has failed. Default: the worker's `keepFailedMs`.
-   * Requires feature level 3.
+   * Milliseconds to keep the job after it has failed. Pass 0 for the shortest time, which is 100 ms.
+   * Default: the worker's `keepFailedMs`. Requires feature level 3.
    */
   readonly keepFailedMs?: number;
 };
@@ -90,6 +91,11 @@ export type JobOptions = JobTime &
      * random ID.
      */
     readonly id?: string;
+    /**
+     * The kind of job, such as "send-invoice", for a handler that processes several kinds. Names
+     * need not be unique, and you cannot select jobs by name. At most 256 bytes.
+     */
+    readonly name?: string;
   };
 
 /** Default options for a queue's jobs, which each job can override. `repeat` ignores `delayMs`. */
@@ -108,7 +114,12 @@ export const ruleOptions: readonly (keyof JobRules)[] = [
 ];
 
 /** @internal */
-export const jobOptions: readonly (keyof JobOptions)[] = ["id", ...timeOptions, ...ruleOptions];
+export const jobOptions: readonly (keyof JobOptions)[] = [
+  "id",
+  "name",
+  ...timeOptions,
+  ...ruleOptions,
+];
 
 /**
  * @internal The JSON value stored in a job's key. The store reads some of these fields too
@@ -125,6 +136,9 @@ export type JobRecord = {
    * directly follows `expiries`, so that the store does not have to search the record for it.
    */
   readonly interruptions?: number | undefined;
+  readonly name?: string | undefined;
+  /** The number of times the handler has thrown a SnoozeError. */
+  readonly snoozes?: number | undefined;
   /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
   /**
@@ -178,6 +192,14 @@ export function withInterruption(record: JobRecord): JobRecord {
   return { id, failures, expiries, interruptions: earlier + 1, ...rest };
 }
 
+/** @internal Returns a job's name. Another application may have stored any value in the field. */
+export const nameOf = ({ name }: Pick<JobRecord, "name">): string | undefined =>
+  typeof name === "string" ? name : undefined;
+
+/** @internal */
+export const snoozesOf = ({ snoozes }: JobRecord): number =>
+  Number.isSafeInteger(snoozes) ? snoozes! : 0;
+
 /** @internal When a job's last run started and finished, and on which worker. */
 export type JobEnd = {
   readonly startedAt?: number | undefined;
@@ -199,6 +221,8 @@ export const keepIdMsDefault = 300_000;
  * errors and the handler's writes.
  */
 export const jobBytesMax = 1_000_000;
+/** @internal */
+export const jobNameBytesMax = 256;
 const jobLimit: JsonLimit = {
   lengthMax: jobBytesMax,
   rule: `at most ${jobBytesMax} bytes of JSON, with the id`,
@@ -282,9 +306,27 @@ export function checkJobTime({ delayMs, runAt }: JobTime, call: string): DueTime
   return { runAt: checkTimestamp(runAt, { call, name: "runAt" }) };
 }
 
-/** @internal Validates the job rules and returns the corresponding fields of the job record. */
+/**
+ * @internal Validates `keepFailedMs` and returns the TTL of a failed job. A value of 0 becomes the
+ * shortest TTL, because workers of every release pass the stored value to the store as it is.
+ */
+export const checkKeepFailed = (ms: number | undefined, call: string): number | undefined =>
+  ms === 0 ? storeLimits.leaseMsMin : checkTtl(ms, { call, name: "keepFailedMs" });
+
+function checkJobName(name: string, call: string): string {
+  const argument = { call, name: "name" };
+  if (typeof name !== "string" || name === "" || !name.isWellFormed()) {
+    const rule = `a non-empty string without lone surrogates, not ${describeValue(name)}`;
+    throw fieldError(argument, rule);
+  }
+  if (!isLongerThan(name, jobNameBytesMax)) return name;
+  const rule = `at most ${jobNameBytesMax} bytes long; received ${describeValue(name)}`;
+  throw fieldError(argument, rule, "value-too-long");
+}
+
+/** @internal Validates a job's name and rules, and returns the corresponding fields of its record. */
 export function checkJobRules(
-  { priority = 0, group, attempts, keepIdMs, keepFailedMs }: JobRules,
+  { name, priority = 0, group, attempts, keepIdMs, keepFailedMs }: JobOptions,
   { call, hasId }: { readonly call: string; readonly hasId: boolean },
 ): Partial<JobRecord> {
   if (!Number.isInteger(priority) || Math.abs(priority) >= plainRank) {
@@ -294,6 +336,7 @@ export function checkJobRules(
   const isRecent = !hasId && keepIdMs === undefined;
   const keptMs = isRecent ? 0 : keepIdMs === undefined ? keepIdMsDefault : keepIdMs;
   return {
+    name: name === undefined ? undefined : checkJobName(name, call),
     keepIdMs: checkDelay(keptMs, { call, name: "keepIdMs" }),
     isRecent: isRecent || undefined,
     priority: priority || undefined,
@@ -301,7 +344,7 @@ export function checkJobRules(
       attempts === undefined
         ? undefined
         : Math.min(checkCount(attempts, { call, name: "attempts" }), Number.MAX_SAFE_INTEGER),
-    keepFailedMs: checkTtl(keepFailedMs, { call, name: "keepFailedMs" }),
+    keepFailedMs: checkKeepFailed(keepFailedMs, call),
     group:
       group === undefined ? undefined : checkGroup(group, { call, name: "group" }, formatGroup),
   };

@@ -94,7 +94,7 @@ export class Queue<Data = unknown, Result = unknown> {
   add(data: JobInput<Data>, options?: AddOptions): Promise<AddedJob>;
   async add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {
     if (mayBeNameAndData(data, options, surplus)) {
-      const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. Unlike in BullMQ, jobs have no name; call add({ name, ...data })`;
+      const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. To name a job, call add(data, { name })`;
       warnOnce("job-name", text);
     }
     return await addJob(this.#producer, data, options === undefined ? {} : options);
@@ -329,8 +329,8 @@ export class Queue<Data = unknown, Result = unknown> {
  * an object.
  *
  * If the object contains one of this library's options, the call is assumed to be a correct
- * `add(data, options)`. However, job data often has an `id` field too. `id` therefore counts as an
- * option only if its value equals the first argument.
+ * `add(data, options)`. However, job data often has an `id` or `name` field too. `name` therefore
+ * never counts as an option, and `id` counts only if its value equals the first argument.
  */
 function mayBeNameAndData(
   data: unknown,
@@ -340,6 +340,8 @@ function mayBeNameAndData(
   if (typeof data !== "string" || typeof options !== "object" || options === null) return false;
   if (surplus.length > 0) return true;
   const known: readonly string[] = [...jobOptions, ...callOptions];
-  const hasOption = fieldsOf(options)?.some((field) => field !== "id" && known.includes(field));
+  const hasOption = fieldsOf(options)?.some(
+    (field) => field !== "id" && field !== "name" && known.includes(field),
+  );
   return !hasOption && options.id !== data && /^[A-Za-z_][\w .:/-]{0,63}$/.test(data);
 }

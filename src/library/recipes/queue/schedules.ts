@@ -30,6 +30,7 @@ import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../../transaction.t
 import type { Host } from "../host.ts";
 import { notReserved, type Reservable, reserve } from "../reservations.ts";
 import { warn } from "../warnings.ts";
+import { bullmqJobOptions } from "./bullmq-options.ts";
 import { signalStep } from "./job-changes.ts";
 import { completedJob, findJob } from "./job-lookup.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
@@ -44,6 +45,7 @@ import {
   type JobRecord,
   type JobRules,
   limitsIn,
+  nameOf,
   needsLevel3,
   needsLevel4,
   type Producer,
@@ -75,6 +77,8 @@ export type Overlap = "allow" | "skip" | "wait";
 export type RepeatOptions = ScheduleTiming &
   JobRules &
   CallOptions & {
+    /** The `name` of the jobs that the schedule adds. Default: the jobs have no name. */
+    readonly name?: string;
     /**
      * How to handle overlapping runs. Default: "allow". The other values cannot be combined with
      * `group`, and require feature level 4.
@@ -85,6 +89,8 @@ export type RepeatOptions = ScheduleTiming &
 /** A queue's schedule, as returned by `schedules`. Times are in Unix milliseconds. */
 export type Schedule<Data = unknown> = ScheduleTiming & {
   readonly name: string;
+  /** The name of the jobs that the schedule adds, if they have one. */
+  readonly jobName?: string;
   readonly data: Data;
   /** The time of the next run, or null if the `cron` expression matches no future time. */
   readonly nextAt: number | null;
@@ -217,8 +223,9 @@ export async function setSchedule(
   );
   checkOptions(
     options,
-    ["cron", "timeZone", "everyMs", "overlap", ...ruleOptions, ...callOptions],
+    ["cron", "timeZone", "everyMs", "overlap", "name", ...ruleOptions, ...callOptions],
     call,
+    bullmqJobOptions,
   );
   const limits = limitsIn(options);
   const timing = checkTiming(options, unixMs());
@@ -232,7 +239,7 @@ export async function setSchedule(
     json,
     call,
   );
-  return await traceAdd({ keys, operation: "create" }, (trace) =>
+  return await traceAdd({ keys, operation: "create", name: options.name }, (trace) =>
     writeWithRetries(host, keys, { name, timing, rules, json, trace }, limits),
   );
 }
@@ -325,8 +332,10 @@ export async function listSchedules(
     const { timing, rules, data, nextAt, lastAt, skipped = 0 } = record;
     const { group, overlap } = rules ?? {};
     const name = entry.key.slice(keys.repeat.length);
+    const jobName = nameOf(rules ?? {});
     return {
       name,
+      ...(jobName === undefined ? {} : { jobName }),
       data,
       ...timing,
       nextAt,

@@ -8,6 +8,7 @@ import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../tr
 import { type Host, notify } from "../host.ts";
 import { ObservedRejection } from "../observed-rejection.ts";
 import { warnOnce } from "../warnings.ts";
+import { bullmqJobOptions } from "./bullmq-options.ts";
 import { cancelSteps, signalStep } from "./job-changes.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
 import type { StoredJob } from "./job-types.ts";
@@ -80,7 +81,7 @@ export class TxJobs {
   add(queue: QueueOf<never>, data: unknown, options: TxJobOptions): string {
     const call = "tx.add";
     const keys = keysOf(queue, call);
-    checkFields(options, [...jobOptions, "onDuplicate"], call, "the options");
+    checkFields(options, [...jobOptions, "onDuplicate"], call, "the options", bullmqJobOptions);
     const { onDuplicate } = options;
     checkValue(
       onDuplicate,
@@ -96,7 +97,7 @@ export class TxJobs {
     );
     this.#transaction.reserve([step], call);
     const part: Part = { kind: "add", keys, id, steps: [step], onDuplicate };
-    void traceAdd({ keys, operation: "create", id }, async (trace) => {
+    void traceAdd({ keys, operation: "create", id, name: options.name }, async (trace) => {
       if (trace !== undefined) part.steps = [withTrace(keys, step, trace)];
     });
     this.#parts.push(part);

@@ -41,6 +41,11 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
     completed: "completed",
   }[state];
   const facts: ComponentChildren[] = [
+    job.name !== undefined && (
+      <strong>
+        <Name name={toKey(job.name)} />
+      </strong>
+    ),
     at !== undefined && (
       <>
         {verb} <Moment at={at} />
@@ -54,6 +59,7 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
       <strong class="error">{formatCount(job.crashes, "crash", "crashes")}</strong>
     ),
     job.interruptions !== undefined && formatCount(job.interruptions, "interruption"),
+    job.snoozes !== undefined && formatCount(job.snoozes, "snooze"),
     priority !== 0 && `priority ${priority}`,
     group !== undefined && (
       <>
@@ -123,6 +129,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
       </>
     );
   const facts: Readonly<Record<string, ComponentChildren>> = {
+    Name: job.name && <Name name={toKey(job.name)} />,
     Added: moment(times.addedAt),
     Due: moment(times.runAt),
     Started: moment(times.startedAt),
@@ -134,6 +141,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     "Failed attempts": `${attempts}`,
     Crashes: job.crashes,
     Interruptions: job.interruptions,
+    Snoozes: job.snoozes,
   };
   return (
     <div class="job-facts">

@@ -191,7 +191,7 @@ function Schedules({ queue }: { readonly queue: string }) {
       ) : null}
       <ul>
         {loaded.value?.slice(0, schedulesMax).map((schedule) => {
-          const { name, data, cron, timeZone, everyMs, nextAt, lastAt } = schedule;
+          const { name, jobName, data, cron, timeZone, everyMs, nextAt, lastAt } = schedule;
           return (
             <li key={name}>
               <header>
@@ -223,6 +223,11 @@ function Schedules({ queue }: { readonly queue: string }) {
                   </>
                 )}
               </p>
+              {jobName === undefined ? null : (
+                <p class="note">
+                  Adds jobs named <Name name={toKey(jobName)} />
+                </p>
+              )}
               <Overlap schedule={schedule} />
               <ValuePreview preview={previewOf(jsonBytes(data))} />
             </li>

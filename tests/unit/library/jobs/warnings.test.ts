@@ -16,7 +16,7 @@ test("each call that is probably a mistake emits a specific warning", async () =
   await q.repeat("s", 1, { cron: "7 3 * * *", timeZone: "est" });
   expect(warnings.map(({ code, text }) => `${code}: ${text}`)).toEqual([
     'queue-options: queue("mistakes", options) ignores all options except `defaults`; pass them in `defaults`, or to `work` or `add`',
-    'job-name: add(string, object) on queue "mistakes": the string is treated as the job\'s data and the object as its options. Unlike in BullMQ, jobs have no name; call add({ name, ...data })',
+    'job-name: add(string, object) on queue "mistakes": the string is treated as the job\'s data and the object as its options. To name a job, call add(data, { name })',
     'buffer-in-job: a job in queue "mistakes" contains a Buffer. Jobs are stored as JSON, so the handler will receive { type: "Buffer", data: [numbers] }; pass buffer.toString("base64") instead',
     expect.stringMatching(
       /^ignored-argument: get: the AbortSignal is ignored: the options must be/,

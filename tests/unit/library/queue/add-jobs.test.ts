@@ -23,6 +23,7 @@ test.each([
   [true, ["mail", {}]],
   [true, ["_Send it.a:b/c-1", { id: "7" }]],
   [true, ["m".repeat(64), { to: "x" }]],
+  [true, ["mail", { name: "Ann" }]],
   [true, ["mail", new Date(0)]],
   [true, ["1", { delayMs: 1 }, {}]],
   [false, ["mail"]],

@@ -27,9 +27,9 @@ const long = (character: string, length: number) =>
 const x = { x: 1 };
 const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
-const ofJob = `id, delayMs, runAt, ${rules}`;
+const ofJob = `id, name, delayMs, runAt, ${rules}`;
 const ofWorker =
-  "concurrency, attempts, backoffMs, maxCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
+  "concurrency, attempts, backoffMs, backoffFor, maxCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
 const ttlRule = "must be a duration in milliseconds from 100ms to 2500000h, not 99";
 const work = (options) => q.work(() => undefined, options);
 const inTx = (use) => boat.transact(use);
@@ -49,7 +49,7 @@ test.each([
   ["resume", "group, ", (options) => q.resume(options)],
   ["setLimits", "", (options) => q.setLimits({}, options)],
   ["limits", "", (options) => q.limits(options)],
-  ["repeat", `cron, timeZone, everyMs, overlap, ${rules}, `, repeat],
+  ["repeat", `cron, timeZone, everyMs, overlap, name, ${rules}, `, repeat],
   ["schedules", "", (options) => q.schedules(options)],
   ["removeSchedule", "", (options) => q.removeSchedule("s", options)],
   ["summary", "", (options) => q.summary(options)],

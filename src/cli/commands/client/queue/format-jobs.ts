@@ -122,11 +122,13 @@ export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
       const { id, state, times, attempts, priority, worker, progress, errors, result, data } = job;
       const error = state === "completed" ? undefined : errors.at(-1);
       const notes = [
+        job.name !== undefined && `name ${shorten(job.name, 40)}`,
         priority !== 0 && `priority ${priority}`,
         job.group !== undefined && `group ${shorten(job.group, 40)}`,
         attempts > 0 && pluralize(attempts, "failed attempt"),
         job.crashes !== undefined && `${job.crashes} ${job.crashes === 1 ? "crash" : "crashes"}`,
         job.interruptions !== undefined && pluralize(job.interruptions, "interruption"),
+        job.snoozes !== undefined && pluralize(job.snoozes, "snooze"),
         error !== undefined && shorten(error.message || error.name, 100),
         state === "running" && worker !== undefined && `on ${worker}`,
         state === "running" &&
@@ -148,12 +150,14 @@ export function formatJob(job: JobInfo): string {
   const { id, state, times, priority, attempts, worker, schedule } = job;
   const facts = formatFields({
     id,
+    name: job.name,
     state,
     priority,
     group: job.group,
     "failed attempts": attempts,
     crashes: job.crashes,
     interruptions: job.interruptions,
+    snoozes: job.snoozes,
     worker,
     schedule,
     added: formatTimestamp(times.addedAt),
@@ -177,14 +181,15 @@ export function formatJob(job: JobInfo): string {
 }
 
 /**
- * Formats schedules as a table. Each schedule's rule for overlapping runs is listed below the
- * table, because another column would not fit in 80 characters.
+ * Formats schedules as a table. Each schedule's job name and rule for overlapping runs are listed
+ * below the table, because another column would not fit in 80 characters.
  */
 export function formatSchedules(schedules: readonly Schedule[], columns: number): string {
-  const overlaps = schedules.flatMap((schedule) => {
-    const text = describeOverlap(schedule);
-    return text === undefined ? [] : escapeControl(`${schedule.name} ${text}`);
-  });
+  const notes = schedules.flatMap((schedule) =>
+    [schedule.jobName && `adds jobs named ${schedule.jobName}`, describeOverlap(schedule)]
+      .filter(Boolean)
+      .map((text) => escapeControl(`${schedule.name} ${text}`)),
+  );
   const rows = table(columns, [
     ["schedule", "runs", "next", "last", "data"],
     ...schedules.map(({ name, cron, timeZone = "UTC", everyMs, nextAt, lastAt, data }) => [
@@ -195,5 +200,5 @@ export function formatSchedules(schedules: readonly Schedule[], columns: number)
       shorten(formatJson(data) ?? "-", 60),
     ]),
   ]);
-  return overlaps.length === 0 ? rows : [rows, "", ...overlaps].join("\n");
+  return notes.length === 0 ? rows : [rows, "", ...notes].join("\n");
 }

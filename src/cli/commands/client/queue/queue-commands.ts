@@ -77,6 +77,7 @@ function lastErrorOf({ error, errors }: JobRecord): string {
 const formatJob = (job: JobRecord): string =>
   [
     job.id,
+    ...(typeof job.name === "string" ? [`name ${shorten(job.name, 40)}`] : []),
     // A job that only ever crashed has no failed attempts.
     ...(job.failures === 0 ? [] : [pluralize(job.failures, "attempt")]),
     shorten(lastErrorOf(job), 200),

@@ -34,7 +34,7 @@ export function encodeCompleted(
     storedBytes,
   }: { readonly result: unknown; readonly end: JobEnd; readonly storedBytes: number },
 ): Uint8Array {
-  const { id, failures, addedAt, priority, group, schedule, errors, progress } = record;
+  const { id, name, failures, addedAt, priority, group, schedule, errors, progress } = record;
   const hasData =
     storedBytes <= dataBytesMax ||
     encoder.encode(JSON.stringify(record.data)).length <= dataBytesMax;
@@ -42,6 +42,7 @@ export function encodeCompleted(
     id,
     failures,
     expiries: 0,
+    name,
     addedAt,
     priority,
     group,

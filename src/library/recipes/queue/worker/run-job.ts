@@ -355,7 +355,7 @@ export class JobRun {
     if (taken.loss === "cancelled") return;
     if (taken.isCut) return await taken.giveBack();
     const snoozeMs = snoozeMsOf(thrown, host.unixMs());
-    if (snoozeMs !== null) return await taken.retryAfter(snoozeMs);
+    if (snoozeMs !== null) return await taken.snooze(snoozeMs);
     if (taken.loss === "lost") {
       if (taken.blockError !== null)
         reports.onSetback(taken.blockError, taken, "was aborted and will run again");
@@ -370,7 +370,7 @@ export class JobRun {
     const { failures } = taken.record;
     if (taken.isLastAttempt(settings.attempts) || isPermanent(thrown))
       return await this.#fail(thrown);
-    const delayMs = await chooseBackoffMs(this.#runner, failures + 1, thrown);
+    const delayMs = await chooseBackoffMs(this.#runner, taken, thrown);
     if (delayMs === null) return await this.#fail(thrown);
     reports.onRetried(thrown, taken);
     await taken.retryAfter(delayMs, describeThrown(thrown, failures + 1, host.unixMs()));

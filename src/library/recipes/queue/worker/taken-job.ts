@@ -27,8 +27,10 @@ import {
   type JobEnd,
   type JobRecord,
   malformedJob,
+  nameOf,
   parseJob,
   type QueueKeys,
+  snoozesOf,
   unlessFull,
   withInterruption,
 } from "../jobs.ts";
@@ -135,13 +137,20 @@ export class TakenJob {
    * may mutate it.
    */
   toJob({ isLastAttempt }: { readonly isLastAttempt: boolean }): Job {
-    const { id, failures, group } = this.record;
-    const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
-    // Applications check jobs for deep equality with `{ id, data, attempt }`, so `isLastAttempt` is
-    // non-enumerable to keep such checks passing.
-    return Object.defineProperty(group === undefined ? job : { ...job, group }, "isLastAttempt", {
-      value: isLastAttempt,
-    });
+    const { id, failures, group, addedAt } = this.record;
+    const name = nameOf(this.record);
+    const job: { -readonly [Field in keyof Job]: Job[Field] } = {
+      id,
+      data: this.#copyOfData(),
+      attempt: failures + 1,
+    };
+    if (name !== undefined) job.name = name;
+    if (group !== undefined) job.group = group;
+    // Applications check jobs for deep equality with `{ id, data, attempt }`, so the properties that
+    // every job has are non-enumerable to keep such checks passing.
+    Object.defineProperty(job, "isLastAttempt", { value: isLastAttempt });
+    Object.defineProperty(job, "addedAt", { value: addedAt });
+    return Object.defineProperty(job, "snoozes", { value: snoozesOf(this.record) });
   }
 
   #copyOfData(): unknown {
@@ -340,19 +349,25 @@ export class TakenJob {
    * Requeues the job to run again after `delayMs`. If `error` is given, it is recorded as a failed
    * attempt.
    */
-  async retryAfter(delayMs: number, error?: JobError): Promise<void> {
-    const record = {
-      ...this.record,
-      failures: error?.attempt ?? this.record.failures,
-      progress: undefined,
-    };
+  retryAfter(delayMs: number, error?: JobError): Promise<void> {
+    const { failures, errors } = this.record;
+    const history = error && { errors: withError(errors, error) };
+    return this.#requeue(delayMs, error?.attempt ?? failures, history);
+  }
+
+  /** Requeues the job to run again after `delayMs`, and counts the snooze. */
+  snooze(delayMs: number): Promise<void> {
+    return this.#requeue(delayMs, this.record.failures, { snoozes: snoozesOf(this.record) + 1 });
+  }
+
+  async #requeue(delayMs: number, failures: number, history?: Partial<JobRecord>): Promise<void> {
+    const record = { ...this.record, failures, progress: undefined };
     const retry = (next: JobRecord) =>
       this.#replace(() => enqueueAgain(this.#keys, next, { delayMs }));
-    const errors = error && withError(record.errors, error);
-    // Recording the error makes the job's record larger. The store can reject the larger record if
-    // it is full and its reserved space is unavailable. In that case, requeue the job without the
-    // error.
-    if (errors === undefined || (await unlessFull(retry({ ...record, errors }))) === null)
+    // Recording the error or the snooze makes the job's record larger. The store can reject the
+    // larger record if it is full and its reserved space is unavailable. In that case, requeue the
+    // job without that history.
+    if (history === undefined || (await unlessFull(retry({ ...record, ...history }))) === null)
       await retry(record);
   }
 

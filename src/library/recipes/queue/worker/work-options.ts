@@ -8,7 +8,9 @@ import {
   checkValue,
 } from "../../../arguments.ts";
 import { type CallOptions, callOptions } from "../../../calls.ts";
+import { bullmqWorkerOptions } from "../bullmq-options.ts";
 import type { Job } from "../job-types.ts";
+import { checkKeepFailed } from "../jobs.ts";
 
 /** A rate limit: at most `jobs` jobs may start within any period of `windowMs` milliseconds. */
 export type JobLimit = { readonly jobs: number; readonly windowMs: number };
@@ -50,6 +52,12 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
   /**
+   * Chooses the retry delay for a particular job, for example by its `name`. The function receives
+   * the job whose attempt has just failed, and the error. It returns the delay in milliseconds, -1
+   * to fail the job, or undefined to use `backoffMs`.
+   */
+  readonly backoffFor?: (job: Job<Data>, error: unknown) => number | undefined;
+  /**
    * The number of crashes after which a job fails. A job is charged with a crash whenever its
    * worker dies or loses the job's lease. Default: 10.
    *
@@ -75,8 +83,8 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly limit?: JobLimit;
   /**
-   * Milliseconds after which a failed job is deleted. A job's own `keepFailedMs` option takes
-   * precedence. Default: failed jobs are kept forever.
+   * Milliseconds after which a failed job is deleted. Pass 0 for the shortest time, which is 100 ms.
+   * A job's own `keepFailedMs` option takes precedence. Default: failed jobs are kept forever.
    */
   readonly keepFailedMs?: number;
   /**
@@ -102,7 +110,7 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
   readonly onCompleted?: (job: Job<Data>, completion: JobCompletion<Result>) => void;
 };
 
-type WithoutDefault = "limit" | "keepFailedMs" | "onError" | "onCompleted";
+type WithoutDefault = "backoffFor" | "limit" | "keepFailedMs" | "onError" | "onCompleted";
 
 /** @internal */
 export type Settings = Required<Omit<WorkOptions, keyof CallOptions | WithoutDefault>> & {
@@ -116,6 +124,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "concurrency",
   "attempts",
   "backoffMs",
+  "backoffFor",
   "maxCrashes",
   "runTimeoutMs",
   "abortGraceMs",
@@ -133,11 +142,12 @@ export function checkWorkOptions(options: WorkOptions): {
   readonly limits: CallOptions;
 } {
   const call = "work";
-  checkOptions(options, [...workOptions, ...callOptions], call);
+  checkOptions(options, [...workOptions, ...callOptions], call, bullmqWorkerOptions);
   const {
     concurrency = 1,
     attempts = 3,
     backoffMs = backoffMsDefault,
+    backoffFor,
     maxCrashes = 10,
     runTimeoutMs = Number.POSITIVE_INFINITY,
     abortGraceMs = 30_000,
@@ -160,7 +170,7 @@ export function checkWorkOptions(options: WorkOptions): {
     checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
   }
   if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
-  for (const [name, listener] of Object.entries({ onError, onCompleted })) {
+  for (const [name, listener] of Object.entries({ backoffFor, onError, onCompleted })) {
     const isValid = listener === undefined || typeof listener === "function";
     checkValue(listener, isValid, `\`${name}\` must be a function`, call);
   }
@@ -172,6 +182,7 @@ export function checkWorkOptions(options: WorkOptions): {
       concurrency,
       attempts,
       backoffMs,
+      backoffFor,
       maxCrashes,
       runTimeoutMs,
       abortGraceMs,
@@ -179,7 +190,7 @@ export function checkWorkOptions(options: WorkOptions): {
         jobs: limit.jobs,
         windowMs: checkTtl(limit.windowMs ?? 0, { call, name: "limit.windowMs" })!,
       },
-      keepFailedMs: checkTtl(keepFailedMs, { call, name: "keepFailedMs" }),
+      keepFailedMs: checkKeepFailed(keepFailedMs, call),
       ttlMs: checkTtl(ttlMs, { call, name: "ttlMs" })!,
       prefetch: ahead,
       onError,
