@@ -27,13 +27,12 @@ import { channelLimits } from "../../src/protocol/channel/limits.ts";
 import { membershipLimits } from "../../src/raft/membership.ts";
 import { requestLimits } from "../../src/replica/pending-writes.ts";
 import { accessLimits } from "../../src/store/operations/access-commands.ts";
+import { storeLimits } from "../../src/store/operations/limits.ts";
 import {
   attachedKeyBytes,
-  compactKeyOverheadBytes,
   leaseBytes,
-  storeLimits,
-  ttlBytesAt,
-} from "../../src/store/operations/limits.ts";
+  sizeRulesAt,
+} from "../../src/store/operations/size-rules.ts";
 import { groupBytesMax } from "../../src/store/operations/timed-command.ts";
 import { userLimits } from "../../src/store/operations/user-commands.ts";
 import { watcherLimits } from "../../src/store/operations/watch-messages.ts";
@@ -141,8 +140,8 @@ const tables: Readonly<Record<string, string>> = {
   "item-sizes": table(
     ["Item", "Size in bytes"],
     [
-      ["Each key", `\`key length + value length + ${compactKeyOverheadBytes}\``],
-      ["Each key with a TTL", `An additional ${ttlBytesAt(latestLevel)}`],
+      ["Each key", `\`key length + value length + ${sizeRulesAt(latestLevel).keyOverheadBytes}\``],
+      ["Each key with a TTL", `An additional ${sizeRulesAt(latestLevel).ttlBytes}`],
       [
         "Each lease",
         `${leaseBytes}, and \`key length + ${attachedKeyBytes(0)}\` for each attached key`,

@@ -5,7 +5,7 @@
 import { bytesEqual } from "../base/bytes.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { type KeyVersion, noLease } from "../store/operations/command.ts";
-import { leaseBytes, ttlBytesAt } from "../store/operations/limits.ts";
+import { leaseBytes, sizeRulesAt } from "../store/operations/size-rules.ts";
 
 /**
  * The effect of a restore on one key. `version` is the key's version in the backup. For a "deleted"
@@ -68,7 +68,8 @@ export async function* compareKeys(
       if (next?.key === item.key) {
         const hasSameLease = isSameLease(next, item);
         const isEqual = hasSameLease && bytesEqual(next.value!, item.value!);
-        const newLeaseBytes = next.expiresAt === undefined ? leaseBytes : ttlBytesAt(level);
+        const newLeaseBytes =
+          next.expiresAt === undefined ? leaseBytes : sizeRulesAt(level).ttlBytes;
         const addedBytes = next.lease === noLease || hasSameLease ? 0 : newLeaseBytes;
         const grows = next.value!.length + addedBytes > item.value!.length;
         add(isEqual ? "unchanged" : "changed", next, grows);

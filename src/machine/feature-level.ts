@@ -34,4 +34,4 @@ export const momentsLevel: FeatureLevel = featureLevel(4);
 export const noiseLevel: FeatureLevel = featureLevel(6);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(6);
+export const latestLevel: FeatureLevel = featureLevel(7);

@@ -8,7 +8,8 @@ import { requestLimits } from "../replica/pending-writes.ts";
 import { backlogLimits } from "../replica/snapshots/backlog.ts";
 import { defaultSnapshotSettings, snapshotLimits } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";
-import { compactKeysLevel, reserveBytesOf } from "../store/operations/limits.ts";
+import { reserveBytesOf } from "../store/operations/limits.ts";
+import { sizeRulesAt } from "../store/operations/size-rules.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
@@ -38,7 +39,7 @@ const overheadPerStoreByte = 1 / 5;
 /** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
 const memoryPerHistoryByte = 1.25;
 /**
- * The values that determine the quota below `compactKeysLevel`. They must never change. A lower
+ * The values that determine the quota below level 6. They must never change. A lower
  * quota could leave an existing store full, and a store with a higher quota might not fit in the
  * memory of an earlier release after a rollback.
  */
@@ -89,7 +90,7 @@ export type Budgets = {
   readonly storeBytes: number;
   /** The part of `storeBytes` that a store of small keys cannot use (see machine/quota.ts). */
   readonly surchargeBytes: number;
-  /** Like `storeBytes`, but for a store below `compactKeysLevel`. */
+  /** Like `storeBytes`, but for a store below level 6. */
   readonly earlierStoreBytes: number;
 };
 
@@ -166,7 +167,7 @@ const quotaWithin = (roomBytes: number): number =>
   Math.max(quotaBytesMin, wholeMib(roomBytes - reserveBytesOf(roomBytes)));
 
 export const storeBytesAt = (budgets: Budgets, level: number = latestLevel): number =>
-  level >= compactKeysLevel ? budgets.storeBytes : budgets.earlierStoreBytes;
+  sizeRulesAt(level).hasLargerQuota ? budgets.storeBytes : budgets.earlierStoreBytes;
 
 export type DiskUse = {
   /**
@@ -207,7 +208,7 @@ export function capacityOf(
     diskBytes: Math.min(storeBytes, onDisk),
     historyBytes,
   };
-  return level >= compactKeysLevel && surchargeBytes > 0
+  return sizeRulesAt(level).hasLargerQuota && surchargeBytes > 0
     ? { ...capacity, surchargeBytes }
     : capacity;
 }

@@ -89,10 +89,10 @@ import { canChangeStore, isReadOperation } from "./operations/declarations.ts";
 import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
-import { itemBytesAt } from "./operations/limits.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
 import { affectsSlots } from "./operations/queue-keys.ts";
 import { queueRulesAt } from "./operations/queue-rules.ts";
+import { sizeRulesAt } from "./operations/size-rules.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { makeSpace } from "./queues/make-space.ts";
@@ -179,9 +179,11 @@ export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimit
   store.levelLimits = limits;
   updateLimits(store);
   const { keys, queues, slices } = store;
-  const before = keys.itemBytes;
-  keys.itemBytes = itemBytesAt(level);
-  if (keys.itemBytes === before) return;
+  const before = keys.sizeRules;
+  const after = sizeRulesAt(level);
+  keys.sizeRules = after;
+  if (after.keyOverheadBytes === before.keyOverheadBytes && after.keyCopies === before.keyCopies)
+    return;
   keys.sizes.recount(keys, slices);
   queues.recount(before, slices);
 }

@@ -10,20 +10,19 @@ import {
   indexCharges,
 } from "../../store/operations/index-charges.ts";
 import { droppableBytesOf } from "../../store/operations/job-record.ts";
-import {
-  attachedKeyBytes,
-  compactKeysLevel,
-  compactSavings,
-  itemBytesAt,
-  leaseBytes,
-  surchargeFor,
-  ttlBytesAt,
-} from "../../store/operations/limits.ts";
 import { queueNameOf } from "../../store/operations/queue-keys.ts";
 import { queueRulesAt } from "../../store/operations/queue-rules.ts";
+import {
+  attachedKeyBytes,
+  bytesOf,
+  emptyTotals,
+  savingsOf,
+  sizeRulesAt,
+  surchargeFor,
+} from "../../store/operations/size-rules.ts";
 import { Batches, batchBytesMax } from "../batch-writer.ts";
 
-export type SizeRules = {
+export type SizeOptions = {
   readonly level: number;
   /**
    * Returns true if a lease's keys get TTLs instead, which the quota counts per key and not per
@@ -42,30 +41,27 @@ export class Size {
   /** The part of `indexBytes` that is freed when all that data is dropped. */
   droppableIndexBytes = 0;
   readonly leases = new Set<LeaseId>();
-  #keyBytes = 0;
-  readonly #totals = { keys: 0, keyLengths: 0, ttls: 0, attachedBytes: 0 };
-  readonly #rules: SizeRules;
+  readonly #totals = emptyTotals();
+  readonly #options: SizeOptions;
   /** Sorted keys arrive queue by queue, so only the current queue's groups are remembered. */
   #queue: { readonly name: string; readonly index: IndexGrowth } | null = null;
   readonly #batches: Batches;
   #droppableBytesBeforeBatch = 0;
   #peakBytes = 0;
 
-  constructor(rules: SizeRules) {
-    this.#rules = rules;
-    this.#batches = new Batches(rules.batchKeysMax);
+  constructor(options: SizeOptions) {
+    this.#options = options;
+    this.#batches = new Batches(options.batchKeysMax);
   }
 
   /** The size without the index. */
   get bytes(): number {
-    const { ttls, attachedBytes } = this.#totals;
-    const ttlBytes = ttls * ttlBytesAt(this.#rules.level);
-    return this.#keyBytes + ttlBytes + attachedBytes + this.leases.size * leaseBytes;
+    return bytesOf(this.#totals, sizeRulesAt(this.#options.level));
   }
 
   /** The amount from which a quota's surcharge is calculated. */
   get savedBytes(): number {
-    return compactSavings(this.#totals);
+    return savingsOf(this.#totals, sizeRulesAt(this.#options.level));
   }
 
   /**
@@ -77,22 +73,23 @@ export class Size {
   }
 
   add(items: readonly KeyVersion[]): void {
-    const { level, becomesTtl } = this.#rules;
+    const { level, becomesTtl } = this.#options;
     const totals = this.#totals;
-    const itemBytes = itemBytesAt(level);
-    const { chargesIndex, dropsData } = queueRulesAt(level);
+    const { chargesIndex } = sizeRulesAt(level);
+    const { dropsData } = queueRulesAt(level);
     for (const item of items) {
       const { key, lease, expiresAt } = item;
       const value = item.value!;
       if (this.#batches.add({ key, value }) !== null)
         this.#droppableBytesBeforeBatch = this.droppableBytes;
-      this.#keyBytes += itemBytes(key.length, value.length);
+      totals.valueLengths += value.length;
       totals.keys += 1;
       totals.keyLengths += key.length;
       if (lease !== noLease && (expiresAt !== undefined || becomesTtl(lease))) totals.ttls += 1;
       else if (lease !== noLease) {
         this.leases.add(lease);
-        if (level >= compactKeysLevel) totals.attachedBytes += attachedKeyBytes(key.length);
+        totals.leases = this.leases.size;
+        totals.attachedBytes += attachedKeyBytes(key.length);
       }
       if (chargesIndex) this.#addToIndex(key, value);
       if (dropsData === "on-demand") this.#addDroppable(key, value);

@@ -21,7 +21,7 @@ import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
 import { type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
-import { queueRulesAt } from "../operations/queue-rules.ts";
+import { sizeRulesAt } from "../operations/size-rules.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { DropLog } from "./drop-log.ts";
@@ -113,7 +113,7 @@ export function capacityFact(
 function describeBreakdown(store: SizedKeys): readonly Sexp[] {
   const { indexBytes, droppable, droppableIndexBytes } = store.queues;
   const savings = surcharge(store) === 0 ? [] : [tagged("savings", savedBytes(store))];
-  if (savings.length === 0 && (indexBytes === 0 || !queueRulesAt(store.level).chargesIndex))
+  if (savings.length === 0 && (indexBytes === 0 || !sizeRulesAt(store.level).chargesIndex))
     return [];
   return [
     tagged(

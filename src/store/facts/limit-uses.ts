@@ -17,11 +17,12 @@ import {
 import { measurePrefixes } from "../keys/prefix-sizes.ts";
 import { rateLimitIntervals } from "../keys/range-sizes.ts";
 import type { Lease } from "../leases/leases.ts";
-import { rateLimitPrefix, rateLimitShares, reserveLevel } from "../operations/limits.ts";
+import { rateLimitPrefix, rateLimitShares } from "../operations/limits.ts";
 import { parseGroup, queueKeysOf, queuesPrefix } from "../operations/queue-keys.ts";
 import { totalBytes } from "../operations/queue-operations.ts";
 import { explainUsage } from "../operations/queue-usage.ts";
 import { covers, type Intervals, prefixInterval } from "../operations/rights.ts";
+import { sizeRulesAt } from "../operations/size-rules.ts";
 import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { reportedKeyBytes, reportedStoreBytes } from "../queues/payloads.ts";
@@ -153,7 +154,7 @@ export class StoreUses {
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);
-    if (store.level >= reserveLevel && rateLimitBytes > 0)
+    if (sizeRulesAt(store.level).hasReserve && rateLimitBytes > 0)
       uses.push({
         limit: "rate-limits",
         used: rateLimitBytes,

@@ -41,7 +41,7 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
-import { itemBytes } from "../operations/limits.ts";
+import { itemBytes, itemBytesBy, sizeRulesAt } from "../operations/size-rules.ts";
 import { withExpiry } from "../operations/times.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
 import { HashIndex } from "./hash-index.ts";
@@ -211,8 +211,8 @@ export class KeyTable {
    */
   liveBytes = 0;
   readonly sizes = new RangeSizes();
-  /** The quota's formula for the size of a key, which depends on the feature level. */
-  itemBytes = itemBytes;
+  /** The quota's charges, which depend on the feature level. */
+  sizeRules = sizeRulesAt(1);
   /**
    * Size of the compacted versions that a snapshot scan still needs. Each key counts twice, because
    * a deleted key also keeps its tombstone. This number can differ between replicas.
@@ -701,6 +701,11 @@ export class KeyTable {
 
   #historyBytesOf(record: SlabPointer): number {
     return versionOverheadBytes + this.#keyLength(record) + this.#valueLength(record);
+  }
+
+  /** Returns the size of a key and its value as the quota counts it. */
+  itemBytes(keyLength: number, valueLength: number): number {
+    return itemBytesBy(this.sizeRules, keyLength, valueLength);
   }
 
   #itemBytesOf(record: SlabPointer): number {

@@ -21,7 +21,7 @@ import {
   type StoreLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
-import { attachedKeyBytes } from "../operations/limits.ts";
+import { attachedKeyBytes } from "../operations/size-rules.ts";
 import { withExpiry } from "../operations/times.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";

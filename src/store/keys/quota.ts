@@ -3,9 +3,7 @@
  * calculated from the keys and leases alone and not from actual memory use, so all replicas reject
  * the same writes.
  *
- * The size formula is part of feature level 2. Level 3 adds the reserve (reserve.ts), quotas for
- * named keys, and a cap on the share used by rate limits. Level 6 has a new formula, which never
- * charges more for a key or a lease, and also counts the queues' index and old authors' names.
+ * operations/size-rules.ts has the formula and the charges of each feature level.
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
@@ -13,25 +11,23 @@ import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota
 import type { Leases } from "../leases/leases.ts";
 import { type LeaseId, noLease, type Reply } from "../operations/command.ts";
 import { chargedIndexBytes, freeIndexBytes, indexChargeMax } from "../operations/index-charges.ts";
-import {
-  attachedKeyBytes,
-  authorBytes,
-  compactKeyOverheadBytes,
-  compactKeysLevel,
-  compactSavings,
-  freeAuthors,
-  itemBytes,
-  keyOverheadBytes,
-  leaseBytes,
-  rateLimitShares,
-  reserveBytesOf,
-  reserveLevel,
-  surchargeFor,
-  ttlBytesAt,
-} from "../operations/limits.ts";
+import { rateLimitShares, reserveBytesOf } from "../operations/limits.ts";
 import { queuesPrefix } from "../operations/queue-keys.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { type Intervals, intersect } from "../operations/rights.ts";
+import {
+  attachedKeyBytes,
+  bytesOf,
+  emptyTotals,
+  freeAuthors,
+  itemBytes,
+  itemsBytesOf,
+  leaseBytes,
+  type SizeTotals,
+  savingsOf,
+  sizeRulesAt,
+  surchargeFor,
+} from "../operations/size-rules.ts";
 import type { QueueTable } from "../queues/queue-table.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
@@ -77,35 +73,27 @@ export type SizedKeys = {
   keyQuota: KeyQuota | null;
 };
 
-/**
- * Returns the number of bytes that the store takes without the queues' index. The size of the keys
- * is the sum of `KeyTable.itemBytes`. `KeyTable.liveBytes` already covers the values, one copy of
- * each key and `versionOverheadBytes`, so this function adds the rest.
- */
-export function storedBytes({ keys, keyLengths, leases, authors, level }: SizedKeys): number {
-  const { size } = keys;
-  const commonBytes =
-    keys.liveBytes -
-    size * versionOverheadBytes +
-    leases.byId.size * leaseBytes +
-    leases.ttls.size * ttlBytesAt(level);
-  if (level < compactKeysLevel) return commonBytes + size * keyOverheadBytes + keyLengths;
-  const authorsBytes = Math.max(0, authors.length - freeAuthors) * authorBytes;
-  return commonBytes + size * compactKeyOverheadBytes + leases.attachedBytes + authorsBytes;
-}
+const totalsOf = ({ keys, keyLengths, leases, authors }: SizedKeys): SizeTotals => ({
+  keys: keys.size,
+  keyLengths,
+  valueLengths: keys.liveBytes - keys.size * versionOverheadBytes - keyLengths,
+  ttls: leases.ttls.size,
+  leases: leases.byId.size,
+  attachedBytes: leases.attachedBytes,
+  authors: Math.max(0, authors.length - freeAuthors),
+});
+
+/** Returns the number of bytes that the store takes without the queues' index. */
+export const storedBytes = (store: SizedKeys): number =>
+  bytesOf(totalsOf(store), sizeRulesAt(store.level));
 
 /** Returns the number of bytes that count toward the store's quota. */
 export const usedBytes = (store: SizedKeys): number =>
   storedBytes(store) + indexCharge(store) + surcharge(store);
 
-/** Returns how much less the store's keys count than they would below `compactKeysLevel`. */
-export const savedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
-  compactSavings({
-    keys: keys.size,
-    keyLengths,
-    ttls: leases.ttls.size,
-    attachedBytes: leases.attachedBytes,
-  });
+/** Returns how much less the store's keys count than they would at the first level. */
+export const savedBytes = (store: SizedKeys): number =>
+  savingsOf(totalsOf(store), sizeRulesAt(store.level));
 
 /** Returns the surcharge for small keys, after their savings have grown by `growthBytes`. */
 export function surcharge(store: SizedKeys, growthBytes = 0): number {
@@ -120,7 +108,7 @@ export function surcharge(store: SizedKeys, growthBytes = 0): number {
  */
 export function indexCharge({ queues, quota, level }: SizedKeys, growthBytes = 0): number {
   const indexBytes = queues.indexBytes + growthBytes;
-  if (indexBytes <= freeIndexBytes || !queueRulesAt(level).chargesIndex) return 0;
+  if (indexBytes <= freeIndexBytes || !sizeRulesAt(level).chargesIndex) return 0;
   return chargedIndexBytes(indexBytes, quota);
 }
 
@@ -192,8 +180,8 @@ export function shortageOfLease(store: SizedKeys): Shortage | null {
 
 /** Checks that the store can remember the name of one more named key or user. */
 export function refuseAuthor(store: SizedKeys): StoreFull | null {
-  if (store.level < compactKeysLevel || store.authors.length < freeAuthors) return null;
-  return overrunOfStore(store, authorBytes)?.reply ?? null;
+  if (store.authors.length < freeAuthors) return null;
+  return overrunOfStore(store, sizeRulesAt(store.level).authorBytes)?.reply ?? null;
 }
 
 /**
@@ -204,10 +192,10 @@ export function refuseAuthor(store: SizedKeys): StoreFull | null {
  */
 export function unboundedDeletionBytesMax(store: SizedKeys): number {
   const { quota, level } = store;
-  if (quota === null || level < compactKeysLevel) return Number.POSITIVE_INFINITY;
+  if (quota === null || !sizeRulesAt(level).limitsTombstones) return Number.POSITIVE_INFINITY;
   const freeBytes = Math.max(0, quota.memoryBytes - storedBytes(store) - store.queues.indexBytes);
   const { memoryBytes, historyBytes } = quota;
-  // These amounts let one range delete empty any store that fitted below `compactKeysLevel`. They
+  // These amounts let one range delete empty any store that fitted at the lower levels. They
   // also cover every transaction that fitted in a node's memory there.
   return freeBytes + Math.max(8 << 20, memoryBytes / 8 + 3 * historyBytes, memoryBytes / 4);
 }
@@ -249,7 +237,8 @@ function afterReserve(
   use: ReserveUse | null,
 ): Overrun | null {
   const { quota, level } = store;
-  if (overrun === null || use === null || quota === null || level < reserveLevel) return overrun;
+  if (overrun === null || use === null || quota === null || !sizeRulesAt(level).hasReserve)
+    return overrun;
   const used = usedBytes(store);
   const quotaBytes = quotaBytesOf(quota);
   const base = Math.max(quotaBytes, Math.min(store.reserveBase ?? used, used));
@@ -303,7 +292,7 @@ function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   for (const [key, write] of writes) {
     // Assume the worst case of two leases per key. The full check in `shortageOfWrites` counts at
     // most one TTL or lease for the key's old version, and at most one more for the new version.
-    bytes += 2 * Math.max(leaseBytes, ttlBytesAt(store.level));
+    bytes += 2 * Math.max(leaseBytes, sizeRulesAt(store.level).ttlBytes);
     if (write === null) continue;
     bytes += itemBytes(key.length, write.value.length);
     if (key.startsWith(queuesPrefix)) indexBytes += indexChargeMax(key.length);
@@ -313,49 +302,51 @@ function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   return overrunOfKey(store, bytes) === null && overrunOfStore(store, storeBytes) === null;
 }
 
+/** Returns the differences that writes make to the store's totals. */
+function totalsOfWrites(store: SizedKeys, writes: KeyWrites): SizeTotals {
+  const added = emptyTotals();
+  const addedKeys = new Map<LeaseId, number>();
+  const add = (key: string, version: KeyWrite | undefined, count: number): void => {
+    if (version === undefined || version === null) return;
+    added.keys += count;
+    added.keyLengths += count * key.length;
+    added.valueLengths += count * version.value.length;
+    const id = version.lease ?? noLease;
+    if (version.expiresAt !== undefined) added.ttls += count;
+    else if (id !== noLease) {
+      addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
+      added.attachedBytes += count * attachedKeyBytes(key.length);
+    }
+  };
+  for (const [key, write] of writes) {
+    add(key, store.keys.peek(key), -1);
+    add(key, write, 1);
+  }
+  // Count each new lease, and subtract each lease that ends because it loses its last key. A put
+  // that renews a key's TTL replaces one lease with another, so the two cancel out.
+  for (const [id, count] of addedKeys) {
+    const lease = store.leases.byId.get(id);
+    if (lease === undefined) added.leases += 1;
+    else if (lease.origin === "put" && lease.keys.size + count === 0) added.leases -= 1;
+  }
+  return added;
+}
+
 /**
  * Checks all writes of one log entry against the quotas, and returns null if they fit.
  * Each key must occur only once in `writes`.
  */
 export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage | null {
   if (fitsWithoutFreeing(store, writes)) return null;
-  let keyGrowthBytes = 0;
-  const addedKeys = new Map<LeaseId, number>();
-  const added = { keys: 0, keyLengths: 0, ttls: 0, attachedBytes: 0 };
-  const add = (key: string, version: KeyWrite | undefined, count: number): void => {
-    if (version === undefined || version === null) return;
-    added.keys += count;
-    added.keyLengths += count * key.length;
-    const id = version.lease ?? noLease;
-    if (version.expiresAt !== undefined) added.ttls += count;
-    else if (id !== noLease) {
-      addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
-      if (store.level >= compactKeysLevel)
-        added.attachedBytes += count * attachedKeyBytes(key.length);
-    }
-  };
-  for (const [key, write] of writes) {
-    const stored = store.keys.peek(key);
-    if (stored !== undefined)
-      keyGrowthBytes -= store.keys.itemBytes(key.length, stored.value.length);
-    if (write !== null) keyGrowthBytes += store.keys.itemBytes(key.length, write.value.length);
-    add(key, stored, -1);
-    add(key, write, 1);
-  }
-  let growthBytes = keyGrowthBytes + added.ttls * ttlBytesAt(store.level) + added.attachedBytes;
-  // Add `leaseBytes` for each new lease, and subtract it for each lease that ends because it loses
-  // its last key. A put that renews a key's TTL replaces one lease with another, so the two amounts
-  // cancel out.
-  for (const [id, count] of addedKeys) {
-    const lease = store.leases.byId.get(id);
-    if (lease === undefined) growthBytes += leaseBytes;
-    else if (lease.origin === "put" && lease.keys.size + count === 0) growthBytes -= leaseBytes;
-  }
+  const rules = sizeRulesAt(store.level);
+  const added = totalsOfWrites(store, writes);
+  const keyGrowthBytes = itemsBytesOf(added, rules);
+  const growthBytes = bytesOf(added, rules);
   const keyFull = overrunOfKey(store, keyGrowthBytes);
-  const indexGrowthBytes = queueRulesAt(store.level).chargesIndex
+  const indexGrowthBytes = rules.chargesIndex
     ? indexCharge(store, store.queues.indexGrowth(writes)) - indexCharge(store)
     : 0;
-  const surchargeBytes = surcharge(store, compactSavings(added)) - surcharge(store);
+  const surchargeBytes = surcharge(store, savingsOf(added, rules)) - surcharge(store);
   const fullWithIndex = overrunOfStore(store, growthBytes + indexGrowthBytes + surchargeBytes);
   if (keyFull === null && fullWithIndex === null) return null;
   const use = reserveUseOf(writes, Math.max(growthBytes, keyGrowthBytes), {
@@ -387,7 +378,7 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
  */
 export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull | null {
   const { keys, quota, level } = store;
-  if (quota === null || level < reserveLevel) return null;
+  if (quota === null || !sizeRulesAt(level).hasReserve) return null;
   let growthBytes = 0;
   let hasNewName = false;
   for (const [key, write] of writes) {

@@ -6,7 +6,7 @@
  */
 
 import { type LeaseId, noLease } from "../operations/command.ts";
-import { isLockKey, itemBytes } from "../operations/limits.ts";
+import { isLockKey } from "../operations/limits.ts";
 import {
   parseQueueKey,
   type QueueKeyKind,
@@ -14,6 +14,7 @@ import {
   queuesPrefix,
 } from "../operations/queue-keys.ts";
 import { isControlKey, jobStateOfKey, queueRulesAt } from "../operations/queue-rules.ts";
+import { itemBytes } from "../operations/size-rules.ts";
 
 export const reserveShares = {
   /** Share of the reserve for completing a job, including the writes made by the job's handler. */

@@ -11,7 +11,8 @@ import {
   type Operation,
   type Reply,
 } from "../operations/command.ts";
-import { isLockKey, reserveLevel } from "../operations/limits.ts";
+import { isLockKey } from "../operations/limits.ts";
+import { sizeRulesAt } from "../operations/size-rules.ts";
 import { makeSpace } from "../queues/make-space.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
 import type { StoreClock } from "../time/clock.ts";
@@ -137,7 +138,7 @@ export function leaseForPut(
     return full ?? id;
   }
   if (expiry.kind === "ttl") {
-    const usesReserve = store.level >= reserveLevel && isLockKey(key);
+    const usesReserve = sizeRulesAt(store.level).hasReserve && isLockKey(key);
     if (!hasRoomForLease(leases, { usesReserve })) return { kind: "lease-limit", of: "leases" };
     const id = unusedLeaseId(leases, index);
     const { ttlMs } = expiry;

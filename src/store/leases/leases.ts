@@ -23,7 +23,8 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
-import { attachedKeyBytes, lockLeasesShare } from "../operations/limits.ts";
+import { lockLeasesShare } from "../operations/limits.ts";
+import { attachedKeyBytes } from "../operations/size-rules.ts";
 import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 import { type HashedKeys, TtlTable } from "./ttl-table.ts";

@@ -20,8 +20,9 @@
  *    (index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
  *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
  *    "queue-query", and waking workers when a group's pause expires. The quota's surcharge.
+ * 7. No new operations. Only rules change.
  *
- * queue-rules.ts lists the rules for queues at each level.
+ * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
 
 import { must } from "../../base/assert.ts";
@@ -61,6 +62,7 @@ export type LevelTable = {
 export const levelTable: LevelTable = {
   limits: [
     firstLevelLimits,
+    secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,

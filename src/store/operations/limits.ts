@@ -3,7 +3,6 @@
  * so the limits of a released level must never change. To change a limit at a new level, add a new
  * limits object, assign the object to `storeLimits`, and list the object in levels.ts.
  */
-import type { StateCapacity } from "../../machine/quota.ts";
 
 export const secondLevelLimits = {
   /**
@@ -167,23 +166,6 @@ export const firstLevelLimits: StoreLimits = {
  */
 export const storeLimits = secondLevelLimits;
 
-/** The feature level from which the quota counts a key once, and nodes offer a larger quota. */
-export const compactKeysLevel = 6;
-/**
- * What the quota charges for a key on top of its contents, below `compactKeysLevel`.
- * `compactKeyOverheadBytes` is the charge from that level on. It is the average memory use of a
- * record's header, its padding and its entries in the two indexes (keys/key-table.ts).
- */
-export const keyOverheadBytes = 160;
-export const compactKeyOverheadBytes = 72;
-/** Approximate memory used by a lease. */
-export const leaseBytes = 512;
-/**
- * Returns what the quota charges for a key's TTL. At feature level 3 and above, this amount takes
- * the place of `leaseBytes`. From `compactKeysLevel` on, it is the real memory use: a row in
- * leases/ttl-table.ts, a snapshot's copy of that row, and the lease fields in the key's record.
- */
-export const ttlBytesAt = (level: number): number => (level >= compactKeysLevel ? 80 : 40);
 /**
  * Maximum number of key TTLs that one log entry may expire, in addition to `expiryLeasesMax`
  * leases. Deleting this many keys in one go would block the node for too long, so the node applies
@@ -196,58 +178,7 @@ export const expiryTtlsMax = 4000;
  */
 export const expiryRange = { min: 1e11, max: Date.UTC(4000, 0) } as const;
 
-/**
- * Returns the size of a key and its value as the quota counts it below `compactKeysLevel`. No level
- * charges more, so this is also an upper bound, which the limits on single writes use.
- */
-export const itemBytes = (keyLength: number, valueLength: number): number =>
-  keyOverheadBytes + 2 * keyLength + valueLength;
-
-const compactItemBytes: typeof itemBytes = (keyLength, valueLength) =>
-  compactKeyOverheadBytes + keyLength + valueLength;
-
-/** Returns the quota's formula for the size of a key and its value at a feature level. */
-export const itemBytesAt = (level: number): typeof itemBytes =>
-  level >= compactKeysLevel ? compactItemBytes : itemBytes;
-
-/**
- * Returns the additional size of a key that is attached to a lease, from `compactKeysLevel` on. The
- * lease keeps its own copy of the key. Such a key costs as much as at the lower levels.
- */
-export const attachedKeyBytes = (keyLength: number): number =>
-  keyOverheadBytes - compactKeyOverheadBytes + keyLength;
-
-/** The numbers that determine what the quota charges for some keys, apart from their values. */
-export type KeyTotals = Readonly<Record<"keys" | "keyLengths" | "ttls" | "attachedBytes", number>>;
-
-/** Returns how much less the quota charges for these keys at `compactKeysLevel` than below it. */
-export const compactSavings = ({ keys, keyLengths, ttls, attachedBytes }: KeyTotals): number =>
-  keys * (keyOverheadBytes - compactKeyOverheadBytes) +
-  keyLengths -
-  attachedBytes -
-  ttls * (ttlBytesAt(compactKeysLevel) - ttlBytesAt(compactKeysLevel - 1));
-
-/**
- * Returns the surcharge (machine/quota.ts) for keys that save `savedBytes`. It only takes back the
- * savings, so whatever fitted into a quota below `compactKeysLevel` still fits.
- */
-export const surchargeFor = (savedBytes: number, quota: StateCapacity | null): number =>
-  Math.min(savedBytes, quota?.surchargeBytes ?? 0);
-
-/**
- * The store remembers the name of every named key and user that has ever existed. From
- * `compactKeysLevel` on, each name beyond the first `freeAuthors` counts as `authorBytes`.
- */
-export const freeAuthors = 20_000;
-export const authorBytes = 160;
-
-/**
- * The feature level that introduces the reserve, which is extra space above the quota for locks,
- * leases and running jobs. From this level on, the keys that store rate limits may use only a
- * fraction of the quota (keys/quota.ts).
- */
-export const reserveLevel = 3;
-
+/** Returns the size of the reserve (keys/reserve.ts) above a quota. */
 export const reserveBytesOf = (quotaBytes: number): number =>
   Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
 

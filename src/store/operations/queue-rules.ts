@@ -26,8 +26,6 @@ export type QueueRules = {
    * (queues/payloads.ts), or only for a write that needs the space (queues/make-space.ts).
    */
   readonly dropsData: "never" | "above-threshold" | "on-demand";
-  /** Whether the queues' memory counts toward the store's quota (index-charges.ts). */
-  readonly chargesIndex: boolean;
   /** Whether the store enforces `bytesPerGroup` (queues/group-cap.ts). */
   readonly limitsGroupBytes: boolean;
   /**
@@ -50,7 +48,6 @@ const firstLevelRules: QueueRules = {
   enforcesLimits: false,
   groupIndex: "stored",
   dropsData: "never",
-  chargesIndex: false,
   wakesAfterPause: false,
   countsCrashes: false,
   limitsGroupBytes: false,
@@ -80,12 +77,13 @@ const fifthLevelRules: QueueRules = {
 const sixthLevelRules: QueueRules = {
   ...fifthLevelRules,
   dropsData: "on-demand",
-  chargesIndex: true,
   wakesAfterPause: true,
   countsCrashes: true,
   limitsGroupBytes: true,
   knowsShortEnds: true,
 };
+
+const seventhLevelRules: QueueRules = { ...sixthLevelRules };
 
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly QueueRules[] = [
@@ -95,6 +93,7 @@ const rulesByLevel: readonly QueueRules[] = [
   fourthLevelRules,
   fifthLevelRules,
   sixthLevelRules,
+  seventhLevelRules,
 ];
 
 /** Returns a level's rules. A level that is not listed has the rules of the last listed level. */

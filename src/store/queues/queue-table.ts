@@ -25,6 +25,7 @@ import {
 } from "../operations/queue-keys.ts";
 import type { QueueUsage } from "../operations/queue-operations.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
+import { itemBytesBy, type SizeRules } from "../operations/size-rules.ts";
 import { DroppableJobs } from "./droppable-jobs.ts";
 import { IndexSets } from "./index-sets.ts";
 import { JobIndex, type Turns } from "./job-index.ts";
@@ -161,8 +162,8 @@ export class QueueTable {
     this.#last = null;
   }
 
-  /** Converts the queues' sizes from the formula `before` to the key table's current one. */
-  recount(before: KeyTable["itemBytes"], slices: Slices): void {
+  /** Converts the queues' sizes from the rules `before` to the key table's current ones. */
+  recount(before: SizeRules, slices: Slices): void {
     const table = this.#table;
     const remaining = table.keysFrom(queuesPrefix);
     slices.add(table.countBetween(queuesPrefix, `${queuesPrefix}\u0100`), () => {
@@ -171,7 +172,8 @@ export class QueueTable {
       if (queue === null) return;
       const kind = queueKindOf(key, this.#lastPrefix.length);
       const indexed = parseIndexedKey(queue.name, kind, key, table.valueViewOf(key)!);
-      queue[usagePartOf(kind, indexed)] += table.itemBytes(key.length, 0) - before(key.length, 0);
+      queue[usagePartOf(kind, indexed)] +=
+        table.itemBytes(key.length, 0) - itemBytesBy(before, key.length, 0);
     });
   }
 

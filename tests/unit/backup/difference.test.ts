@@ -1,7 +1,7 @@
 /** Tests the comparison of a backup's keys with a cluster's keys. */
 import { expect, test } from "bun:test";
 import { compareKeys } from "../../../src/backup/difference.ts";
-import { leaseBytes, ttlBytesAt } from "../../../src/store/operations/limits.ts";
+import { leaseBytes, sizeRulesAt } from "../../../src/store/operations/size-rules.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { version } from "./key-versions.ts";
 
@@ -18,7 +18,7 @@ test.each([
   [{}, { lease: 4 }, 0, "changed"],
   [{ lease: 4 }, { lease: 4 }, 0, "unchanged"],
   [{ lease: 4 }, {}, leaseBytes, "changed"],
-  [{ lease: 4, expiresAt: 1 }, {}, ttlBytesAt(6), "changed"],
+  [{ lease: 4, expiresAt: 1 }, {}, sizeRulesAt(6).ttlBytes, "changed"],
 ])(
   "writing a key with %j over a key with %j needs %d extra bytes",
   async (saved, current, bytes, kind) => {

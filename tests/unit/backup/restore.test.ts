@@ -15,9 +15,10 @@ import * as spaces from "../../../src/client/status/cluster-space.ts";
 import {
   attachedKeyBytes,
   itemBytes,
-  itemBytesAt,
+  itemBytesBy,
   leaseBytes,
-} from "../../../src/store/operations/limits.ts";
+  sizeRulesAt,
+} from "../../../src/store/operations/size-rules.ts";
 
 const version = (key, value = "v", fields = {}) => ({
   key,
@@ -305,9 +306,9 @@ test("the quota check counts keys, TTLs and leases, minus the keys that are repl
 
 test("at level 6, the quota check subtracts what the replaced keys of a lease cost", async () => {
   const current = [version("c", "v", { lease: 8 })];
-  const usedBytes = itemBytesAt(6)(1, 1) + attachedKeyBytes(1) + leaseBytes;
+  const usedBytes = itemBytesBy(sizeRulesAt(6), 1, 1) + attachedKeyBytes(1) + leaseBytes;
   const saved = [version("a", "v".repeat(1000))];
-  const needed = itemBytesAt(6)(1, 1000);
+  const needed = itemBytesBy(sizeRulesAt(6), 1, 1000);
   const codeWithin = async (bytes) => {
     const space = { usedBytes, quotaBytes: bytes, quota: { memoryBytes: bytes, diskBytes: bytes } };
     return (await restore({ saved, current, space, level: 6 }, overwrites)).error?.code;

@@ -15,7 +15,7 @@ import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
 import { levelOfCommand } from "../../../src/store/operations/levels.ts";
-import { compactKeyOverheadBytes, keyOverheadBytes } from "../../../src/store/operations/limits.ts";
+import { itemBytesBy, sizeRulesAt } from "../../../src/store/operations/size-rules.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
@@ -109,11 +109,11 @@ test.each([5, 100, 4000])(
     // With this much memory, the two levels have almost the same quota.
     const machine = { memoryBytes: 2 ** 36, diskBytes: Infinity, segmentBytesMax: 2 ** 26 };
     const { earlierStoreBytes, storeBytes, historyBytes } = budgetsFor(machine);
-    const count = Math.floor(earlierStoreBytes / (keyOverheadBytes + 2 * keyLength));
+    const count = Math.floor(earlierStoreBytes / itemBytesBy(sizeRulesAt(5), keyLength, 0));
     const { store } = new SessionStore();
     store.quota = { memoryBytes: storeBytes, diskBytes: storeBytes, historyBytes };
     const spareBytes =
-      unboundedDeletionBytesMax(store) - count * (compactKeyOverheadBytes + keyLength);
+      unboundedDeletionBytesMax(store) - count * itemBytesBy(sizeRulesAt(6), keyLength, 0);
     expect(count * tombstoneBytes(keyLength)).toBeLessThan(spareBytes);
   },
 );

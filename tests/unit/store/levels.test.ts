@@ -10,6 +10,7 @@ import { encodeAuthor, withAuthor } from "../../../src/store/operations/authored
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation, levelTable, limitsAt } from "../../../src/store/operations/levels.ts";
+import { bytesOf, sizeRulesAt } from "../../../src/store/operations/size-rules.ts";
 
 const limitsOfBothLevels = {
   ...{ listKeysMax: 1000, listBytesMax: 1_048_576, listSkippedKeysMax: 25_000 },
@@ -46,6 +47,51 @@ test("level 2 has the same limits as in commit 10694993", () => {
 
 test("every supported level has limits", () => {
   expect(levelTable.limits).toHaveLength(latestLevel);
+});
+
+/**
+ * The operations and commands that each released level introduced, starting with level 1. Members
+ * that run such a release cannot decode any others. Add a row when a level is released.
+ */
+const releasedKinds = [
+  `get list history leases put cas incr delete delete-range txn lease-grant lease-revoke
+   lease-keep-alive compact noop register request expire`,
+  `count lease-keys access-read update abort schedule take admit leases-keep-alive access jump
+   keep-history quota client-urls`,
+  "sizes identity time restore-begin restore-end store-id time",
+  "",
+  "queue-query sweep",
+  "",
+];
+const declaredLevels = [levelTable.operations, levelTable.commands].flatMap(Object.entries);
+
+test.each(releasedKinds.map((kinds, at) => [at + 1, kinds] as const))(
+  "level %d has exactly the operations and commands that it was released with",
+  (level, kinds) => {
+    const declared = declaredLevels.filter(([, at]) => at === level).map(([kind]) => kind);
+    expect(declared.sort()).toEqual((kinds.match(/\S+/g) ?? []).toSorted());
+  },
+);
+
+test("every operation and command belongs to a level that exists", () => {
+  expect(declaredLevels.filter(([, level]) => level < 1 || level > latestLevel)).toEqual([]);
+});
+
+test("the released levels charge what they were released with", () => {
+  const totals = {
+    keys: 1,
+    keyLengths: 1e3,
+    valueLengths: 1e4,
+    ttls: 1e5,
+    leases: 1e8,
+    attachedBytes: 1e11,
+    authors: 1e12,
+  };
+  const before = 160 + 2e3 + 1e4 + 40e5 + 512e8;
+  expect([1, 2, 3, 4, 5, 6].map((level) => bytesOf(totals, sizeRulesAt(level)))).toEqual([
+    ...Array(5).fill(before),
+    72 + 1e3 + 1e4 + 80e5 + 512e8 + 1e11 + 160e12,
+  ]);
 });
 
 describe("a hypothetical new level", () => {

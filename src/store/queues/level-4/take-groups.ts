@@ -6,7 +6,6 @@
  * count as one group.
  */
 import { noLease } from "../../operations/command.ts";
-import { itemBytes } from "../../operations/limits.ts";
 import {
   formatTurn,
   groupedRunningKey,
@@ -18,6 +17,7 @@ import {
   waitingKey,
   withTime,
 } from "../../operations/queue-keys.ts";
+import { itemBytes } from "../../operations/size-rules.ts";
 import { groupedArrivalBytesMax, plainRank, rankedLater } from "../../operations/timed-command.ts";
 import {
   byRank,

@@ -7,7 +7,7 @@ import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
 import { Upkeep } from "../../../../src/library/recipes/queue/worker/upkeep.ts";
-import { itemBytes } from "../../../../src/store/operations/limits.ts";
+import { itemBytes } from "../../../../src/store/operations/size-rules.ts";
 import {
   committed,
   entry,
