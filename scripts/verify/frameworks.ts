@@ -8,6 +8,7 @@ import { parseCommandLine, pattern, toggle } from "../shared/command-line.ts";
 import { installNode, installPackages } from "../shared/installs.ts";
 import { report } from "../shared/processes.ts";
 import { buildExecutable } from "../shared/programs.ts";
+import { middlewareRows } from "./frameworks/middleware.ts";
 import { createProject, type Row } from "./frameworks/project.ts";
 import { reloadRows } from "./frameworks/reloading.ts";
 import { processRows } from "./frameworks/several-processes.ts";
@@ -24,7 +25,7 @@ them with npm, and Node.js with micromamba; a row whose tools cannot be installe
   },
 });
 
-const rows = [...reloadRows, ...processRows, ...testRunnerRows, ...webRows];
+const rows = [...reloadRows, ...processRows, ...testRunnerRows, ...webRows, ...middlewareRows];
 const titleOf = ({ name, runtime }: Row): string =>
   `${runtime === "bun" ? "Bun" : `Node.js ${runtime}`}: ${name}`;
 

@@ -217,13 +217,19 @@ export class Client {
   readonly #sendLone = (): void => {
     if (this.#loop.isScheduled || this.#isClosed) return;
     const now = this.clock.now();
-    this.#core.stalls.onTurn(now);
-    this.#core.tick(now);
-    const { datagrams, wakeAt } = this.#core.drainDatagrams();
-    this.#socket.send(datagrams);
-    this.#core.stalls.expectTurnAt(wakeAt);
-    if (this.#core.hasResults) this.#loop.schedule();
-    else this.#loop.wakeAt(wakeAt);
+    try {
+      this.#core.stalls.onTurn(now);
+      this.#core.tick(now);
+      const { datagrams, wakeAt } = this.#core.drainDatagrams();
+      this.#socket.send(datagrams);
+      this.#core.stalls.expectTurnAt(wakeAt);
+      if (this.#core.hasResults) this.#loop.schedule();
+      else this.#loop.wakeAt(wakeAt);
+    } catch (error) {
+      // No timer has been set yet, so without a turn the request would never time out.
+      this.#loop.schedule();
+      throw error;
+    }
   };
 
   request(request: Request): Promise<RequestResult> {
@@ -330,11 +336,15 @@ export class Client {
     // advertise the freed space to the node.
     this.#deliverUpdates();
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
-    this.#socket.send(datagrams);
-    this.#deliverUpdates();
-    if (completed.length > 0) {
-      this.#deliverResults(completed);
-      this.#loop.schedule();
+    try {
+      this.#socket.send(datagrams);
+      this.#deliverUpdates();
+    } finally {
+      // The core has handed these results over, so an exception must not discard them.
+      if (completed.length > 0) {
+        this.#deliverResults(completed);
+        this.#loop.schedule();
+      }
     }
     this.#core.stalls.expectTurnAt(wakeAt);
     return wakeAt;
@@ -353,14 +363,17 @@ export class Client {
     if (completed.length === 0) return;
     this.#lastResultCount = completed.length;
     this.#frozenNow = this.clock.now();
+    let started = 0;
     try {
-      for (let at = 0; at < completed.length; at++) {
-        const { handle, result } = completed[at]!;
+      while (started < completed.length) {
+        const { handle, result } = completed[started++]!;
         const hasFailed = result.kind === "rejected" || result.kind === "unknown";
         this.#waiting.remove(handle)?.(hasFailed ? ownFailure(result, this.#keyInfo) : result);
       }
     } finally {
       this.#frozenNow = null;
+      // If a callback has thrown, the remaining callers still need their results.
+      if (started < completed.length) this.#deliverResults(completed.slice(started));
     }
   }
 }

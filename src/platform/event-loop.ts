@@ -4,10 +4,13 @@
  * that need to be carried out.
  */
 import type { Clock } from "../base/clock.ts";
-import { distantPast, type Millis, noDeadline } from "../base/ids.ts";
+import { addMs, distantPast, type Millis, noDeadline } from "../base/ids.ts";
 
 /** Minimum time between two timer cancellations by `dropEarlyTimer`. */
 const timerMsMin = 20;
+
+/** The delay before the next turn if a turn has thrown, and so has not returned its deadline. */
+const recoveryMs = 100;
 
 export class EventLoop {
   readonly #clock: Clock;
@@ -46,9 +49,19 @@ export class EventLoop {
     this.#clock.defer(this.#run);
   }
 
+  /**
+   * Runs a turn now. An exception reaches the caller, but a later turn is still scheduled. Some
+   * hosts only log an uncaught exception, and the component's timeouts must keep working there.
+   */
   run(): void {
     this.#isScheduled = false;
-    if (!this.#isStopped) this.wakeAt(this.#turn(this.#clock.now()));
+    if (this.#isStopped) return;
+    try {
+      this.wakeAt(this.#turn(this.#clock.now()));
+    } catch (error) {
+      this.wakeAt(addMs(this.#clock.now(), recoveryMs));
+      throw error;
+    }
   }
 
   stop(): void {

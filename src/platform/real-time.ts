@@ -18,11 +18,16 @@ const clockStepMs = 10;
 const isFake = (timer: object & { readonly name: string }): boolean =>
   "clock" in timer || "_isMockFunction" in timer || timer.name.startsWith("bound #");
 
+type SetImmediate = (callback: () => void) => unknown;
+
 const globalTimers = () => ({
   setTimeout,
   clearTimeout,
   // Jest's jsdom environment has no `setImmediate`.
-  setImmediate: typeof setImmediate === "function" && !isFake(setImmediate) ? setImmediate : null,
+  setImmediate:
+    typeof setImmediate === "function" && !isFake(setImmediate)
+      ? (setImmediate as SetImmediate)
+      : null,
   now: performance.now.bind(performance),
   wereFake: isFake(setTimeout),
 });
@@ -63,8 +68,15 @@ export class RealTime {
   readonly defer = (callback: () => void): void => {
     if (this.#deferred.push(callback) > 1) return;
     const { setImmediate } = this.#timers;
-    if (setImmediate === null) afterWait(0, this.#runDeferred);
-    else setImmediate(this.#runDeferred);
+    if (setImmediate === null) return void afterWait(0, this.#runDeferred);
+    try {
+      setImmediate(this.#runDeferred);
+    } catch {
+      // The Edge runtime of Next.js defines `setImmediate` and `MessageChannel`, but both throw.
+      const { setTimeout } = this.#timers;
+      this.#timers = { ...this.#timers, setImmediate: (run) => setTimeout(run, 0) };
+      setTimeout(this.#runDeferred, 0);
+    }
   };
 
   readonly #runDeferred = (): void => {

@@ -2,7 +2,7 @@
  * Creates the project folder for one check (a `Row`). It contains the packed library, the tools
  * that the check needs, and the example files from the Next.js guide.
  */
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { delimiter, dirname, join } from "node:path";
 import { createApplication, programsIn } from "../../shared/application.ts";
 import { Program } from "../../shared/processes.ts";
@@ -19,6 +19,7 @@ export type Row = {
 export type Project = {
   readonly folder: string;
   readonly write: (files: Readonly<Record<string, string>>) => void;
+  readonly remove: (...paths: readonly string[]) => void;
   /** Replaces text in a file and saves it, as an editor would. */
   readonly edit: (file: string, change: { readonly from: string; readonly to: string }) => void;
   /** Starts the runtime with the space-separated arguments in `line`. */
@@ -55,6 +56,9 @@ export async function createProject(
   return {
     folder,
     write,
+    remove: (...paths) => {
+      for (const path of paths) rmSync(join(folder, path), { recursive: true });
+    },
     edit: (file, { from, to }) =>
       write({ [file]: readFileSync(join(folder, file), "utf8").replace(from, to) }),
     run: (line, variables) =>

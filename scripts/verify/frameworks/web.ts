@@ -13,9 +13,11 @@ async function request(path: string, method = "GET"): Promise<string> {
   return text;
 }
 
-const next = ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1"];
+export const nextPackages = ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1"];
 
-const writePages = ({ write }: Project): void =>
+function writePages({ write, remove }: Project): void {
+  // The guide's middleware needs a separate node, so middleware.ts checks it.
+  remove("middleware.js");
   write({
     "next.config.js": 'export default { output: "standalone" };',
     "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",
@@ -23,6 +25,7 @@ const writePages = ({ write }: Project): void =>
     "app/static/page.js": `import { boat } from "../../lib/boat.js";
       export default async () => <p>{"builds: " + (await boat.increment("builds"))}</p>;`,
   });
+}
 
 /** Checks that no job runs with the old handler once a request has reloaded the edited module. */
 async function checkEditedHandler({ edit }: Project, server: Program): Promise<void> {
@@ -75,7 +78,7 @@ export const webRows: readonly Row[] = [
     },
   },
   {
-    ...{ name: "next dev, with a reload", runtime: 24, packages: next },
+    ...{ name: "next dev, with a reload", runtime: 24, packages: nextPackages },
     async check(project) {
       writePages(project);
       const server = project.run(`node_modules/.bin/next dev -H 127.0.0.1 -p ${port}`);
@@ -96,7 +99,7 @@ export const webRows: readonly Row[] = [
     },
   },
   {
-    ...{ name: "next build, and its standalone server", runtime: 24, packages: next },
+    ...{ name: "next build, and its standalone server", runtime: 24, packages: nextPackages },
     async check(project) {
       writePages(project);
       project.write({

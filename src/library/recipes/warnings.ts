@@ -5,13 +5,14 @@ import type { Clock } from "../../base/clock.ts";
 import { toSafeMessage } from "../../base/safe-message.ts";
 
 /**
- * @internal Emits a process warning, or logs to the console in a browser. `more` is printed below
- * the message.
+ * @internal Emits a process warning, or logs to the console if the runtime has no process
+ * warnings. `more` is printed below the message.
  */
 export function warn(code: string, message: string, more?: string): void {
   const text = toSafeMessage(message);
   const detail = more && toSafeMessage(more);
-  const emitWarning = globalThis.process?.emitWarning;
+  // The Edge runtime of Next.js defines `emitWarning` as a function that throws.
+  const emitWarning = "EdgeRuntime" in globalThis ? undefined : globalThis.process?.emitWarning;
   if (emitWarning === undefined) console.warn(`rusty-boat: ${text}`, detail ?? "");
   else emitWarning(text, { type: "RustyBoatWarning", code, ...(detail ? { detail } : {}) });
 }

@@ -185,3 +185,33 @@ test("a listener is notified once when the store is replaced, unless the listene
   for (core.store of [{ isReplaced: true }, { id: 2 }, { id: 2 }]) client.timeOutAll();
   expect(heard).toEqual([{ id: 2 }]);
 });
+
+const fault = () => {
+  throw new Error("fault");
+};
+
+test.each([
+  ["sending a lone request", ({ clock }) => clock.beforeInput.mock.lastCall[0]],
+  ["a turn", ({ client }) => client.timeOutAll.bind(client)],
+])("a request still gets its result after an exception in %s", async (_, stepOf) => {
+  const played = await open();
+  const { client, clock, socket, early } = played;
+  const onResult = mock();
+  client.submit({}, onResult);
+  socket.send.mockImplementationOnce(fault);
+  expect(stepOf(played)).toThrow("fault");
+  early.push(done(1));
+  await clock.advance(100);
+  await clock.advance();
+  expect(onResult).toHaveBeenCalledTimes(1);
+});
+
+test("results are delivered even if sending or another result's callback throws", async () => {
+  const { client, socket, late } = await open();
+  const callbacks = [mock(fault), mock(), mock()];
+  for (const onResult of callbacks) client.submit({}, onResult);
+  late.push(done(1), done(2), done(3));
+  socket.send.mockImplementationOnce(fault);
+  expect(() => client.timeOutAll()).toThrow("fault");
+  expect(callbacks.map(({ mock }) => mock.calls.length)).toEqual([1, 1, 1]);
+});

@@ -62,3 +62,15 @@ test("in a browser, warnings go to the console", () => {
     ["rusty-boat: second", ""],
   ]);
 });
+
+test("in the Edge runtime, where `emitWarning` throws, a warning goes to the console", () => {
+  const emitted = listen();
+  const logged = spyOn(console, "warn").mockImplementation(() => {}).mock.calls;
+  globalThis.EdgeRuntime = "edge-runtime";
+  try {
+    warn("a", "text");
+  } finally {
+    delete globalThis.EdgeRuntime;
+  }
+  expect([emitted, logged]).toEqual([[], [["rusty-boat: text", ""]]]);
+});

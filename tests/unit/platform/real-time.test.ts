@@ -31,3 +31,17 @@ test("a callback that throws does not prevent the other callbacks from running",
   turns[1]!();
   expect([calls, turns.length]).toEqual([1, 2]);
 });
+
+test("deferred callbacks run even if the runtime's setImmediate throws", async () => {
+  const { setImmediate } = globalThis;
+  let attempts = 0;
+  globalThis.setImmediate = () => {
+    attempts += 1;
+    throw new Error("not supported in the Edge runtime");
+  };
+  const { defer } = new RealTime();
+  Object.assign(globalThis, { setImmediate });
+  await new Promise(defer);
+  await new Promise(defer);
+  expect(attempts).toBe(1);
+});
