@@ -31,7 +31,7 @@
  *
  * RESERVE BLOCK (kind 32, level 3): one if the store has used its reserve.
  *
- *     0  u48  `reserveBase` (keys/quota.ts)
+ *     0  u48  `reserveBase` (keys/quota.ts)     6  u48  `lockReserveBase`, if set (level 7)
  *
  * CLIENT URLS BLOCK (kind 22, level 2): one if any member has client URLs. See `memberUrlsSchema`
  * in encoding.ts.
@@ -245,17 +245,23 @@ function deserializeQuota(store: Store, block: Uint8Array): boolean {
 
 // Reserve block
 
-const reserveBlockBytes = 6;
+const reserveBlockBytes = { plain: 6, withLockBase: 12 } as const;
 
-function serializeReserve({ reserveBase }: Store): Iterator<Uint8Array> {
-  const block = new Uint8Array(reserveBlockBytes);
+function serializeReserve({ reserveBase, lockReserveBase }: Store): Iterator<Uint8Array> {
+  const block = new Uint8Array(
+    reserveBlockBytes[lockReserveBase === null ? "plain" : "withLockBase"],
+  );
   writeU48(block, 0, reserveBase ?? 0);
+  if (lockReserveBase !== null) writeU48(block, 6, lockReserveBase);
   return (reserveBase === null ? [] : [block]).values();
 }
 
 function deserializeReserve(store: Store, block: Uint8Array): boolean {
-  if (block.length !== reserveBlockBytes || store.reserveBase !== null) return false;
+  const hasLockBase = block.length === reserveBlockBytes.withLockBase;
+  if (!(hasLockBase || block.length === reserveBlockBytes.plain) || store.reserveBase !== null)
+    return false;
   store.reserveBase = readU48(block, 0);
+  if (hasLockBase) store.lockReserveBase = readU48(block, 6);
   return true;
 }
 

@@ -45,6 +45,7 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
     level: firstLevel,
     quota: null,
     reserveBase: null,
+    lockReserveBase: null,
     keyQuota: null,
     slices: new Slices(),
     queues: new QueueTable(keys),

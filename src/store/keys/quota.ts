@@ -28,6 +28,7 @@ import {
   sizeRulesAt,
   surchargeFor,
 } from "../operations/size-rules.ts";
+import { isJobMove } from "../queues/job-moves.ts";
 import type { QueueTable } from "../queues/queue-table.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
@@ -66,6 +67,12 @@ export type SizedKeys = {
    * higher than the quota if the quota was lowered below the store's size.
    */
   reserveBase: number | null;
+  /**
+   * The size of everything outside the queues when the jobs' part of the reserve was last found not
+   * to be exceeded, or null. Moving jobs can exceed that part by any amount, so the rest of the
+   * reserve is also measured from here. Recorded at feature level 7 and above.
+   */
+  lockReserveBase: number | null;
   /**
    * The quota of the named key that sent the current command, if any. It is set before each
    * command.
@@ -243,10 +250,17 @@ function afterReserve(
   const quotaBytes = quotaBytesOf(quota);
   const base = Math.max(quotaBytes, Math.min(store.reserveBase ?? used, used));
   store.reserveBase = base;
-  return reduce(
-    overrun,
-    base - quotaBytes + reserveShares[use] * reserveBytesOf(quota.memoryBytes),
-  );
+  const reserveBytes = reserveBytesOf(quota.memoryBytes);
+  const allowedBytes = base - quotaBytes + reserveShares[use] * reserveBytes;
+  if (!queueRulesAt(level).alwaysMovesJobs) return reduce(overrun, allowedBytes);
+
+  const otherBytes = storedBytes(store) - store.queues.itemsBytes;
+  const jobsLimit = base + reserveShares.job * reserveBytes;
+  if (used <= jobsLimit || store.lockReserveBase === null) store.lockReserveBase = otherBytes;
+  if (reserveShares[use] <= reserveShares.job) return reduce(overrun, allowedBytes);
+  // What the queues have taken beyond their part does not count against locks and sessions.
+  const takenByJobs = used - jobsLimit - (otherBytes - store.lockReserveBase);
+  return reduce(overrun, allowedBytes + Math.max(0, takenByJobs));
 }
 
 type Excess = {
@@ -354,6 +368,12 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
     has: (key) => store.keys.has(key),
     isGranted: (id) => store.leases.byId.get(id)?.origin === "grant",
   });
+  if (queueRulesAt(store.level).alwaysMovesJobs) {
+    const isMove = isJobMove(writes, store.keys, store.level);
+    // This records where the reserve begins, before jobs can grow beyond their part of it.
+    if (isMove || use === "job") afterReserve(store, fullWithIndex, "job");
+    if (isMove) return null;
+  }
   // A write that only changes the state of jobs frees about as much of the index as it adds. It
   // must not be refused because of the index, or workers could not drain a full store.
   const full = use === "job" ? overrunOfStore(store, growthBytes) : fullWithIndex;

@@ -40,7 +40,7 @@ const sessionItemBytesMax = 1 << 10;
  * Maximum size of a queue control key (see `isControlKey`) that may use the reserve. The size is
  * enough for a rate limit window with the maximum number of entries (rate-window.ts).
  */
-const controlItemBytesMax = 8 << 10;
+export const controlItemBytesMax = 8 << 10;
 /**
  * The maximum number of bytes by which a write may grow each job and still use the reserve's "job"
  * share. This is enough for an error message and its stack trace.
@@ -129,7 +129,7 @@ const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "tot
  */
 const windowKeysMax = 8;
 
-type StoredKeys = {
+export type StoredKeys = {
   peek(key: string): { readonly value: Uint8Array } | undefined;
   countBetween(from: string, end: string): number;
 };
@@ -138,7 +138,7 @@ type StoredKeys = {
  * Returns a predicate that identifies bookkeeping keys: the keys that a queue writes alongside a
  * job when the job changes state.
  */
-function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolean {
+export function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolean {
   if (queueRulesAt(level).groupIndex === "stored")
     return (key) => storedIndexKinds.has(parseQueueKey(key)?.kind);
   let newWindows = 0;
@@ -152,7 +152,7 @@ function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolea
 }
 
 /** Upper bound on the length of a job's key. Every job key that the library creates is shorter. */
-const jobKeyBytesMax = 2 << 10;
+export const jobKeyBytesMax = 2 << 10;
 
 /**
  * Classifies writes that use the "job" share of the reserve, at feature level 4 and above:

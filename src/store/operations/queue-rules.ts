@@ -37,6 +37,8 @@ export type QueueRules = {
   readonly wakesAfterPause: boolean;
   /** Whether the store counts the expired leases of jobs (queues/crash-count.ts). */
   readonly countsCrashes: boolean;
+  /** Whether a job can change its state however full the store is (queues/job-moves.ts). */
+  readonly alwaysMovesJobs: boolean;
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -50,6 +52,7 @@ const firstLevelRules: QueueRules = {
   dropsData: "never",
   wakesAfterPause: false,
   countsCrashes: false,
+  alwaysMovesJobs: false,
   limitsGroupBytes: false,
   knowsShortEnds: false,
   jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -83,7 +86,7 @@ const sixthLevelRules: QueueRules = {
   knowsShortEnds: true,
 };
 
-const seventhLevelRules: QueueRules = { ...sixthLevelRules };
+const seventhLevelRules: QueueRules = { ...sixthLevelRules, alwaysMovesJobs: true };
 
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly QueueRules[] = [

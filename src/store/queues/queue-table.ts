@@ -91,6 +91,8 @@ export class QueueTable {
   readonly loadedTurns: (Turns & { readonly queue: string })[] = [];
   /** The part of `indexBytes` that is freed when the data of all completed jobs is dropped. */
   droppableIndexBytes = 0;
+  /** The size of all queues' keys and values. */
+  itemsBytes = 0;
   readonly #table: KeyTable;
   /**
    * The most recently changed queue. It is cached because consecutive changes usually affect the
@@ -149,7 +151,9 @@ export class QueueTable {
     if (queue === null) return;
     const kind = queueKindOf(key, this.#lastPrefix.length);
     const indexed = parseIndexedKey(queue.name, kind, key, value);
-    queue[usagePartOf(kind, indexed)] += by * this.#table.itemBytes(key.length, value.length);
+    const itemBytes = by * this.#table.itemBytes(key.length, value.length);
+    queue[usagePartOf(kind, indexed)] += itemBytes;
+    this.itemsBytes += itemBytes;
     queue.keyCount += by;
     this.suspects.count(kind, key, value, by);
     const bytes = jobBytes(key.length, value.length);
@@ -172,8 +176,9 @@ export class QueueTable {
       if (queue === null) return;
       const kind = queueKindOf(key, this.#lastPrefix.length);
       const indexed = parseIndexedKey(queue.name, kind, key, table.valueViewOf(key)!);
-      queue[usagePartOf(kind, indexed)] +=
-        table.itemBytes(key.length, 0) - itemBytesBy(before, key.length, 0);
+      const growthBytes = table.itemBytes(key.length, 0) - itemBytesBy(before, key.length, 0);
+      queue[usagePartOf(kind, indexed)] += growthBytes;
+      this.itemsBytes += growthBytes;
     });
   }
 
