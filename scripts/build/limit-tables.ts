@@ -233,6 +233,11 @@ const tables: Readonly<Record<string, string>> = {
     ],
     ["`maxCrashes`", count(worker.maxCrashes), "A job fails after this many [crashes](#crashes)."],
     [
+      "`isolateAfterCrashes`",
+      `${worker.isolateAfterCrashes}`,
+      "After this many [crashes](#crashes), a job's last run has the worker to itself.",
+    ],
+    [
       "`runTimeoutMs`",
       "None",
       "After this time, the handler's signal is aborted and the attempt fails.",

@@ -24,6 +24,7 @@ import { warnOnce } from "../warnings.ts";
 import { completedJob, failedJob, findJob } from "./job-lookup.ts";
 import { describeJob, type StoredJob } from "./job-types.ts";
 import { checkJobId, type QueueKeys } from "./jobs.ts";
+import { beginResultWait } from "./result-waits.ts";
 
 const call = "result";
 /**
@@ -63,12 +64,15 @@ export async function awaitResult(
     callOnAbort([signal, host.closed], () => ended.abort()),
     callAfter(host, timeoutMs, () => ended.abort()),
   ];
+  const since = host.clock.now();
   try {
     const { job, revision } = await findJob(host.root, keys, id, options);
     if (job === null) {
       const text = `${call}: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (pass \`keepIdMs\` to \`add\` to retain it)`;
       throw new BoatError(text, { code: "job-unknown", applied: "no" });
     }
+    if (!hasEnded(job))
+      cancels.push(beginResultWait({ queue: keys.name, since, crashes: job.record.expiries }));
     const wait = new JobWait(host, keys, { id, signal: ended.signal });
     const last = hasEnded(job) ? job : await host.wait(wait.untilEnd({ job, revision }));
     if (last === "gone") {

@@ -86,6 +86,14 @@ test("with maxCrashes 2, the second crash fails the poison job but not the jobs 
 });
 
 describe("a job's last run", () => {
+  const isolating = {
+    concurrency: 3,
+    ttlMs: 300,
+    maxCrashes: 2,
+    isolateAfterCrashes: 1,
+    onError() {},
+  };
+
   /** Starts a worker whose jobs take `data` milliseconds. Returns the log of starts and ends. */
   async function logRuns(options = {}) {
     const log = [];
@@ -94,7 +102,7 @@ describe("a job's last run", () => {
       await t.cluster.advance(data);
       log.push(`-${id}`);
     };
-    const all = { concurrency: 3, ttlMs: 300, maxCrashes: 2, onError() {}, ...options };
+    const all = { ...isolating, ...options };
     return { log, worker: await t.boat.queue("q").work(handler, all) };
   }
 
@@ -143,6 +151,112 @@ describe("a job's last run", () => {
     expect((await errorOf(queue.result("large"))).code).toBe("job-failed");
     expect(hadNeighbors).toEqual([true, true, true, true, false]);
   });
+
+  test.each([
+    [1, { maxCrashes: 2, isolateAfterCrashes: undefined }, "+last +a -a -last"],
+    [2, { maxCrashes: 3, isolateAfterCrashes: undefined }, "+last -last +a -a"],
+    [2, { maxCrashes: 3, isolateAfterCrashes: Number.POSITIVE_INFINITY }, "+last +a -a -last"],
+    [2, { maxCrashes: 4, isolateAfterCrashes: 1 }, "+last +a -a -last"],
+  ])("after %d crashes with %j, the order is %s", async (crashes, options, order) => {
+    const queue = t.boat.queue("q");
+    await queue.add(1000, { id: "last" });
+    for (let count = 0; count < crashes; count++) await crash();
+    const { log } = await logRuns(options);
+    await t.cluster.advance(600);
+    await queue.add(100, { id: "a" });
+    await t.cluster.advance("2s");
+    expect(log.join(" ")).toBe(order);
+  });
+
+  describe("with a handler that waits for a result", () => {
+    /** Starts a worker whose job "parent" waits for a job "child", through a second client. */
+    async function startParent({ afterMs = 0, ...options } = {}) {
+      const queue = (await t.cluster.connect()).queue("q");
+      const handler = async ({ id, data }) => {
+        await t.cluster.advance(id === "parent" ? afterMs : data);
+        if (id !== "parent") return id;
+        await queue.add(0, { id: "child" });
+        return await queue.result("child");
+      };
+      await t.boat.queue("q").work(handler, { ...isolating, ...options });
+    }
+    const stateOf = async (id) => (await t.boat.queue("q").get(id))?.state;
+
+    test.each([
+      ["a new job", ["parent"], 1],
+      ["a job that crashed along with it", ["parent", "child"], 1],
+      ["a suspect, even if neither runs alone", ["parent", "child"], 2],
+    ])("the worker starts the awaited job if it is %s", async (_, ids, isolateAfterCrashes) => {
+      await t.boat.queue("q").addMany(ids.map((id) => ({ data: 0, id })));
+      await crash();
+      await startParent({ isolateAfterCrashes });
+      await t.cluster.advance("2s");
+      expect(await stateOf("parent")).toBe("completed");
+    });
+
+    test("waiting for a healthy job lets no second suspect start", async () => {
+      const queue = t.boat.queue("q");
+      await queue.addMany(["parent", "other"].map((id) => ({ data: 0, id })));
+      await crash();
+      await queue.add(5000, { id: "child" });
+      await startParent({ isolateAfterCrashes: 2 });
+      await t.cluster.advance("2s");
+      expect(await stateOf("other")).toBe("waiting");
+    });
+
+    test("the last run does not wait forever for such a handler", async () => {
+      const queue = t.boat.queue("q");
+      await queue.add(0, { id: "last" });
+      await crash();
+      await queue.add(0, { id: "parent", priority: -1 });
+      await startParent({ afterMs: 1000 });
+      await t.cluster.advance("32s");
+      expect([await stateOf("parent"), await stateOf("last")]).toEqual(["completed", "completed"]);
+    });
+
+    test("other waits in the process do not end the isolation", async () => {
+      const [queue, other] = [t.boat.queue("q"), t.boat.queue("other")];
+      await queue.add(0, { id: "last" });
+      await crash();
+      await queue.add(0, { id: "long", priority: -1 });
+      await queue.add(0, { id: "a", delayMs: 1000 });
+      await other.add(0, { id: "never" });
+      const [log, results] = [[], [queue.result("a")]];
+      await t.cluster.advance(10);
+      const handler = async ({ id }) => {
+        log.push(`+${id}`);
+        if (id === "last") await queue.result("long");
+        await other.result("never", { timeoutMs: 40_000 }).catch(() => undefined);
+        log.push(`-${id}`);
+      };
+      await queue.work(handler, { ...isolating, ttlMs: 10_000 });
+      await t.cluster.advance("45s");
+      await Promise.all([...results, queue.result("a")]);
+      expect(log.join(" ")).toBe("+long -long +last -last +a -a");
+    });
+  });
+
+  test.each([
+    [3, 45_000, ["no other job for 60 s, and the queue has 1 waiting job"]],
+    [3, 200_000, []],
+    [1, 45_000, []],
+  ])(
+    "with %d slots and a job due after %d ms, it warns %j",
+    async (concurrency, delayMs, texts) => {
+      const queue = t.boat.queue("q");
+      await queue.add(130_000, { id: "last" });
+      await crash();
+      await queue.add(0, { delayMs });
+      const messages = [];
+      await logRuns({
+        concurrency,
+        ttlMs: 10_000,
+        onError: ({ message }) => messages.push(message),
+      });
+      await t.cluster.advance("140s");
+      expect(messages.slice(1)).toEqual(texts.map((text) => expect.stringContaining(text)));
+    },
+  );
 
   test("shares the worker if it is also the first run", async () => {
     await t.boat.queue("q").addMany(["a", "b"].map((id) => ({ data: 100, id })));

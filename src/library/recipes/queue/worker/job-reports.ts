@@ -91,6 +91,12 @@ export class Reports {
     this.onSetback(error, job, consequence);
   }
 
+  onHoldingUp(job: TakenJob, { jobs, ms }: { readonly jobs: number; readonly ms: number }): void {
+    const text = `the worker has started no other job for ${Math.round(ms / 1000)} s, and the queue has ${pluralize(jobs, "waiting job")}. One more crash would fail this job, so it runs alone. Cancel it, start another worker, or pass \`isolateAfterCrashes: Infinity\` to \`work\``;
+    const error = new BoatError(text, { code: "job-suspect", applied: "no" });
+    this.onSetback(error, job, "is holding up other jobs");
+  }
+
   /**
    * Reports a problem that delays a job or makes it run again, but does not count as a failed
    * attempt.

@@ -63,9 +63,15 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    *
    * If workers use different values, the worker that finds the expired lease applies its own value.
    * With a value of 1, a crash fails every job that the worker was running, not just the job that
-   * caused the crash. With a higher value, a job's last run has the worker to itself.
+   * caused the crash. See also `isolateAfterCrashes`.
    */
   readonly maxCrashes?: number;
+  /**
+   * The last run that `maxCrashes` allows has the worker to itself if the job has already crashed
+   * at least this many times. This lets a job complete that needs most of the process's memory. Use
+   * `Infinity` to never run a job alone. Default: 2.
+   */
+  readonly isolateAfterCrashes?: number;
   /**
    * The maximum milliseconds that a handler may run. After that, its signal is aborted and the
    * attempt counts as failed. Default: no limit.
@@ -126,6 +132,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "backoffMs",
   "backoffFor",
   "maxCrashes",
+  "isolateAfterCrashes",
   "runTimeoutMs",
   "abortGraceMs",
   "limit",
@@ -149,6 +156,7 @@ export function checkWorkOptions(options: WorkOptions): {
     backoffMs = backoffMsDefault,
     backoffFor,
     maxCrashes = 10,
+    isolateAfterCrashes = 2,
     runTimeoutMs = Number.POSITIVE_INFINITY,
     abortGraceMs = 30_000,
     limit,
@@ -162,6 +170,7 @@ export function checkWorkOptions(options: WorkOptions): {
   checkCount(concurrency, { call, name: "concurrency" }, 10_000);
   checkCount(attempts, { call, name: "attempts" });
   checkCount(maxCrashes, { call, name: "maxCrashes" });
+  checkCount(isolateAfterCrashes, { call, name: "isolateAfterCrashes" });
   if (typeof backoffMs !== "function") checkDelay(backoffMs, { call, name: "backoffMs" });
   checkCount(runTimeoutMs, { call, name: "runTimeoutMs" });
   if (abortGraceMs !== 0) checkCount(abortGraceMs, { call, name: "abortGraceMs" });
@@ -184,6 +193,7 @@ export function checkWorkOptions(options: WorkOptions): {
       backoffMs,
       backoffFor,
       maxCrashes,
+      isolateAfterCrashes,
       runTimeoutMs,
       abortGraceMs,
       limit: limit && {

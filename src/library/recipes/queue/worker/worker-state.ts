@@ -25,9 +25,9 @@ export type JobFacts = {
    */
   readonly isSuspect: boolean;
   /**
-   * True if the job is a suspect and one more crash would fail it. The job may crash only when it
-   * shares the process, for example because it needs most of the memory. It therefore gets the
-   * worker to itself for this run.
+   * True if the job has crashed `isolateAfterCrashes` times and one more crash would fail it. The
+   * job may crash only when it shares the process, for example because it needs most of the memory.
+   * It therefore starts this run with the worker to itself.
    */
   readonly runsAlone: boolean;
 };
@@ -91,6 +91,8 @@ export type WorkerState<Job extends JobFacts> = {
    * be blamed on both.
    */
   suspect: Job | null;
+  /** The suspect job while it has the worker to itself, or is waiting to. Otherwise null. */
+  isolated: Job | null;
 };
 
 /** @internal */
@@ -113,6 +115,7 @@ export const createWorkerState = <Job extends JobFacts>(settings: {
   },
   line: [],
   suspect: null,
+  isolated: null,
 });
 
 type KindOrAbsent = JobState["kind"] | "absent";
@@ -167,7 +170,7 @@ export const activeCount = ({ jobs, counts }: WorkerState<JobFacts>): number =>
  * production.
  */
 export function checkInvariants(state: WorkerState<JobFacts>): void {
-  const { counts, line, suspect, phase } = state;
+  const { counts, line, suspect, isolated, phase } = state;
   const busy = busyCount(state);
   assert(busy <= state.concurrency, "at most `concurrency` jobs run");
   assert(line.length === counts.prefetched, "the line has the prefetched jobs");
@@ -180,9 +183,10 @@ export function checkInvariants(state: WorkerState<JobFacts>): void {
     assert(phase === "working", "a worker that stops has no prefetched job");
   }
   assert(suspect === null || state.jobs.has(suspect), "the worker has its suspect");
-  if (suspect?.runsAlone === true) {
+  if (isolated !== null) {
+    assert(isolated === suspect, "the isolated job is the suspect");
     assert(state.take === null, "no job is claimed beside a job that must run alone");
-    if (stateOf(state, suspect).kind === "running")
+    if (stateOf(state, isolated).kind === "running")
       assert(activeCount(state) === 1, "no job runs beside a job that must run alone");
   } else assert(counts.isolating === 0, "only a job that must run alone is isolated");
   assert(

@@ -47,6 +47,11 @@ export type WorkerEvent<Job> =
   | { readonly kind: "take-failed" }
   /** The job's handler has returned and will not run again. */
   | { readonly kind: "handled"; readonly job: Job; readonly waitsForSpace: boolean }
+  /**
+   * A handler is waiting for a job of the queue, and the suspect `job` must no longer hold that job
+   * back. `isSuspectAwaited` is true if the awaited job is a suspect too.
+   */
+  | { readonly kind: "awaits-job"; readonly job: Job; readonly isSuspectAwaited: boolean }
   /** The worker is done with the job, whatever the outcome. */
   | { readonly kind: "ended"; readonly job: Job }
   | ({ readonly kind: "signal" } & SeenSignal)
@@ -92,7 +97,7 @@ type Step<Job extends JobFacts> = {
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
   if (state.phase !== "working" || state.take !== null) return 0;
-  if (state.suspect?.runsAlone === true) return 0;
+  if (state.isolated !== null) return 0;
   // Wait until requeued jobs are back in the queue, so that later jobs do not overtake them.
   if (counts.returning > 0) return 0;
   if (counts["waiting-for-space"] >= waitingForSpaceMax) return 0;
@@ -156,6 +161,10 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
     case "handled":
       onHandled(current, event.job, event.waitsForSpace);
       break;
+    case "awaits-job":
+      endIsolation(current, event.job);
+      if (event.isSuspectAwaited) releaseSuspect(current, event.job);
+      break;
     case "ended":
       recordRunTime(current, event.job);
       releaseSuspect(current, event.job);
@@ -207,6 +216,7 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
       continue;
     }
     if (job.isSuspect) state.suspect = job;
+    if (job.runsAlone) state.isolated = job;
     if (at < taken.admittedCount) admittedCount += 1;
   }
   if (take.isOutdated) {
@@ -235,7 +245,15 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
 function releaseSuspect<Job extends JobFacts>({ state, effects }: Step<Job>, job: Job): void {
   if (job !== state.suspect) return;
   state.suspect = null;
+  state.isolated = null;
   effects.push({ kind: "ask-again" });
+}
+
+function endIsolation<Job extends JobFacts>(current: Step<Job>, job: Job): void {
+  const { state } = current;
+  if (job !== state.isolated) return;
+  state.isolated = null;
+  if (state.counts.isolating > 0) run(current, job);
 }
 
 function onHandled<Job extends JobFacts>(
@@ -275,7 +293,7 @@ function startJobs<Job extends JobFacts>(current: Step<Job>): void {
   const { state } = current;
   while (state.line.length > 0 && busyCount(state) < state.concurrency) {
     const job = state.line[0]!;
-    if (job.runsAlone) isolate(current, job);
+    if (job === state.isolated) isolate(current, job);
     else run(current, job);
   }
   if (state.counts.isolating > 0 && activeCount(state) === 1)

@@ -21,6 +21,7 @@ import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
 import { FullStore } from "./full-store.ts";
 import { IdleCheck } from "./idle-check.ts";
+import { Isolation } from "./isolation.ts";
 import { Reports } from "./job-reports.ts";
 import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
@@ -51,9 +52,9 @@ const stopMsDefault = 10_000;
 /**
  * A job is suspected of crashing its worker once its lease has expired this many times. One expiry
  * is weak evidence: if a process dies for an unrelated reason, the leases of all its jobs expire.
- * The worker lowers the threshold to 1 only if `maxCrashes` is 2 or less.
+ * The threshold is therefore 2, unless `maxCrashes` is 2 or less.
  */
-const suspectCrashes = 2;
+const suspectCrashesOf = ({ maxCrashes }: Settings): number => (maxCrashes > 2 ? 2 : 1);
 /**
  * How long to postpone a job that is suspected of crashing workers when this worker already holds
  * another suspect job.
@@ -95,6 +96,7 @@ export class Worker {
   readonly #upkeep: Upkeep;
   readonly #scheduler: Scheduler;
   readonly #idleCheck: IdleCheck;
+  readonly #isolation: Isolation<HeldJob>;
   readonly #takeRetries: Retries;
   readonly #longLeases = new LongLeases();
   #hasBacklog = false;
@@ -131,6 +133,13 @@ export class Worker {
       onRunning: () => this.#upkeep.onTake(),
       onSchedules: () => this.#scheduler.wakeIfIdle(),
       onError,
+    });
+    this.#isolation = new Isolation(host, {
+      keys,
+      state: this.#state,
+      suspectCrashes: suspectCrashesOf(settings),
+      dispatch: (event) => this.#dispatch(event),
+      onHoldingUp: (job, delay) => reports.onHoldingUp(job.taken, delay),
     });
     this.#takeRetries = new Retries(host.clock);
   }
@@ -233,6 +242,7 @@ export class Worker {
     const host = this.#host;
     this.#dispatch({ kind: "stop" });
     this.#stopping.abort();
+    this.#isolation.stop();
     this.#cancelPrefetchTimer();
     const withoutSpace = this.#cut(["waiting-for-space"]);
     const until = this.#stopped.promise;
@@ -323,6 +333,7 @@ export class Worker {
     switch (effect.kind) {
       case "hold":
         this.#hold(effect.job);
+        this.#isolation.watch(effect.job);
         break;
       case "run":
         void this.#endAfter(effect.job, this.#run(effect.job));
@@ -368,7 +379,10 @@ export class Worker {
       await job.runner.rates.admit(job.taken.signal);
     const onHandled = (waitsForSpace: boolean): void =>
       this.#dispatch({ kind: "handled", job, waitsForSpace });
-    await new JobRun(job.runner, job.taken, onHandled, job.hasRate).run();
+    const runner = job.isSuspect
+      ? { ...job.runner, handler: this.#isolation.observe(job, job.runner.handler) }
+      : job.runner;
+    await new JobRun(runner, job.taken, onHandled, job.hasRate).run();
   }
 
   async #endAfter(job: HeldJob, work: Promise<void>): Promise<void> {
@@ -423,8 +437,8 @@ export class Worker {
     }
     const runner = this.#runner;
     const { host } = runner;
-    const { ttlMs, limit: rate, maxCrashes } = this.#settings;
-    const crashes = Math.max(1, Math.min(suspectCrashes, maxCrashes - 1));
+    const { ttlMs, limit: rate, maxCrashes, isolateAfterCrashes } = this.#settings;
+    const crashes = suspectCrashesOf(this.#settings);
     const suspects = { crashes, jobs: this.#state.suspect === null ? 1 : 0 };
     const requestedAt = host.clock.now();
     // Below feature level 4, the request for the rate limit can fail after the jobs were claimed.
@@ -451,11 +465,12 @@ export class Worker {
     this.#idleCheck.onTaken(reply);
     if (this.#hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
     this.#upkeep.onTake();
+    const mayIsolate = !this.#isolation.hasWaitingHandler();
     const jobs = entries.map((entry): HeldJob => {
       const taken = new TakenJob(host, this.#keys, entry);
       const { id, expiries } = taken.record;
       const isSuspect = expiries >= crashes;
-      const runsAlone = isSuspect && expiries + 1 >= maxCrashes;
+      const runsAlone = mayIsolate && expiries >= Math.max(maxCrashes - 1, isolateAfterCrashes);
       const facts = { id, expiries, isSuspect, runsAlone, revision: entry.revision };
       return { ...facts, taken, runner, requestedAt, hasRate };
     });
