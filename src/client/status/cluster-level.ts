@@ -4,6 +4,8 @@
  */
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
 import { latestLevel } from "../../machine/feature-level.ts";
+import { queueRulesAt } from "../../store/operations/queue-rules.ts";
+import type { ClusterSpace } from "./cluster-space.ts";
 import { mostUpToDate } from "./cluster-status.ts";
 import { formatNodes } from "./diagnosis.ts";
 import type { NodeStatus } from "./node-status.ts";
@@ -70,4 +72,20 @@ export function formatLevelNote(status: ClusterLevel): string | null {
     return `The feature level is ${level}. All members support level ${possible}; run \`cluster upgrade\` to raise it.`;
   if (level === latest) return null;
   return `The feature level is ${level}. Level ${latest} is held back: ${formatHeldBack(status)}.`;
+}
+
+/**
+ * Returns a note for a nearly full store with queues if its level can leave jobs running without a
+ * handler. Otherwise returns no lines.
+ */
+export function stuckJobLines(
+  status: ClusterLevel | null,
+  space: ClusterSpace | null,
+): readonly string[] {
+  if (status === null || queueRulesAt(status.level).alwaysMovesJobs) return [];
+  if (space?.isNearlyFull !== true || !space.breakdown?.indexBytes) return [];
+  const first = queueRulesAt(status.possible).alwaysMovesJobs ? "" : "upgrade all nodes and ";
+  return [
+    `At feature level ${status.level}, a full store can refuse to requeue or fail jobs. They then stay running, and may be counted as crashes. To prevent this, free space, or ${first}run \`cluster upgrade\`.`,
+  ];
 }

@@ -15,7 +15,7 @@ import {
   explainSkews,
   latestClockJump,
 } from "../../../client/status/cluster-clocks.ts";
-import { clusterLevel } from "../../../client/status/cluster-level.ts";
+import { clusterLevel, stuckJobLines } from "../../../client/status/cluster-level.ts";
 import { clusterSpace } from "../../../client/status/cluster-space.ts";
 import { mostUpToDate } from "../../../client/status/cluster-status.ts";
 import {
@@ -118,6 +118,7 @@ export const doctorCommand = command({
           ...(skews === null || !isNew(skews) ? [] : [`  ${skews}`]),
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
+          ...stuckJobLines(level, space),
           ...levelLines(level),
           ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
           ...bootstrapping.map(formatBootstrapNote),

@@ -1,8 +1,9 @@
-/** Tests a handler whose own writes are rejected because the store is full. */
-import { expect, test } from "bun:test";
-import { BoatError } from "../../../../src/index.ts";
-import { useBench } from "../recipe-support.ts";
-import { useWarnings } from "./support.ts";
+/** Tests jobs in a full store. tests/model/outage.ts does so with many jobs at once. */
+import { describe, expect, test } from "bun:test";
+import { BoatError, SnoozeError } from "../../../../src/index.ts";
+import { unlessFull } from "../../../../src/library/recipes/queue/jobs.ts";
+import { times, useBench } from "../recipe-support.ts";
+import { none, useWarnings } from "./support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
@@ -22,4 +23,84 @@ test("a handler that hits a full store runs again after ten seconds without usin
   ]);
   await t.cluster.advance(300);
   expect(attempts).toEqual([1, 1]);
+});
+
+describe("in a store whose jobs have used up their reserve", () => {
+  const options = { concurrency: 2, ttlMs: 600, backoffMs: 60_000, onError() {} };
+  const throws = () => Promise.reject(new Error("the receiver is down"));
+  const crashes = () => t.boat.get("queue/q/:crashes");
+
+  async function startFull(level: number, jobs: object[]) {
+    const capacity = { memoryBytes: 50_000, diskBytes: 50_000, historyBytes: 1 << 20 };
+    await t.restart({
+      prepare(server) {
+        server.changeRelease(level);
+        server.capacity = capacity;
+      },
+    });
+    const queue = t.boat.queue("q");
+    await queue.addMany(jobs.map((job) => ({ data: 0, ...job })));
+    await t.cluster.advance("4s");
+    for (const size of [7000, 400, 1])
+      for (
+        let at = 0;
+        await unlessFull(t.boat.put(`queue/${size}-${at}/:signal`, "x".repeat(size)));
+      )
+        at += 1;
+    // Locks take the store beyond the limit for jobs, so that not even one more byte fits.
+    await t.boat.put("lock/a", "x".repeat(9000), { ttlMs: 3_600_000 });
+    return queue;
+  }
+
+  describe.each([6, 7])("at feature level %d", (level) => {
+    test.each([[{}], [{ group: "g" }], [{ priority: 1 }]])(
+      "a job with %j that throws or snoozes is requeued",
+      async (job) => {
+        const queue = await startFull(level, [job, { ...job, data: "snooze" }]);
+        const snooze = () => Promise.reject(new SnoozeError({ delayMs: 60_000 }));
+        await queue.work(({ data }) => (data === "snooze" ? snooze() : throws()), options);
+        await t.cluster.advance("3s");
+        expect([await queue.counts(), await crashes()]).toEqual([{ ...none, delayed: 2 }, null]);
+      },
+    );
+
+    test("a long job keeps its lease", async () => {
+      const queue = await startFull(level, [{ id: "a" }]);
+      const aborts = [];
+      await queue.work(async (_, { signal }) => {
+        await t.cluster.advance("2s");
+        aborts.push(signal.aborted);
+      }, options);
+      await t.cluster.advance("3s");
+      expect([aborts, await crashes()]).toEqual([[false], null]);
+    });
+  });
+
+  const longIds = times(3, (at) => ({ id: `${at}`.repeat(300), attempts: 1 }));
+
+  test("jobs fail with their finish time, and snoozes are counted", async () => {
+    const queue = await startFull(7, longIds);
+    const snoozes = [];
+    await queue.work(({ id, snoozes: count }) => {
+      if (id[0] !== "0" || snoozes.push(count) === 3) return throws();
+      throw new SnoozeError({ delayMs: 0 });
+    }, options);
+    await t.cluster.advance("1s");
+    expect([await queue.counts(), snoozes]).toEqual([{ ...none, failed: 3 }, [0, 1, 2]]);
+    expect((await t.boat.get(`queue/q/:failed/${longIds[0].id}`)).json().failedAt).toBeNumber();
+  });
+
+  test("at level 6, a worker keeps the jobs that it cannot fail, and names the remedy", async () => {
+    const queue = await startFull(6, longIds);
+    const messages = [];
+    const onError = ({ code, message }, job) =>
+      job && code === "store-full" && messages.push(message);
+    await queue.work(throws, { ...options, onError });
+    await t.cluster.advance("10s");
+    expect([await queue.counts(), await crashes()]).toEqual([{ ...none, running: 3 }, null]);
+    expect(messages).toEqual([expect.stringContaining("run `rusty-boat cluster upgrade`")]);
+    await t.boat.delete({ prefix: "queue/7000-" });
+    await t.cluster.advance("5s");
+    expect(await queue.counts()).toEqual({ ...none, failed: 3 });
+  });
 });

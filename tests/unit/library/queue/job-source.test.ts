@@ -122,7 +122,8 @@ test("a take still works in a full store, and does not make it grow", async () =
       0,
     );
   const before = await size();
-  s.beforeTxn(() => failure("store-full"));
+  // The label and both paddings would make this job's key longer.
+  s.beforeTxn(() => failure("store-full"), 3);
   expect(dataOf(await take(true))).toEqual([0]);
   expect(await queue().get("0")).toMatchObject({ state: "running" });
   expect(await size()).toBeLessThanOrEqual(before);

@@ -35,8 +35,9 @@ test("a job never re-enters an earlier state, so its handler cannot start twice"
 });
 
 test("a job cannot commit before its handler has started", () => {
-  for (const from of ["absent", "prefetched", "returning"])
+  for (const from of ["absent", "prefetched"])
     for (const to of ["committing", "waiting-for-space"]) expect(canMove(from, to)).toBe(false);
+  expect(canMove("returning", "committing")).toBe(false);
 });
 
 test("a prefetched job cannot be dropped without being run or returned to the queue", () => {

@@ -91,6 +91,12 @@ export class Reports {
     this.onSetback(error, job, consequence);
   }
 
+  onEndRefused(error: BoatError, job: TakenJob): void {
+    error.message +=
+      ". From feature level 7 on, a full store still requeues and fails jobs; to raise the level, run `rusty-boat cluster upgrade`";
+    this.onSetback(error, job, "and other jobs stay with their worker until the store has space");
+  }
+
   onHoldingUp(job: TakenJob, { jobs, ms }: { readonly jobs: number; readonly ms: number }): void {
     const text = `the worker has started no other job for ${Math.round(ms / 1000)} s, and the queue has ${pluralize(jobs, "waiting job")}. One more crash would fail this job, so it runs alone. Cancel it, start another worker, or pass \`isolateAfterCrashes: Infinity\` to \`work\``;
     const error = new BoatError(text, { code: "job-suspect", applied: "no" });

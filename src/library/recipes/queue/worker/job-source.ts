@@ -28,6 +28,13 @@ export type JobRequest = {
 /** @internal */
 export type JobReply = Scheduled & { readonly revision: number };
 
+/**
+ * Labels without content that make a running job's key exactly as long as its waiting key: the
+ * first for a job with a priority, the second for a job with a group. Below feature level 7, a full
+ * store refuses to requeue a job if that makes its key longer.
+ */
+const paddings = ["~".repeat(8), "~"];
+
 type TakeFields = Partial<Extract<TxnTimedStep, { readonly take: string }>>;
 
 /**
@@ -47,10 +54,11 @@ export async function sendLabelledTake(request: JobRequest, fields: TakeFields):
   const ranked = { ...fields, ranked: keys.ranked };
   // If the store is full, retry with a `take` step that needs no extra space. This smaller step
   // neither adds the start time and worker name to the job keys nor creates the queue's clock key.
-  return (
-    (await unlessFull(sendTake(request, { ...ranked, label }))) ??
-    (await sendTake(request, { ...ranked, label: "", time: "cluster" }))
-  );
+  const sendSmall = (padding: string) =>
+    sendTake(request, { ...ranked, label: padding, time: "cluster" });
+  let reply = await unlessFull(sendTake(request, { ...ranked, label }));
+  for (const padding of paddings) reply ??= await unlessFull(sendSmall(padding));
+  return reply ?? (await sendSmall(""));
 }
 
 /** @internal */

@@ -24,6 +24,7 @@ import { failureKey } from "../job-list.ts";
 import type { Job } from "../job-types.ts";
 import {
   enqueueAgain,
+  isFullError,
   type JobEnd,
   type JobRecord,
   malformedJob,
@@ -88,6 +89,11 @@ export class TakenJob {
   isCompleted = false;
   /** True once the handler has been called. */
   hasStarted = false;
+  /**
+   * Repeats the request to requeue or fail the job, if a full store has refused even its smallest
+   * form. Otherwise null.
+   */
+  repeatRefusedEnd: (() => Promise<unknown>) | null = null;
   /** Called once, when this worker stops owning the job. */
   onLeft: (() => void) | null = null;
   readonly original: Entry;
@@ -121,6 +127,11 @@ export class TakenJob {
 
   get signal(): AbortSignal {
     return this.#aborted.signal;
+  }
+
+  /** True once `hold` has been called. */
+  get isHeld(): boolean {
+    return this.#lease !== null;
   }
 
   get name(): string {
@@ -342,7 +353,7 @@ export class TakenJob {
     const put = (next: JobRecord) => this.#replace(() => [{ put: this.#returnedKey, value: next }]);
     // Counting the interruption makes the record larger, which a full store may reject.
     if (!this.isInterrupted || (await unlessFull(put(withInterruption(value)))) === null)
-      await put(value);
+      await this.#endRun(() => put(value));
   }
 
   /**
@@ -367,8 +378,19 @@ export class TakenJob {
     // Recording the error or the snooze makes the job's record larger. The store can reject the
     // larger record if it is full and its reserved space is unavailable. In that case, requeue the
     // job without that history.
-    if (history === undefined || (await unlessFull(retry({ ...record, ...history }))) === null)
-      await retry(record);
+    if (history !== undefined && (await unlessFull(retry({ ...record, ...history }))) !== null)
+      return;
+    // A trace grows when it is first requeued, so it may have to go too.
+    if (record.trace !== undefined && (await unlessFull(retry(record))) !== null) return;
+    await this.#endRun(() => retry({ ...record, trace: undefined }));
+  }
+
+  /** Sends the smallest form of a request that ends the run, and remembers it if it is refused. */
+  async #endRun(send: () => Promise<unknown>): Promise<void> {
+    await send().catch((error: unknown) => {
+      if (isFullError(error)) this.repeatRefusedEnd = send;
+      throw error;
+    });
   }
 
   async fail(error: JobError, keepFailedMs: number | undefined): Promise<void> {
@@ -409,14 +431,18 @@ export class TakenJob {
     if ((await unlessFull(this.#replace(() => timed))) !== null) return;
     // Without a finish time, a job's age is measured from `addedAt`.
     const addedAt = small.addedAt === undefined ? undefined : finishedAt;
-    await this.#replace(() => [{ put, value: { ...small, addedAt } }]);
+    await this.#endRun(() => this.#replace(() => [{ put, value: { ...small, addedAt } }]));
   }
 
   async #renew(delayMs: number): Promise<void> {
     const step = { ...renewalOf(this.#keys, this.original.key), clock: this.#keys.clock, delayMs };
     const keeps = (results: AnyTxnResult["results"]): string =>
       (results[0] as Scheduled).entries[0]!.key;
-    await this.#replace(() => [{ ...step, value: this.#stored }], { keeps }).catch(() => {
+    const renew = (fields: { readonly time?: "cluster" }) =>
+      this.#replace(() => [{ ...step, ...fields, value: this.#stored }], { keeps });
+    // With `time`, the step does not create the queue's clock key, which a full store may refuse.
+    const renewal = unlessFull(renew({})).then((first) => first ?? renew({ time: "cluster" }));
+    await renewal.catch(() => {
       this.abort("its lease could not be renewed");
       this.drop();
     });

@@ -5,8 +5,8 @@
  * A job only moves from left to right in this diagram, and can leave the worker from any state
  * except `prefetched` and `isolating`:
  *
- *     prefetched ─ (isolating) ─┬─ running ─ (committing) ─ (waiting-for-space)
- *                               └─ returning
+ *     prefetched ─ (isolating) ─┬─ running ─ (committing) ─┬─ (waiting-for-space)
+ *                               └─ returning ──────────────┘
  */
 import { assert, must } from "../../../../base/assert.ts";
 import type { Signal } from "../jobs.ts";
@@ -42,7 +42,7 @@ export type JobState =
   | { readonly kind: "running"; readonly startedAt: number }
   /** The handler has returned, and the completion is being committed. */
   | { readonly kind: "committing" }
-  /** The completion was rejected because the store is full, and will be retried. */
+  /** A full store has refused to complete, requeue or fail the job. The request will be retried. */
   | { readonly kind: "waiting-for-space" }
   /** The job is being requeued. Its handler never started. */
   | { readonly kind: "returning" };
@@ -127,7 +127,7 @@ const nextStates: Record<KindOrAbsent, readonly KindOrAbsent[]> = {
   running: ["committing", "waiting-for-space", "absent"],
   committing: ["waiting-for-space", "absent"],
   "waiting-for-space": ["absent"],
-  returning: ["absent"],
+  returning: ["waiting-for-space", "absent"],
 };
 
 /** @internal Moves a job to the state `next`, or removes it from the worker if `next` is null. */

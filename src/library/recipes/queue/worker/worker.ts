@@ -16,7 +16,7 @@ import { Alarm } from "../../alarm.ts";
 import { type CutJob, lastStepMs, type StopLimits } from "../../disposal.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../../host.ts";
 import { Retries } from "../../retries.ts";
-import type { QueueKeys, Signal } from "../jobs.ts";
+import { isFullError, type QueueKeys, type Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
 import { FullStore } from "./full-store.ts";
@@ -37,6 +37,7 @@ import {
   createWorkerState,
   type JobFacts,
   type JobState,
+  stateOf,
   type WorkerState,
 } from "./worker-state.ts";
 import {
@@ -97,6 +98,8 @@ export class Worker {
   readonly #scheduler: Scheduler;
   readonly #idleCheck: IdleCheck;
   readonly #isolation: Isolation<HeldJob>;
+  /** Separate from the runner's `fullStore`, where a large commit could hold up these small ones. */
+  readonly #refusedEnds: FullStore;
   readonly #takeRetries: Retries;
   readonly #longLeases = new LongLeases();
   #hasBacklog = false;
@@ -141,6 +144,7 @@ export class Worker {
       dispatch: (event) => this.#dispatch(event),
       onHoldingUp: (job, delay) => reports.onHoldingUp(job.taken, delay),
     });
+    this.#refusedEnds = new FullStore(host, signal);
     this.#takeRetries = new Retries(host.clock);
   }
 
@@ -387,13 +391,29 @@ export class Worker {
 
   async #endAfter(job: HeldJob, work: Promise<void>): Promise<void> {
     try {
-      await work;
+      await work.catch((error: unknown) => this.#waitForSpace(job, error));
       if (job.hasRate && !job.taken.hasStarted) await job.runner.rates.refund(job.requestedAt);
     } catch (error) {
       job.runner.reports.onError(error);
     }
     job.taken.drop();
     this.#dispatch({ kind: "ended", job });
+  }
+
+  /**
+   * Keeps a job until a full store has space to requeue or fail it. If the worker dropped the job,
+   * its lease would expire and count as a crash. Rethrows any other error.
+   */
+  async #waitForSpace(job: HeldJob, error: unknown): Promise<void> {
+    const { taken } = job;
+    if (!isFullError(error) || taken.repeatRefusedEnd === null) throw error;
+    if (this.#state.phase !== "working") throw error;
+    if (!taken.isHeld) void taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
+    if (this.#refusedEnds.count === 0) job.runner.reports.onEndRefused(error, taken);
+    const retried = this.#refusedEnds.retry(taken.repeatRefusedEnd);
+    if (stateOf(this.#state, job).kind !== "waiting-for-space")
+      this.#dispatch({ kind: "handled", job, waitsForSpace: true });
+    await retried;
   }
 
   /**
