@@ -44,6 +44,10 @@ export function capacityFact(
   ownCapacity: (level: FeatureLevel) => Capacity | null,
 ): Fact<Extract<Announcement, { kind: "capacity" }>> {
   const dropLog = new DropLog(host);
+  const capacityFor = (store: Store): Capacity | null => {
+    const capacity = ownCapacity(store.level);
+    return capacity !== null && store.keys.isNearlyExhausted ? asFull(capacity, store) : capacity;
+  };
   return {
     kind: "capacity",
     levels: { announced: featureLevel(2), proposed: featureLevel(2) },
@@ -53,8 +57,8 @@ export function capacityFact(
     followsLevel: true,
     announcement() {
       // While a snapshot loads, the level is unknown, and a guess could lower the quota.
-      const level = host.machine()?.store.level;
-      const capacity = level === undefined ? null : ownCapacity(level);
+      const store = host.machine()?.store;
+      const capacity = store === undefined ? null : capacityFor(store);
       return capacity && { kind: "capacity", capacity };
     },
     beginRound() {
@@ -97,7 +101,7 @@ export function capacityFact(
      */
     describe() {
       const store = host.machine()?.store;
-      const capacity = store === undefined ? null : ownCapacity(store.level);
+      const capacity = store === undefined ? null : capacityFor(store);
       if (capacity === null || store === undefined) return [];
       const quota = store.quota === null ? [] : [describeCapacity("quota", store.quota)];
       const used = tagged("used", reportedStoreBytes(store));
@@ -107,6 +111,16 @@ export function capacityFact(
       return [tagged("space", used, ...quota, own, ...dropped, ...describeBreakdown(store))];
     },
   };
+}
+
+/**
+ * Lowers a capacity to the store's present size, so that the store stops growing before the key
+ * table runs out of addresses. The size is rounded down, so that the quota rarely changes.
+ */
+function asFull(capacity: Capacity, store: Store): Capacity {
+  const usedBytes = Math.floor(storedBytes(store) / 2 ** 30) * 2 ** 30;
+  const memoryBytes = Math.min(capacity.memoryBytes, usedBytes);
+  return { ...capacity, memoryBytes, diskBytes: Math.min(capacity.diskBytes, memoryBytes) };
 }
 
 /** Describes the parts of the store's size, if that size is more than a simple sum. */

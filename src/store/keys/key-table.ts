@@ -299,6 +299,11 @@ export class KeyTable {
     return this.#slabs.allocatedBytes;
   }
 
+  /** Whether the table has almost as many records as it can address, which is about 55 GiB. */
+  get isNearlyExhausted(): boolean {
+    return this.#slabs.isNearlyExhausted;
+  }
+
   /** Total size of the hash index and the sorted keys in bytes. Used only by tests. */
   get indexBytes(): number {
     const sortedBytes = this.#liveKeys.allocatedBytes + this.#deletedKeys.allocatedBytes;

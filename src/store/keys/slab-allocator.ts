@@ -8,8 +8,7 @@
  * append slab holds records of mixed sizes and is reused only when it is completely empty.
  *
  * A slab pointer is 32 bits wide and consists of the slab number and the offset within the slab, in
- * units of 16 bytes. This can address 64 GiB of small records, or a million large records that each
- * have their own slab.
+ * units of 16 bytes. There are about a million slab numbers, which address 64 GiB of full slabs.
  */
 import { assert, must } from "../../base/assert.ts";
 import { copyRange, freeBytes } from "../../base/bytes.ts";
@@ -24,8 +23,16 @@ export const noRecord: SlabPointer = -1;
 const slabBytes = 1 << 16;
 export const offsetBits = 12;
 const slabsMax = 2 ** (32 - offsetBits) - 1;
-/** Largest record that shares a slab with other records. A larger record gets its own slab. */
+/** Largest record that always shares a slab with other records. */
 const sharedSlabRecordBytesMax = slabBytes / 8;
+/**
+ * A larger record gets its own slab, whose memory is returned as soon as the record is freed. Each
+ * such slab uses up a slab number, though. Beyond this many slabs, which hold at least 1 GiB, large
+ * records therefore share slabs too.
+ */
+const ownSlabsMax = 2 ** 17;
+/** The slab numbers (4 GiB) that are kept for the writes that are accepted until the quota falls. */
+const reservedSlabs = 2 ** 16;
 /** Maximum number of empty append slabs kept for reuse (1 MiB in total). */
 const spareSlabsMax = 16;
 const noSlot = -1;
@@ -87,6 +94,11 @@ export class SlabAllocator {
 
   get allocatedBytes(): number {
     return this.bytes.reduce((sum, { length }) => sum + length, 0);
+  }
+
+  /** True if so few slab numbers are left that the store must stop growing. */
+  get isNearlyExhausted(): boolean {
+    return this.bytes.length - this.#freeSlabs.length >= slabsMax - reservedSlabs;
   }
 
   /** Allocates a slot of at least `bytes` bytes. The slot is not initialized. */
@@ -200,7 +212,7 @@ export class SlabAllocator {
       // The sort puts the fullest slab last, because `allocate` uses the last slab in the list.
       partial.sort((a, b) => usedSlots(a) - usedSlots(b));
       const records = partial.reduce((sum, slab) => sum + usedSlots(slab), 0);
-      const slabsNeeded = Math.ceil(records / Math.max(1, Math.floor(slabBytes / slotBytes)));
+      const slabsNeeded = Math.ceil(records / slotsPerSharedSlab(slotBytes));
       sparse.push(partial.slice(0, partial.length - slabsNeeded));
     }
     this.#sparseSlabs = sparse.flat().reverse();
@@ -229,7 +241,7 @@ export class SlabAllocator {
   }
 
   #releaseSlab(slab: number): void {
-    // A large value has a slab to itself, so every overwrite of such a value releases a slab.
+    // A large value usually has a slab to itself, so every overwrite of such a value releases a slab.
     // Freeing the slab's buffer explicitly lets the next write reuse the memory. Otherwise, the
     // buffer would stay allocated until the next full garbage collection.
     if (this.#slabInfo[slab]!.slotBytes > sharedSlabRecordBytesMax) freeBytes(this.bytes[slab]!);
@@ -253,7 +265,9 @@ export class SlabAllocator {
   #addSlab(slotBytes: number, partial: number[]): number {
     const slab = this.#freeSlabs.pop() ?? this.bytes.length;
     assert(slab < slabsMax, "the number of slabs is below the limit");
-    const buffer = new ArrayBuffer(slotBytes > sharedSlabRecordBytesMax ? slotBytes : slabBytes);
+    const isSmall = slotBytes <= sharedSlabRecordBytesMax;
+    const slots = isSmall || slab < ownSlabsMax ? 1 : slotsPerSharedSlab(slotBytes);
+    const buffer = new ArrayBuffer(isSmall ? slabBytes : slots * slotBytes);
     this.bytes[slab] = new Uint8Array(buffer);
     this.words[slab] = new Int32Array(buffer);
     this.#slabInfo[slab] = {
@@ -267,6 +281,15 @@ export class SlabAllocator {
     return slab;
   }
 }
+
+/**
+ * Returns the number of slots in a shared slab. A pointer addresses only the start of a slot, so
+ * the last large slot may extend beyond `slabBytes`.
+ */
+const slotsPerSharedSlab = (slotBytes: number): number =>
+  slotBytes <= sharedSlabRecordBytesMax
+    ? Math.floor(slabBytes / slotBytes)
+    : Math.ceil(slabBytes / slotBytes);
 
 /**
  * Returns the slot size for a record. The quota charges a record's exact size, so the classes are

@@ -117,3 +117,13 @@ test("the quota of a new feature level follows that level without waiting for th
   }
   expect(quotaAfter(150)).toEqual(capacity(12_000));
 });
+
+test("a member whose key table is running out of addresses stops the store from growing", () => {
+  const { follower, quotaAfter } = startCluster();
+  const { keys } = storeOf(follower.replica!);
+  Object.defineProperty(keys, "isNearlyExhausted", { value: true, configurable: true });
+  // The store's size is rounded down to whole GiB.
+  expect(quotaAfter(2500)).toEqual(capacity(0));
+  Reflect.deleteProperty(keys, "isNearlyExhausted");
+  expect(quotaAfter(2500)).toEqual(capacity(9000));
+});

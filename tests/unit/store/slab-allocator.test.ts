@@ -19,6 +19,13 @@ const size = fc.oneof(
   fc.integer({ min: 1, max: 200_000 }),
 );
 
+/** Returns an allocator that acts as if it already had `count` slabs. */
+function crowded(count = 2 ** 17) {
+  const slabs = new SlabAllocator();
+  slabs.bytes.length = count;
+  return slabs;
+}
+
 test("a slot is large enough for its record, and at most a sixteenth of it is wasted", () => {
   for (let bytes = 1; bytes <= 1 << 20; bytes += bytes < 4096 ? 1 : 997) {
     const room = sizeClass(bytes);
@@ -31,7 +38,7 @@ test("a slot is large enough for its record, and at most a sixteenth of it is wa
 test("records keep their contents while other records are added and removed", () => {
   fc.assert(
     fc.property(fc.array(size, { maxLength: 60 }), fc.integer(), (sizes, seed) => {
-      const slabs = new SlabAllocator();
+      const slabs = seed % 2 === 0 ? new SlabAllocator() : crowded();
       const random = seededRandom(seed);
       const held: { readonly pointer: SlabPointer; readonly content: Uint8Array }[] = [];
       const records = (): Uint8Array[] =>
@@ -95,11 +102,48 @@ test("freed slots are reused, and empty slabs are released", () => {
 });
 
 test("the number of slabs is limited", () => {
-  const slabs = new SlabAllocator();
-  slabs.bytes.length = 2 ** 20 - 2;
-  const last = slabs.allocate(9000);
+  const slabs = crowded(2 ** 20 - 2);
+  const last = slabs.allocate(70_000);
   expect([slabIndex(last), byteOffset(last)]).toEqual([2 ** 20 - 2, 0]);
-  expect(() => slabs.allocate(9000)).toThrow("below the limit");
+  expect(() => slabs.allocate(70_000)).toThrow("below the limit");
+});
+
+test("the allocator reports that it is nearly exhausted while 4 GiB of slabs are left", () => {
+  const slabs = crowded(2 ** 20 - 2 ** 16 - 2);
+  expect(slabs.isNearlyExhausted).toBe(false);
+  const record = slabs.allocate(70_000);
+  expect(slabs.isNearlyExhausted).toBe(true);
+  slabs.free(record);
+  expect(slabs.isNearlyExhausted).toBe(false);
+});
+
+test.each([8193, 9000, 20_000, 40_000, 65_536, 70_000])(
+  "in a large store, each slab number holds at least 64 KiB of records of %d bytes",
+  (bytes) => {
+    const slabs = crowded();
+    const records = Array.from({ length: 96 }, () => slabs.allocate(bytes));
+    expect(new Set(records).size).toBe(96);
+    const numbers = new Set(records.map(slabIndex)).size;
+    expect(numbers).toBeLessThanOrEqual(Math.ceil((96 * sizeClass(bytes)) / 2 ** 16));
+    for (const record of records) slabs.free(record);
+    expect(slabs.allocatedBytes).toBe(0);
+  },
+);
+
+test("large records that share slabs are moved together after most of them were freed", () => {
+  const slabs = crowded();
+  const records = Array.from({ length: 80 }, () => slabs.allocate(9000));
+  for (const [at, record] of records.entries()) if (at % 8 !== 0) slabs.free(record);
+  for (
+    let moving = slabs.nextRecordsToMove();
+    moving.length > 0;
+    moving = slabs.nextRecordsToMove()
+  )
+    for (const record of moving) {
+      slabs.allocate(9000);
+      slabs.free(record);
+    }
+  expect(slabs.allocatedBytes).toBe(2 * 8 * sizeClass(9000));
 });
 
 test("replacing large records leaves no memory for the garbage collector", () => {
