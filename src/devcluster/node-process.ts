@@ -8,7 +8,7 @@
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { type ExitCode, errorCode, exitCodes, OperatorError } from "../base/error.ts";
+import { type ExitCode, exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { GatewayProblems } from "../gateway/gateway-process.ts";
 import type { BlockedLinks } from "../node/link-filter.ts";
@@ -89,20 +89,6 @@ const cannotPauseError = (): OperatorError =>
  */
 export const failureExitCode = (code: number | null): ExitCode =>
   Object.values(exitCodes).find((known) => known === code && code !== 0) ?? exitCodes.environment;
-
-/**
- * Returns true if a process with this ID exists. The operating system reuses IDs, so the process
- * may not be the one that the caller expects.
- */
-export function processExists(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-    return true;
-  } catch (error) {
-    // EPERM means that the process exists but belongs to another user.
-    return errorCode(error) === "EPERM";
-  }
-}
 
 /** Maximum number of bytes to read from a log file at a time. */
 const readBytesMax = 1 << 20;

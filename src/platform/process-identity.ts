@@ -18,12 +18,20 @@ export function stateOfProcess(pid: number, identity: string): "running" | "ende
   if (namespace !== pidNamespace()) return "hidden";
   const stat = statOf(pid);
   if (stat !== null) return stat.startedAt === startedAt && !stat.isZombie ? "running" : "ended";
+  return isProcessRunning(pid) ? "running" : "ended";
+}
+
+/**
+ * Returns true if some process with this ID is running. A zombie has exited, although it keeps its
+ * ID forever in a container whose first process does not reap orphans.
+ */
+export function isProcessRunning(pid: number): boolean {
   try {
     process.kill(pid, 0);
-    return "running";
   } catch (error) {
-    return errorCode(error) === "ESRCH" ? "ended" : "running";
+    if (errorCode(error) === "ESRCH") return false;
   }
+  return statOf(pid)?.isZombie !== true;
 }
 
 function pidNamespace(): string {

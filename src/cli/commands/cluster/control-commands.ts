@@ -14,8 +14,8 @@ import {
   type ControlRequest,
   callControl,
 } from "../../../devcluster/control.ts";
-import { processExists } from "../../../devcluster/node-process.ts";
 import type { NodeAction } from "../../../gateway/control-action.ts";
+import { isProcessRunning } from "../../../platform/process-identity.ts";
 import {
   argument,
   flag,
@@ -160,7 +160,7 @@ export const downCommand = command({
 
 async function waitForExit(pid: number): Promise<void> {
   const deadline = performance.now() + downTimeoutMs;
-  while (processExists(pid)) {
+  while (isProcessRunning(pid)) {
     if (performance.now() > deadline) throw stillRunningError(pid);
     await Bun.sleep(20);
   }
