@@ -32,6 +32,9 @@ export const addressesEqual = (a: Address, b: Address): boolean =>
 export const isLoopback = (host: string): boolean =>
   host === "localhost" || host === "::1" || /^127(\.\d{1,3}){3}$/.test(host);
 
+/** Returns whether the host is an IP address rather than a host name. */
+export const isNumericHost = (host: string): boolean => /^[\d.]+$|:/.test(host);
+
 /**
  * Returns whether the host is a wildcard address, which listens on all interfaces and cannot be
  * used as a destination.

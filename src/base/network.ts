@@ -84,3 +84,10 @@ export const defaultDatagramBytes = (addresses: Iterable<Address>): number =>
   [...addresses].every(({ host }) => isLoopback(host))
     ? datagramBytesDefault.loopback
     : datagramBytesDefault.network;
+
+/**
+ * Returns a client's datagram size for nodes that are not on loopback. A client that was given only
+ * loopback addresses starts with the loopback size, which a network would have to fragment.
+ */
+export const remoteDatagramBytes = (givenBytes: number): number =>
+  Math.min(givenBytes, datagramBytesDefault.network);

@@ -396,6 +396,7 @@ export class ClientCore {
 
   /** Like drainOutput(), but leaves the results of completed requests for a later call. */
   drainDatagrams(): Omit<ClientOutput, "completed"> {
+    this.#transport.fitDatagramsToNodes();
     this.#splitCheck.advance(this.#now);
     this.#sendQueued();
     const watchesAt = this.watches.step(this.#now);
@@ -1156,6 +1157,28 @@ export class ClientCore {
     );
     if (waiting === undefined) this.#completeInternal(pending, kind);
     else pending.deadline = waiting.deadline;
+  }
+
+  /**
+   * Returns why a write that was submitted at `submittedAt` would time out now. This serves callers
+   * that stop waiting before the deadline of their request.
+   */
+  explainTimeout(submittedAt: Millis, now: Millis): Rejection {
+    this.#advanceTo(now);
+    const { stores } = this.#splitCheck;
+    if (stores.length > 0) return { kind: "split", stores };
+    const { target, isConfirmed } = this.#leaderFinder;
+    return timeoutReason({
+      nodes: this.#nodes.all,
+      wasDenied: false,
+      blockedMs: this.stalls.blockedMsSince(submittedAt, this.#now),
+      confirmedLeader: isConfirmed ? target : null,
+      needsLeader: true,
+      stage: "sent",
+      wasBusy: this.#busyLeader.isBusy(this.#now),
+      submittedAt,
+      now: this.#now,
+    });
   }
 
   #timeoutReason(pending: PendingRequest): Rejection {

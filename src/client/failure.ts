@@ -28,6 +28,7 @@ import { explainDenial } from "./denial.ts";
 import { unrelatedStoreAdvice } from "./known-store.ts";
 import { findRejectedKey } from "./own-key.ts";
 import {
+  findUnreachedLeader,
   formatNodeReports,
   formatRequestId,
   formatRoundedDuration,
@@ -148,7 +149,12 @@ export type Failure = ErrorRow & {
 
 /** The failure of a request that received no reply from the store. */
 export type RequestFailure = Failure & {
-  readonly kind: Rejection["kind"] | UnansweredKind | "not-permitted" | "no-quorum";
+  readonly kind:
+    | Rejection["kind"]
+    | UnansweredKind
+    | "not-permitted"
+    | "no-quorum"
+    | "leader-unreachable";
   readonly applied: "no" | "unknown";
   /** True if the client gave up waiting, false if the request was rejected. */
   readonly isTimeout: boolean;
@@ -205,6 +211,13 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     case "no-leader": {
       const hasMajority = 2 * nodes.filter(hasAnswered).length > nodes.length;
       const report = formatNodeReports(nodes);
+      // Programs test for the code, so the code depends only on how many nodes answered.
+      if (findUnreachedLeader(nodes) !== null)
+        return {
+          ...timeout(hasMajority ? "no-leader" : "no-quorum", report),
+          kind: "leader-unreachable",
+          advice: unreachedLeaderAdvice,
+        };
       return hasMajority
         ? timeout("no-leader", `${explainMissingLeader(nodes)}: ${report}`)
         : timeout("no-quorum", report);
@@ -235,6 +248,9 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
       return unreachable(reason);
   }
 }
+
+const unreachedLeaderAdvice =
+  "if that node is running, allow UDP traffic from here to every node, or connect through a node's HTTPS server (wss://HOST:PORT)";
 
 function reissueAdvice(nodes: readonly NodeReport[]): Pick<Failure, "advice"> {
   const key = findRejectedKey(nodes);

@@ -4,7 +4,7 @@
  * learned about from other nodes.
  */
 
-import { type Address, parseAddress } from "../base/address.ts";
+import { type Address, isLoopback, parseAddress } from "../base/address.ts";
 import { AddressMap } from "../base/address-map.ts";
 import { assert, must } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
@@ -119,6 +119,8 @@ export class Nodes {
   readonly all: Node[] = [];
   readonly #byAddress = new AddressMap<Node>();
   membersKnownAt = distantPast;
+  /** Whether any node has had an address other than loopback. */
+  hasRemoteNode = false;
   /**
    * An upper bound on the cluster's feature level. The client sets the bound when the leader
    * rejects a command for needing a higher level. The bound applies until a node's status shows
@@ -170,6 +172,7 @@ export class Nodes {
     if (oldest === undefined) return null;
     this.#byAddress.delete(oldest.address, 0);
     this.#byAddress.set(address, 0, oldest);
+    this.hasRemoteNode ||= !isLoopback(address.host);
     return Object.assign(oldest, { ...initialNodeState, id, address });
   }
 
@@ -181,6 +184,7 @@ export class Nodes {
     const node: Node = { ...initialNodeState, index: this.all.length, address, id: null };
     this.all.push(node);
     this.#byAddress.set(address, 0, node);
+    this.hasRemoteNode ||= !isLoopback(address.host);
     return node;
   }
 

@@ -301,11 +301,31 @@ export type NodeReport = {
 };
 
 /**
+ * Returns the leader if every node that answers follows it, but the leader itself does not answer
+ * this client. That says nothing about the quorum, because the nodes may well reach each other.
+ */
+export function findUnreachedLeader(nodes: readonly NodeReport[]): NodeReport | null {
+  const roles = nodes.flatMap(({ reachability }) =>
+    reachability.kind === "answered" && reachability.role.kind !== "alive" ? reachability.role : [],
+  );
+  const isFollowed = ({ id }: NodeReport): boolean =>
+    roles.length > 0 && roles.every((role) => role.kind === "follows" && role.leader === id);
+  const leader = nodes.find(isFollowed);
+  const kind = leader?.reachability.kind;
+  return kind === "silent" || kind === "refused" ? leader! : null;
+}
+
+/**
  * Summarizes which nodes responded, for error messages. In this example, the numbers in parentheses
  * are node IDs: `2 of 5 nodes answered and 3 are needed (1 follows 3; 4 knows no leader; 2 refused;
  * 3, 5 silent for 2 s)`.
  */
 export function formatNodeReports(nodes: readonly NodeReport[]): string {
+  const leader = findUnreachedLeader(nodes);
+  if (leader !== null) {
+    const name = `node ${leader.id} at ${formatAddress(leader.address)}`;
+    return `this client cannot reach the leader, ${name} (${formatGroups(nodes)})`;
+  }
   const answered = nodes.filter((node) => node.reachability.kind === "answered").length;
   const needed = Math.floor(nodes.length / 2) + 1;
   const verb = needed === 1 ? "is" : "are";

@@ -17,6 +17,7 @@ import {
   noStore,
   type StoreId,
 } from "../base/ids.ts";
+import { remoteDatagramBytes } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
@@ -120,7 +121,8 @@ const requestHeaderBytes = 64;
 export class ClientTransport {
   readonly #options: ClientTransportOptions;
   readonly #nodes: Nodes;
-  readonly #bodyBytes: number;
+  #bodyBytes: number;
+  readonly #remoteBodyBytes: number;
   readonly routes: Routes<Node, number>;
   #datagrams: DatagramToSend[] = [];
   /** The nodes that already have a member list request queued in `#datagrams`. */
@@ -131,6 +133,8 @@ export class ClientTransport {
    */
   #cluster: number;
   #firstResponseAt: Millis | null = null;
+  /** Whether the first response came over IPv6. Null until a node has responded. */
+  #prefersIpv6: boolean | null = null;
   #namesDueAt: Millis = distantPast;
 
   constructor(options: ClientTransportOptions, nodes: Nodes) {
@@ -138,6 +142,9 @@ export class ClientTransport {
     this.#nodes = nodes;
     this.#cluster = options.cluster;
     this.#bodyBytes = bodyBytesMax(options.datagramBytesMax);
+    this.#remoteBodyBytes = nodes.hasRemoteNode
+      ? this.#bodyBytes
+      : bodyBytesMax(remoteDatagramBytes(options.datagramBytesMax));
     this.routes = new Routes({
       group: "client",
       bodyBytesMax: this.#bodyBytes,
@@ -156,6 +163,13 @@ export class ClientTransport {
   /** Sets the cluster ID to use in all subsequent requests. */
   changeCluster(cluster: number): void {
     this.#cluster = cluster;
+  }
+
+  /** Switches to datagrams that fit a network, once the client knows a node beyond loopback. */
+  fitDatagramsToNodes(): void {
+    if (!this.#nodes.hasRemoteNode || this.#bodyBytes === this.#remoteBodyBytes) return;
+    this.#bodyBytes = this.#remoteBodyBytes;
+    this.routes.setBodyBytesMax(this.#bodyBytes);
   }
 
   /** Returns whether a command of this size is too large for one datagram. */
@@ -233,11 +247,15 @@ export class ClientTransport {
   /**
    * Returns the node's address with any host name resolved. Addresses from the member list can
    * contain host names.
+   *
+   * A name can have addresses of both IP versions although its node listens on only one of them.
+   * The members of a cluster share a version, so the one that has already worked is preferred.
    */
   #numericAddress(node: Node): Address {
     const { address } = node;
     if (node.isNumeric) return address;
-    const host = this.#options.namedNodes?.resolveHost(address.host)[0];
+    const hosts = this.#options.namedNodes?.resolveHost(address.host) ?? [];
+    const host = hosts.find((one) => one.includes(":") === this.#prefersIpv6) ?? hosts[0];
     node.isNumeric = host === address.host;
     return host === undefined ? address : { host, port: address.port };
   }
@@ -264,6 +282,7 @@ export class ClientTransport {
       return { node, message: { kind: "other-cluster", cluster, parent } };
     }
     this.#nodes.onDatagram(node, id, now);
+    this.#prefersIpv6 ??= from.host.includes(":");
     if (isStreamed && message.kind === "responses") {
       const attempt = message.responses[0]?.id ?? 0;
       node.lastStreamedAttempt = Math.max(node.lastStreamedAttempt, attempt);

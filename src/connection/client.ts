@@ -5,7 +5,7 @@
  * without waiting for the end of the iteration.
  */
 
-import { type Address, isLoopback } from "../base/address.ts";
+import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
@@ -17,11 +17,13 @@ import type {
   CompletedRequest,
   NodeReport,
   NodeRequest,
+  Rejection,
   Request,
   RequestResult,
 } from "../client/request.ts";
 import type { Watch, WatchOptions } from "../client/watches/watch.ts";
 import type { KeyInfo } from "../machine/access.ts";
+import { localAddressFor, openClientSocket } from "../platform/client-socket.ts";
 import { EventLoop } from "../platform/event-loop.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import {
@@ -70,7 +72,11 @@ export type ClientMachine = Machine & {
 
 export const holderOf = (machine: ClientMachine): string => machine.holder ?? processName();
 
-export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => promise };
+export const realMachine: ClientMachine = {
+  ...thisMachine,
+  openSocket: openClientSocket,
+  wait: (promise) => promise,
+};
 
 /** The cluster to connect to, and the settings for the connection. */
 export type ClientTarget = {
@@ -299,6 +305,11 @@ export class Client {
     return this.#core.report(this.now);
   }
 
+  /** See `ClientCore.explainTimeout`. */
+  explainTimeout(submittedAt: Millis): Rejection {
+    return this.#core.explainTimeout(submittedAt, this.now);
+  }
+
   /** See `Stalls.blockedMsSince`. */
   blockedMsSince(start: Millis): number {
     return this.#core.stalls.blockedMsSince(start, this.now);
@@ -399,7 +410,7 @@ const openSocket = (
   onInput: () => void,
 ): Promise<SecureSocket> => {
   const machine = machineOf(target);
-  return openSecureSocket(machine, localAddressFor(target), {
+  return openSecureSocket(machine, localAddressFor(target.nodes[0]!.address), {
     // Node ID 0 identifies a client (see `Endpoint` in protocol/datagram.ts).
     me: { cluster: 0, node: 0, incarnation: randomId(machine.random()) },
     keys: target.keys,
@@ -422,26 +433,3 @@ const openSocket = (
     },
   });
 };
-
-/**
- * Returns the local address to bind to: loopback if all nodes are on loopback, and the wildcard
- * address otherwise.
- *
- * With a mix of IPv4 and IPv6 nodes, the result is always `::`, because an IPv6 socket bound to
- * `::1` cannot send to IPv4 addresses. A non-loopback host name can resolve to either address
- * family, so such a name also results in `::`.
- */
-export function localAddressFor({
-  nodes,
-  namedNodes = [],
-}: Pick<ClientTarget, "nodes" | "namedNodes">): Address {
-  const hosts = [
-    ...nodes.map(({ address }) => address.host),
-    ...namedNodes.map(({ host }) => host),
-  ];
-  const v6Count = hosts.filter((host) => host.includes(":")).length;
-  const isLocal = hosts.every(isLoopback);
-  const hasName = !isLocal && hosts.some((host) => /[a-z]/i.test(host) && !isLoopback(host));
-  if (v6Count === 0 && !hasName) return { host: isLocal ? "127.0.0.1" : "0.0.0.0", port: 0 };
-  return { host: isLocal && v6Count === hosts.length ? "::1" : "::", port: 0 };
-}

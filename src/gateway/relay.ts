@@ -12,11 +12,12 @@
  * needs.
  */
 import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
-import { type Address, formatAddress } from "../base/address.ts";
-import type { Network } from "../base/network.ts";
+import { type Address, formatAddress, isLoopback } from "../base/address.ts";
+import { type Network, remoteDatagramBytes } from "../base/network.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { clientLimits } from "../client/timing.ts";
-import { type ClientMachine, localAddressFor, realMachine } from "../connection/client.ts";
+import { type ClientMachine, realMachine } from "../connection/client.ts";
+import { localAddressFor } from "../platform/client-socket.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";
 import { stopTiming } from "./stop-timing.ts";
@@ -122,8 +123,8 @@ export class Relay {
     await this.#refreshMembers();
     const client: { webSocket: RelayedClient["webSocket"] } = { webSocket: null };
     const names = new Map<string, string>();
-    const { openSocket = realMachine.openSocket } = this.#options;
-    const udp = await openSocket(localAddressFor(this.#options), {
+    const { openSocket = realMachine.openSocket, nodes } = this.#options;
+    const udp = await openSocket(localAddressFor(nodes[0]!.address), {
       onDatagram: (from, bytes) => {
         const source = formatAddress(from);
         // Only the port has to match. A node with several IP addresses may receive a request on one
@@ -160,7 +161,9 @@ export class Relay {
     open: (webSocket) => {
       this.#webSockets.add(webSocket);
       webSocket.data.webSocket = webSocket;
-      const { datagramBytesMax } = this.#options;
+      const given = this.#options.datagramBytesMax;
+      const isLocal = this.#addresses.values().every(({ host }) => isLoopback(host));
+      const datagramBytesMax = isLocal ? given : remoteDatagramBytes(given);
       // Send numeric addresses, because the client may not be able to resolve the members' host
       // names.
       const nodes = [...new Set(this.#addresses.values().map(formatAddress))];

@@ -25,7 +25,7 @@ import {
   type ListedKey,
   type Value,
 } from "./entry.ts";
-import { replyError } from "./errors.ts";
+import { type Hint, replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
@@ -157,7 +157,11 @@ export class Boat {
   static readonly keysOfSecret = keysOfSecret;
 
   /** @internal */
-  static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
+  static async open(
+    target: ClientTarget,
+    timeoutMs = defaultTimeoutMs,
+    hint?: Hint,
+  ): Promise<Boat> {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));

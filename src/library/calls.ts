@@ -23,7 +23,15 @@ import { isAppliedReply, isReadOperation } from "../store/operations/declaration
 import { untilAborted } from "./abort.ts";
 import { checkLimits } from "./arguments.ts";
 import type { EmbeddedNode } from "./embedded-node.ts";
-import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
+import {
+  AbortError,
+  BoatError,
+  closedError,
+  type Hint,
+  noHint,
+  requestError,
+  type SettledOutcome,
+} from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
 
 /** Options accepted by most calls. */
@@ -103,8 +111,7 @@ export class Calls {
   readonly connection: Connection<Client>;
   readonly machine: ClientMachine;
   readonly timeoutMs: number;
-  /** Text appended to the error message when no node responds. */
-  readonly hint: string;
+  readonly hint: Hint;
   readonly #target: ClientTarget;
   readonly #closed = new AbortController();
   /**
@@ -114,7 +121,7 @@ export class Calls {
    */
   #startingWatch: Promise<unknown> | null = null;
 
-  constructor(client: Client, target: ClientTarget, timeoutMs: number, hint: string) {
+  constructor(client: Client, target: ClientTarget, timeoutMs: number, hint: Hint = noHint) {
     this.client = client;
     this.connection = new Connection(client);
     this.#target = target;
@@ -311,10 +318,11 @@ export class Calls {
     return { ...failure, advice: withDataFlag(failure.advice, this.#node.folder) };
   }
 
-  #toError({ failure: reported, requestId }: Failed, isApplied: IsApplied): BoatError {
-    const { hint } = this;
+  #toError({ failure: reported, requestId, nodes }: Failed, isApplied: IsApplied): BoatError {
+    const hint = this.hint(nodes);
     const failure = this.#withFolder(reported);
-    if (this.#start?.isPending === true && failure.library === "no-leader") {
+    const lacksLeader = failure.kind === "no-leader" || failure.kind === "no-quorum";
+    if (this.#start?.isPending === true && lacksLeader) {
       const advice =
         "to wait for the other instances to start, pass a longer `timeoutMs` to this call or to `open`";
       return requestError({ ...failure, advice }, { hint });

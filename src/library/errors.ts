@@ -13,7 +13,7 @@ import {
   findFullGroup,
   type RequestFailure,
 } from "../client/failure.ts";
-import type { RequestResult } from "../client/request.ts";
+import type { NodeReport, RequestResult } from "../client/request.ts";
 import type { Operation, Reply } from "../store/operations/command.ts";
 import {
   type InvalidOperationReason,
@@ -410,13 +410,20 @@ export const racesLostError = (
   });
 
 /**
- * @internal Creates the error for a rejected request. `hint` is appended to the message if no node
- * responded.
+ * @internal Returns the text that is appended to an error if no node responded, given what the
+ * client has observed of each node.
  */
+export type Hint = (nodes: readonly NodeReport[]) => string;
+
+/** @internal */
+export const noHint: Hint = () => "";
+
+/** @internal Creates the error for a rejected request. */
 export const rejectionError = (
   { reason, nodes }: Pick<Extract<RequestResult, { kind: "rejected" }>, "reason" | "nodes">,
-  hint = "",
-): BoatError => requestError(classifyResult({ kind: "rejected", reason, nodes }), { hint });
+  hint: Hint = noHint,
+): BoatError =>
+  requestError(classifyResult({ kind: "rejected", reason, nodes }), { hint: hint(nodes) });
 
 /** The text that precedes the reason in an error message, by kind of failure. */
 const headings: Partial<Record<RequestFailure["kind"], string>> = {

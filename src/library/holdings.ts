@@ -25,6 +25,7 @@ import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { NestedLocks } from "./nested-locks.ts";
 import type { ReleaseLimits } from "./recipes/disposal.ts";
 import { sleep } from "./recipes/host.ts";
+import { limitedWarnings, type warn } from "./recipes/warnings.ts";
 import { isTraced, traced } from "./tracing.ts";
 
 type Work<T> = (held: Held) => T | Promise<T>;
@@ -55,11 +56,16 @@ export class Holdings {
   /** Lease requests that are still in flight. */
   readonly #grants = new Set<Promise<unknown>>();
   readonly #nested: NestedLocks;
+  readonly #warn: typeof warn;
   #isDisposing = false;
   #releases: Promise<unknown> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
+    this.#warn = limitedWarnings(
+      calls.client.clock,
+      "each call's error has the reason as its `cause`",
+    );
     const { client, connection } = calls;
     this.#nested = new NestedLocks(client.clock);
     this.#services = lockServicesOf({
@@ -154,6 +160,7 @@ export class Holdings {
         startTimeoutMs: this.#calls.startTimeoutMs(),
         closed: this.#calls.closed,
         hint: this.#calls.hint,
+        onUnanswered: ({ message }) => this.#warn("lock-unanswered", message),
         onEnd: () => this.#locks.delete(lock),
       });
       this.#locks.add(lock);

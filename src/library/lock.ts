@@ -13,7 +13,6 @@ import {
   type LockOutcome,
 } from "../client/locks/lock-holder.ts";
 import { formatLockName, type LockName, queuePrefix } from "../client/locks/lock-queue.ts";
-import { formatNodeReports } from "../client/request.ts";
 import type { Client, ClientMachine } from "../connection/client.ts";
 import { LockRunner } from "../connection/lock-runner.ts";
 import { deferred } from "../platform/deferred.ts";
@@ -23,6 +22,7 @@ import {
   AbortError,
   type BoatError,
   closedError,
+  type Hint,
   LockLostError,
   rejectionError,
   replyError,
@@ -81,8 +81,9 @@ export type LockRequest = LockOptions & {
   readonly startTimeoutMs?: number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
-  /** Text appended to the error message when no node responds. */
-  readonly hint: string;
+  readonly hint: Hint;
+  /** Called with the error if the attempt fails without an answer from the store. */
+  readonly onUnanswered: (error: BoatError) => void;
   /**
    * Called once the lock's queue entry has been removed, or the attempt to remove it has been
    * abandoned.
@@ -253,7 +254,7 @@ export const lockLostError = (name: LockName): LockLostError =>
   });
 
 function notAcquiredError(
-  { name, client, hint }: LockRequest,
+  { name, client, hint, onUnanswered }: LockRequest,
   result: LockOutcome,
   requestedAt: Millis,
 ): BoatError {
@@ -265,17 +266,15 @@ function notAcquiredError(
     return new TimeoutError(`${holders} the ${formatLockName(name)}`, details);
   }
   const nodes = client.report();
-  const blockedMs = client.blockedMsSince(requestedAt);
-  if (blockedMs > 0) {
-    const reason = { kind: "no-answer", stage: "sent", leader: null, blockedMs } as const;
-    return new TimeoutError(rejectionError({ reason, nodes }).message, details);
-  }
-  if (!nodes.some(({ reachability }) => reachability.kind === "answered"))
+  const isBlocked = client.blockedMsSince(requestedAt) > 0;
+  if (!isBlocked && !nodes.some(({ reachability }) => reachability.kind === "answered"))
     return rejectionError({ reason: { kind: "unreachable" }, nodes }, hint);
-  return new TimeoutError(
-    `no response to the request for the ${formatLockName(name)}: ${formatNodeReports(nodes)}`,
-    details,
-  );
+  // Programs test for this class and code, so only the cause tells an outage from a held lock.
+  const cause = rejectionError({ reason: client.explainTimeout(requestedAt), nodes }, hint);
+  const subject = isBlocked ? "" : `no response to the request for the ${formatLockName(name)}: `;
+  const error = new TimeoutError(subject + cause.message, { ...details, cause });
+  onUnanswered(error);
+  return error;
 }
 
 const details = { code: "not-acquired", applied: "no" } as const;

@@ -24,7 +24,7 @@ import {
 import { parseSecrets } from "../platform/secret-text.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { checkFields, checkValue } from "./arguments.ts";
-import { BoatError } from "./errors.ts";
+import { BoatError, type Hint } from "./errors.ts";
 
 /** Options for `connect`. */
 export type ConnectOptions = {
@@ -60,7 +60,7 @@ export type ConnectOptions = {
 
 type FoundTarget = {
   readonly target: ClientTarget;
-  readonly hint: string;
+  readonly hint: Hint;
 };
 
 /**
@@ -169,10 +169,15 @@ function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
   return Number.parseInt(text, 16);
 }
 
-function hintFor({ source, isDefaultAddress }: FoundCluster, keys: RoleKeys | null): string {
-  if (!isDefaultAddress) return `; nodes from ${source}${keys === null ? noSecretHint : ""}`;
-  return `; nodes from ${source} and RUSTY_BOAT_URL is not set.
-Start a cluster with: npx rusty-boat cluster up 3`;
+function hintFor({ source, isDefaultAddress }: FoundCluster, keys: RoleKeys | null): Hint {
+  const origin = `; nodes from ${source}${isDefaultAddress ? " and RUSTY_BOAT_URL is not set" : ""}`;
+  return (nodes) => {
+    const kinds = new Set(nodes.map(({ reachability }) => reachability.kind));
+    if (kinds.has("other-secret")) return keys === null ? origin + noSecretHint : origin;
+    const isRunning = kinds.has("answered") || kinds.has("other-cluster") || kinds.has("replaying");
+    if (!isDefaultAddress || isRunning) return origin;
+    return `${origin}.\nStart a cluster with: npx rusty-boat cluster up 3`;
+  };
 }
 
 /** Returns the credentials from `secret` or the secret file, or null if there is neither. */

@@ -3,7 +3,7 @@
  * machines.
  */
 import { networkInterfaces } from "node:os";
-import { isLoopback, isWildcard } from "../base/address.ts";
+import { isLoopback, isNumericHost, isWildcard } from "../base/address.ts";
 
 /**
  * Returns this machine's IP addresses, or an empty array if they cannot be listed, as in some
@@ -42,8 +42,8 @@ export function hostToBind(host: string, own?: readonly string[]): string {
  * `address`. Also returns true if `listenHost` is a host name, whose family is unknown.
  */
 export function canSendTo(listenHost: string, address: string): boolean {
-  const isNumeric = /^[\d.]+$|:/.test(listenHost);
-  return !isNumeric || listenHost === "::" || listenHost.includes(":") === address.includes(":");
+  if (!isNumericHost(listenHost)) return true;
+  return listenHost === "::" || listenHost.includes(":") === address.includes(":");
 }
 
 /** Returns the address at which a local process can reach a socket that listens on `host`. */

@@ -5,7 +5,12 @@ import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
-import { type Network, type OutgoingDatagram, portProbeBytes } from "../base/network.ts";
+import {
+  type Network,
+  type OutgoingDatagram,
+  portProbeBytes,
+  remoteDatagramBytes,
+} from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import { type EphemeralKey, wrapKeyPair } from "../protocol/channel/x25519.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -116,11 +121,14 @@ export async function openSecureSocket<Socket extends Network>(
   });
   const base = options.datagramBytesMax;
   const largest = socket.canForbidFragments === true ? Number.POSITIVE_INFINITY : ethernetBytes;
+  const max = options.isMtuFixed === true ? base : largest;
+  const isClient = options.me.node === 0;
   const channels = openChannels({
     ...options,
     random: random(),
     streams: {
-      sizes: { base, max: options.isMtuFixed === true ? base : largest },
+      sizes: { base, max },
+      remoteSizes: isClient ? { base: remoteDatagramBytes(base), max } : undefined,
       clientBytesMax: options.clientBytesMax,
       acceptsSegments: socket.acceptsSegments === true,
     },

@@ -199,7 +199,7 @@ export class ReliableTransfer<Peer extends string | number> {
   readonly #chunkKind: DatagramKind;
   readonly #ackKind: DatagramKind;
   readonly #group: DatagramGroup;
-  readonly #chunkSize: number;
+  #chunkSize = 0;
   /**
    * Queued transfers by destination. Only the first in each queue is active, and empty queues are
    * removed.
@@ -228,8 +228,13 @@ export class ReliableTransfer<Peer extends string | number> {
     this.#group = options.group;
     this.#chunkKind = `${options.group}-chunk`;
     this.#ackKind = `${options.group}-chunk-ack`;
-    this.#chunkSize = options.chunkBodyBytes - chunkHeaderBytesMax;
     this.#nextTransferId = options.random.below(idLimits.uint48Max);
+    this.setChunkBodyBytes(options.chunkBodyBytes);
+  }
+
+  /** Sets the size of the datagram bodies for messages that are queued from now on. */
+  setChunkBodyBytes(bytes: number): void {
+    this.#chunkSize = bytes - chunkHeaderBytesMax;
     assert(
       this.#chunkSize * transferLimits.chunksMax >= transferLimits.messageBytesMax,
       "the largest message fits into the largest number of chunks",

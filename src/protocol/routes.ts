@@ -50,10 +50,10 @@ type RoutesOptions<To, Key> = {
 };
 
 export class Routes<To, Key extends string | number> {
-  readonly #options: RoutesOptions<To, Key>;
+  #options: RoutesOptions<To, Key>;
   readonly #transfers: ReliableTransfer<Key>;
-  readonly #withoutChannel: Route;
-  readonly #toFirstRelease: Route;
+  #withoutChannel: Route;
+  #toFirstRelease: Route;
   #streamed: TransferDatagram<To>[] = [];
 
   constructor(options: RoutesOptions<To, Key>) {
@@ -71,6 +71,14 @@ export class Routes<To, Key extends string | number> {
       features: firstReleaseFeatures,
       messageBytesMax,
     };
+  }
+
+  /** Changes the size of a datagram's body for the messages that are sent from now on. */
+  setBodyBytesMax(bodyBytesMax: number): void {
+    this.#options = { ...this.#options, bodyBytesMax };
+    this.#transfers.setChunkBodyBytes(bodyBytesMax);
+    this.#withoutChannel = { ...this.#withoutChannel, wholeBytesMax: bodyBytesMax };
+    this.#toFirstRelease = { ...this.#toFirstRelease, wholeBytesMax: bodyBytesMax };
   }
 
   routeTo(to: To): Route {

@@ -39,7 +39,7 @@
  * channels are in channel/, and the format of a datagram is in datagram.ts.
  */
 
-import { type Address, addressesEqual } from "../base/address.ts";
+import { type Address, addressesEqual, isLoopback } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import { type ByteRange, emptyBytes, freeBytes } from "../base/bytes.ts";
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
@@ -123,6 +123,8 @@ export type SecureChannelsOptions = {
    */
   readonly streams?: {
     readonly sizes: DatagramSizes;
+    /** Replaces `sizes` for the streams to addresses other than loopback. */
+    readonly remoteSizes?: DatagramSizes | undefined;
     /** Overrides `streamBudgets.clientBytesMax`, the memory limit for all client streams. */
     readonly clientBytesMax?: number | undefined;
     /**
@@ -373,7 +375,11 @@ export class SecureChannels {
 
   #streamOf(channel: Channel): Stream<Channel> {
     const group = channel.remote.role === "peer" ? "peer" : "client";
-    channel.stream ??= this.#streams.create(channel, group);
+    if (channel.stream === null) {
+      const { remoteSizes } = this.#options.streams ?? {};
+      const sizes = isLoopback(channel.address.host) ? undefined : remoteSizes;
+      channel.stream = this.#streams.create(channel, group, sizes);
+    }
     channel.stream.features = channel.features;
     return channel.stream;
   }

@@ -10,13 +10,9 @@ import type { Address } from "../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import { denialIn, type Request, type RequestResult } from "../../src/client/request.ts";
-import {
-  Client,
-  type ClientTarget,
-  localAddressFor,
-  machineOf,
-} from "../../src/connection/client.ts";
+import { Client, type ClientTarget, machineOf } from "../../src/connection/client.ts";
 import { createNamedKey, makeChildKey } from "../../src/connection/named-keys.ts";
+import { localAddressFor } from "../../src/platform/client-socket.ts";
 import { parseSecret } from "../../src/platform/secret-text.ts";
 import { openSecureSocket } from "../../src/platform/secure-socket.ts";
 import { activityRequestSchema } from "../../src/protocol/activity.ts";
@@ -353,7 +349,7 @@ async function checkMessages(target: ClientTarget, to: Address, named: Record<st
 export async function exchange(target: ClientTarget, to: Address, messages) {
   const machine = machineOf(target);
   const { promise, resolve } = Promise.withResolvers<{ kind: string; body: Uint8Array }>();
-  const socket = await openSecureSocket(machine, localAddressFor(target), {
+  const socket = await openSecureSocket(machine, localAddressFor(to), {
     me: { cluster: 0, node: 0, incarnation: 1 + random.below(2 ** 40) },
     keys: target.keys,
     datagramBytesMax: target.datagramBytesMax,

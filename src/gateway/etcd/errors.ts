@@ -120,6 +120,7 @@ const failureNames: Readonly<Partial<Record<RequestFailure["kind"], EtcdErrorNam
   unreachable: "noLeader",
   "no-leader": "noLeader",
   "no-quorum": "noLeader",
+  "leader-unreachable": "noLeader",
   busy: "tooManyRequests",
   "no-answer": "timeout",
   "outcome-unknown": "timeout",

@@ -32,8 +32,14 @@ export function warnOnce(code: string, text: string): void {
 
 const burst = { warnings: 10, ms: 60_000 };
 
-/** @internal Returns a rate-limited `warn` that emits at most ten warnings per code per minute. */
-export function limitedWarnings(clock: Clock): typeof warn {
+/**
+ * @internal Returns a rate-limited `warn` that emits at most ten warnings per code per minute.
+ * `elsewhere` tells the user where the suppressed ones can still be seen.
+ */
+export function limitedWarnings(
+  clock: Clock,
+  elsewhere: string = "`onError` receives all of them",
+): typeof warn {
   const bursts = new Map<string, { readonly since: number; count: number }>();
   return (code, text, detail) => {
     const last = bursts.get(code);
@@ -44,7 +50,7 @@ export function limitedWarnings(clock: Clock): typeof warn {
     const skipped = isOver ? (last?.count ?? 0) - burst.warnings : 0;
     let note = skipped > 0 ? ` (${skipped} similar warnings were suppressed)` : "";
     if (current.count === burst.warnings)
-      note = " (similar warnings are suppressed for a minute; `onError` receives all of them)";
+      note = ` (similar warnings are suppressed for a minute; ${elsewhere})`;
     if (current.count <= burst.warnings) warn(code, text + note, detail);
   };
 }

@@ -48,7 +48,7 @@ export async function connectToNodes(
     nodes: urlOf("client").replace(/^http/, "ws"),
     secret: key,
   });
-  return { calls: new Calls(await Client.open(target), target, timeoutMs, ""), target };
+  return { calls: new Calls(await Client.open(target), target, timeoutMs), target };
 }
 
 export function throughGateway(key: string): Requests {

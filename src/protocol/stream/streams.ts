@@ -156,8 +156,12 @@ export class Streams<Channel> {
     this.#clientBytesMax = host.clientBytesMax ?? streamBudgets.clientBytesMax;
   }
 
-  create(channel: Channel, group: "peer" | "client"): Stream<Channel> {
-    return new Stream(channel, group, this.#host.sizes);
+  create(
+    channel: Channel,
+    group: "peer" | "client",
+    sizes: DatagramSizes = this.#host.sizes,
+  ): Stream<Channel> {
+    return new Stream(channel, group, sizes);
   }
 
   /**

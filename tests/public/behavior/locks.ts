@@ -30,6 +30,35 @@ test("a lock that is already held fails immediately with waitMs 0, and otherwise
   }
 });
 
+test.simulated("without a quorum, a lock's error has a cause, and the client warns", async (t) => {
+  t.newFeature(["33629a68", "ea85b51c", "f4ce60a5"], "The `cause` of `not-acquired`.");
+  const warnings: string[] = [];
+  const listener = ({ code }: Error & { code?: string }) => void warnings.push(`${code}`);
+  process.on("warning", listener);
+  try {
+    await t.other.lock("taken");
+    expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).cause).toBeUndefined();
+    const leader = (await t.boat.status()).leader!;
+    for (const id of [leader, (leader % 3) + 1]) await t.cluster.kill(id);
+    await t.cluster.advance("2s");
+    expect(await errorOf(t.boat.get("k"))).toMatchObject({ code: "no-leader" });
+    const now = { waitMs: 0 };
+    const calls = [
+      t.boat.lock("free", now),
+      t.boat.semaphore("free", 2, now),
+      t.boat.elect("free", "me", now),
+    ];
+    for (const error of await Promise.all(calls.map(errorOf))) {
+      expect(error).toMatchObject({ name: "TimeoutError", code: "not-acquired", applied: "no" });
+      expect(error.cause).toMatchObject({ name: "TimeoutError", code: "no-leader" });
+    }
+    await new Promise((resolve) => setImmediate(resolve));
+    expect(warnings.filter((code) => code === "lock-unanswered")).toHaveLength(3);
+  } finally {
+    process.off("warning", listener);
+  }
+});
+
 test("a lock is not acquired after the wait is aborted", async (t) => {
   const lock = await t.boat.lock("taken");
   const stop = new AbortController();

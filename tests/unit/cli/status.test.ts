@@ -374,7 +374,9 @@ test("a response from a node of another cluster is reported as an error", () => 
 test("if no leader responds, the error says what is unknown and makes only harmless suggestions", () => {
   const target = { source: "--nodes", isLocalCluster: false };
   const check = (): void => throwWithoutQuorum(cluster(refused, follower(2, 1), silent), target);
-  expect(check).toThrow("cannot tell whether the cluster accepts writes: no leader responded");
+  expect(check).toThrow(
+    "cannot tell whether the cluster accepts writes: this client cannot reach the leader, node1 at 127.0.0.1:7101",
+  );
   try {
     check();
   } catch (error) {

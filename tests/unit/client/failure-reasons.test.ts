@@ -316,3 +316,30 @@ test("a request ID consists of two positive 48-bit numbers", () => {
   ];
   expect(invalid.filter(parseRequestId)).toEqual([]);
 });
+
+const followsFirst = { kind: "answered", role: { kind: "follows", leader: 1 } };
+const withoutLeader = (...all) =>
+  classifyResult({ kind: "rejected", reason: { kind: "no-leader" }, nodes: nodesOf(all) });
+
+test.each([
+  [[silent(9), followsFirst, silent(9)], "no-quorum"],
+  [[refused, followsFirst, notAsked], "no-quorum"],
+  [[silent(9), followsFirst, followsFirst], "no-leader"],
+  [[silent(9), followsFirst, answered("alive")], "no-leader"],
+])("a leader that only its followers reach is named, and the code stays: %j", (all, code) => {
+  const failure = withoutLeader(...all);
+  expect(failure).toMatchObject({ library: "no-leader", commandLine: code, exitCode: 4 });
+  expect(failure.reason).toStartWith("this client cannot reach the leader, node 1 at db:1 (");
+  expect(failure.advice).toContain("UDP");
+});
+
+test.each([
+  [[silent(9), followsFirst, answered("knows-no-leader")]],
+  [[silent(9), followsFirst, answered("follows")]],
+  [[silent(9), answered("alive"), silent(9)]],
+  [[answered("alive"), followsFirst, silent(9)]],
+  [[{ kind: "other-secret" }, followsFirst, silent(9)]],
+])("the network is not blamed if the nodes disagree, or if the leader answers: %j", (all) => {
+  expect(withoutLeader(...all).reason).not.toContain("cannot reach");
+  expect(withoutLeader(...all).advice).toBeUndefined();
+});

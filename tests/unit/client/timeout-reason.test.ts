@@ -96,7 +96,7 @@ test.each([
     1,
     "no-leader",
     "no-leader",
-    "no leader answered: 2 of 3",
+    "cannot reach the leader, node 1 at 10.0.0.1:7101",
   ],
   [
     "a majority is down",

@@ -69,3 +69,34 @@ test("every responding node is asked for the member list once a second, even if 
   };
   expect([0, 999, 1000, 1999, 2000].map(askedAt)).toEqual([[], [], [1, 2], [], [1, 2]]);
 });
+
+test("a client that starts on loopback uses small datagrams once it learns of another host", () => {
+  const nodes = new Nodes([{ id: nodeId(1), address: { host: "127.0.0.1", port: 1 } }]);
+  const options = { cluster: 7, datagramBytesMax: 60_000, random: seededRandom(1) };
+  const transport = new ClientTransport(options, nodes);
+  const largestAfterLearning = (host) => {
+    const node = nodes.addMember({ id: nodeId(2), address: { host, port: 2 } });
+    transport.fitDatagramsToNodes();
+    transport.routes.send(node, "request-batch", new Uint8Array(5000));
+    return Math.max(...transport.drainDatagrams(now).map(({ body }) => body.length));
+  };
+  expect([largestAfterLearning("127.0.0.2"), transport.isLarge(5000)]).toEqual([5000, false]);
+  expect(largestAfterLearning("10.0.0.2")).toBeWithin(1000, 1200);
+  expect(transport.isLarge(5000)).toBe(true);
+});
+
+test.each([
+  ["10.0.0.1", ["fd00::2", "10.0.0.2"], "10.0.0.2"],
+  ["fd00::1", ["10.0.0.2", "fd00::2"], "fd00::2"],
+  ["10.0.0.1", ["fd00::2"], "fd00::2"],
+])("after an answer from %s, a name with the addresses %j stands for %s", (host, hosts, chosen) => {
+  const from = { host, port: 1 };
+  const nodes = new Nodes([{ id: nodeId(1), address: from }]);
+  const namedNodes = { addresses: [], resolveHost: (name) => (name === "db-2" ? hosts : [name]) };
+  const options = { cluster: 7, datagramBytesMax: 1200, random: seededRandom(1), namedNodes };
+  const transport = new ClientTransport(options, nodes);
+  const sender = { cluster: 7, node: nodeId(1), incarnation: 1, role: "peer" };
+  transport.receive({ kind: "client-chunk", body: new Uint8Array(1), from, sender }, now);
+  transport.requestMembers(nodes.addMember({ id: nodeId(2), address: { host: "db-2", port: 2 } }));
+  expect(transport.drainDatagrams(now)).toMatchObject([{ to: { host: chosen } }]);
+});

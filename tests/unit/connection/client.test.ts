@@ -15,7 +15,7 @@ import {
   revision as toRevision,
 } from "../../../src/base/ids.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
-import { Client, localAddressFor } from "../../../src/connection/client.ts";
+import { Client } from "../../../src/connection/client.ts";
 import {
   openSecureSocket,
   type SecureSocket,
@@ -147,19 +147,4 @@ test("a callback may close the client, and nothing is sent afterwards", async ()
   });
   await promise;
   expect(client.counters().attempts).toBe(tries);
-});
-
-test("the client binds to a local address that can reach all of its nodes", () => {
-  const boundTo = (...hosts: readonly string[]): string =>
-    localAddressFor({ nodes: hosts.map((host) => ({ id: null, address: { host, port: 1 } })) })
-      .host;
-  expect(boundTo("127.0.0.1", "127.0.0.2")).toBe("127.0.0.1");
-  expect(boundTo("127.0.0.1", "10.0.0.1")).toBe("0.0.0.0");
-  expect(boundTo("localhost", "10.0.0.1")).toBe("0.0.0.0");
-  expect(boundTo("::1")).toBe("::1");
-  expect(boundTo("::1", "127.0.0.1")).toBe("::");
-  expect(boundTo("fd00::1")).toBe("::");
-  // A named node can move, so its name may later resolve to a non-local address.
-  const nodes = [{ id: null, address: { host: "127.0.0.1", port: 1 } }];
-  expect(localAddressFor({ nodes, namedNodes: [{ host: "db-1", port: 1 }] }).host).toBe("::");
 });

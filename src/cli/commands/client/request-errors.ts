@@ -74,6 +74,11 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
     case "no-leader":
     case "no-quorum":
       return notAccepted(suggestRestart(request.connection, nodes), waitLonger);
+    case "leader-unreachable":
+      // All nodes of a local cluster are within reach, so its leader must have stopped.
+      return request.connection.isLocalCluster
+        ? notAccepted(suggestRestart(request.connection, nodes), waitLonger)
+        : notAccepted(advice, { command: "client status" });
     case "split":
       return notAccepted(advice, { command: "cluster status" });
     case "no-answer":

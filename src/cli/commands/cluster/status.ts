@@ -145,21 +145,25 @@ export function throwWithoutQuorum(
       exitCode: exitCodes.unreachable,
     });
   }
-  const leader = unreachedLeaderOf(status);
+  const leader = unreachable.find(({ id }) => id !== null && id === unreachedLeaderOf(status));
+  const why =
+    leader === undefined
+      ? "no leader responded"
+      : `this client cannot reach the leader, node${leader.id} at ${formatAddress(leader.address)}`;
   throw new OperatorError({
     code: "no-quorum",
     message:
       status.quorum === "no"
         ? "the cluster has no leader and cannot accept writes"
-        : "cannot tell whether the cluster accepts writes: no leader responded",
+        : `cannot tell whether the cluster accepts writes: ${why}`,
     reason: [answered, ...errors].join("; "),
     suggestions: [
       ...suggestions,
       formatWaitAdvice(status),
-      ...(leader === null
+      ...(leader === undefined
         ? []
         : [
-            `if the other nodes are still following node${leader} by then, check the network between this machine and that node`,
+            `if the other nodes are still following node${leader.id} by then, check the network between this machine and that node`,
           ]),
     ],
     exitCode: exitCodes.notApplied,

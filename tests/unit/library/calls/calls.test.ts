@@ -48,7 +48,7 @@ function play(embedded?) {
     keys: { of: () => [] },
     machine: { clock, wait: (promise) => promise, random: () => ({ below: () => 0 }) },
   };
-  const calls = new Calls(client, target, 70, " (hint)");
+  const calls = new Calls(client, target, 70, () => " (hint)");
   const failed = Promise.withResolvers();
   if (embedded)
     calls.adopt({

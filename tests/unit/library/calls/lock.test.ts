@@ -44,7 +44,7 @@ describe("a lock", () => {
       "lock",
       unanswered,
       { nodes: ["refused", "answered"] },
-      `${late} no response to the request for the lock "l": 1 of 2`,
+      `${late} no response to the request for the lock "l": too few nodes answered: 1 of 2`,
     ],
   ])("explains why it was not acquired: %s, %j, %j", async (kind, outcome, state, text) => {
     const { holdings, locks, signal, listeners } = play(state);

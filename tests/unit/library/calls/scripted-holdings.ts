@@ -46,7 +46,7 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
   }));
   const calls = {
     timeoutMs,
-    hint: " (hint)",
+    hint: () => " (hint)",
     closed: closing.signal,
     startTimeoutMs: () => 9,
     checkCall: mock(),
@@ -62,6 +62,8 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
           address: address(1),
           reachability: { kind, role: { kind: "leads" } },
         })),
+      explainTimeout: () =>
+        blockedMs > 0 ? { kind: "no-answer", blockedMs } : { kind: "no-leader" },
       blockedMsSince: (start) => (start === 1000 ? blockedMs : 0),
     },
     async send(operation, options, how) {

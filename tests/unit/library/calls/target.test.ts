@@ -33,12 +33,14 @@ function find(options = {}, variables = {}) {
   return findTarget(options);
 }
 
+const reports = (kind) => [{ id: 1, address: address(1), reachability: { kind } }];
+
 test.each([
   ["the nodes option", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
   ["RUSTY_BOAT_URL", { nodes: null }, { RUSTY_BOAT_URL: nodes, RUSTY_BOAT_NODES: "/" }],
   ["RUSTY_BOAT_NODES", {}, { RUSTY_BOAT_NODES: nodes }],
 ])(
-  "the error hint names %s as the source of the nodes, and mentions a missing secret",
+  "the error hint names %s as the source of the nodes, and mentions a secret only if a node wants one",
   async (source, options, variables) => {
     const { target, hint } = await find(options, variables);
     expect([target.nodes, target.keys, target.mayFollow(5)]).toEqual([
@@ -46,18 +48,25 @@ test.each([
       wellKnownKeys,
       true,
     ]);
-    expect(hint).toStartWith(`; nodes from ${source}. Nodes with a secret do not answer`);
-    expect((await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables)).hint).toBe(
-      `; nodes from ${source}`,
+    expect(hint(reports("other-secret"))).toStartWith(
+      `; nodes from ${source}. Nodes with a secret`,
     );
+    for (const kind of ["refused", "silent"])
+      expect(hint(reports(kind))).toBe(`; nodes from ${source}`);
+    const withSecret = await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables);
+    expect(withSecret.hint(reports("other-secret"))).toBe(`; nodes from ${source}`);
   },
 );
 
-test("the error hint explains how to start a cluster if nothing is configured", async () => {
+test("the error hint explains how to start a cluster only if none runs at the default address", async () => {
   for (const name of ["readClusterFile", "findSecretFile"]) stub(environment, name, () => null);
-  expect((await find({}, { RUSTY_BOAT_DATA: "" })).hint).toMatch(
+  const { hint } = await find({}, { RUSTY_BOAT_DATA: "" });
+  expect(hint(reports("refused"))).toMatch(
     /because data has no cluster.json and RUSTY_BOAT_URL is not set.\n.*cluster up 3$/,
   );
+  expect(hint(reports("other-secret"))).toContain("cluster client-secret");
+  for (const kind of ["other-secret", "other-cluster", "answered"])
+    expect(hint(reports(kind))).not.toContain("cluster up");
 });
 
 test("a client follows the cluster in its data folder, unless RUSTY_BOAT_CLUSTER_ID is set", async () => {
