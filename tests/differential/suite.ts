@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { buildExecutable, buildLibrary, root } from "../../scripts/shared/programs.ts";
 import { buildRelease, type ReleaseName, releaseNames } from "../../scripts/shared/releases.ts";
+import { inNamespaces } from "../harness/hosts/namespaces.ts";
 import { type Result, type SetupName, setupNames } from "../public/results.ts";
 
 /** Returns whether the suite supports a release. Releases before 0.4.0 lack too many of its calls. */
@@ -20,6 +21,8 @@ export type SuiteRun = {
   /** The release to test, or null for this checkout. */
   readonly build: ReleaseName | null;
   readonly setups: readonly SetupName[];
+  /** Whether the nodes and the clients get hosts of their own (see SUITE_HOSTS in results.ts). */
+  readonly isOnHosts?: boolean;
 };
 
 async function treeOf(build: ReleaseName | null): Promise<string> {
@@ -29,17 +32,24 @@ async function treeOf(build: ReleaseName | null): Promise<string> {
   return root;
 }
 
-async function spawnSuite({ suite, build, setups }: SuiteRun): Promise<readonly Result[]> {
+async function spawnSuite({
+  suite,
+  build,
+  setups,
+  isOnHosts,
+}: SuiteRun): Promise<readonly Result[]> {
   const env = {
     ...process.env,
     SUITE_BUILD: await treeOf(build),
     SUITE_RELEASE: build ?? "",
     SUITE_SETUPS: setups.join(),
+    SUITE_HOSTS: isOnHosts === true ? "1" : "",
   };
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-suite-"));
   const file = join(folder, "results");
   try {
-    const child = Bun.spawn([process.execPath, "test", "--only-failures", "./tests/public"], {
+    const words = [process.execPath, "test", "--only-failures", "./tests/public"];
+    const child = Bun.spawn(isOnHosts === true ? [...inNamespaces, ...words] : words, {
       cwd: suite,
       env: { ...env, SUITE_RESULTS: file },
       stdio: ["ignore", "ignore", "pipe"],

@@ -1,4 +1,4 @@
-/** Creates self-signed certificates for 127.0.0.1 and boat.example that are valid for one day. */
+/** Creates self-signed certificates for 127.0.0.1 and a host name that are valid for one day. */
 import { join } from "node:path";
 
 export type CertificatePaths = { readonly certificate: string; readonly key: string };
@@ -7,7 +7,11 @@ export type CertificatePaths = { readonly certificate: string; readonly key: str
  * Writes a certificate and its private key to `folder`. `name` is used for the file names and as
  * the certificate's common name.
  */
-export function createCertificate(folder: string, name: string): CertificatePaths {
+export function createCertificate(
+  folder: string,
+  name: string,
+  host = "boat.example",
+): CertificatePaths {
   const [certificate, key] = [join(folder, `${name}.pem`), join(folder, `${name}.key`)];
   const { success, stderr } = Bun.spawnSync([
     ...[
@@ -20,14 +24,7 @@ export function createCertificate(folder: string, name: string): CertificatePath
       "ec_paramgen_curve:P-256",
       "-nodes",
     ],
-    ...[
-      "-days",
-      "1",
-      "-subj",
-      `/CN=${name}`,
-      "-addext",
-      "subjectAltName=IP:127.0.0.1,DNS:boat.example",
-    ],
+    ...["-days", "1", "-subj", `/CN=${name}`, "-addext", `subjectAltName=IP:127.0.0.1,DNS:${host}`],
     ...["-keyout", key, "-out", certificate],
   ]);
   if (!success) throw new Error(`openssl has failed: ${stderr}`);

@@ -30,7 +30,7 @@ export const lacksPosix = (): boolean =>
   lacks("the signals, shell, sockets or files of POSIX", process.platform !== "win32");
 
 /** Defines a test that is skipped on Windows. */
-export function posixTest(name: string, body: () => unknown): void {
+export function posixTest(name: string, body: Parameters<typeof test>[1]): void {
   test.skipIf(lacksPosix())(name, body);
 }
 

@@ -7,6 +7,8 @@
  * - SUITE_SETUPS: the setups to use, separated by commas.
  * - SUITE_BUILD: the built tree to test.
  * - SUITE_RELEASE: the name of that tree, if it is a release.
+ * - SUITE_HOSTS: 1 if the suite runs in fresh namespaces. The setup `udp` or `websocket`, but only
+ *   one of them, can then put each node on a host of its own.
  * - SUITE_RESULTS: a file to which the suite appends one `Result` per line, as JSON.
  */
 

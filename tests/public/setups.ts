@@ -6,8 +6,9 @@ import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
 import type { OpenOptions } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
+import { Hosts } from "../harness/hosts/hosts.ts";
 import { freePorts } from "../harness/ports.ts";
-import { library, open, pathOf, run, testCluster } from "./build.ts";
+import { executable, library, open, pathOf, run, testCluster } from "./build.ts";
 import type { SetupName } from "./results.ts";
 
 /** A running store, and two clients that the tests share. */
@@ -190,10 +191,59 @@ async function startSeparate(transport: "udp" | "websocket"): Promise<Setup> {
   };
 }
 
+/** Like `startSeparate`, but each node has a host of its own, and so do the clients. */
+async function startOnHosts(transport: "udp" | "websocket"): Promise<Setup> {
+  const folder = temporaryFolder();
+  const secretFile = join(folder, "secret");
+  writeFileSync(secretFile, `peer:${randomBytes(32).toString("hex")}\n`, { mode: 0o600 });
+  const hosts = await Hosts.create(folder, "bridge", 3);
+  const start = (id: number): void =>
+    hosts.startNode(id, { listenHost: "0.0.0.0", program: executable! });
+  for (const id of hosts.ids) start(id);
+  const direct = ["--nodes", "db-1:7101", "--secret-file", secretFile];
+  // Without a certificate, a gateway serves clients only on loopback, so it runs on their host.
+  const gateway =
+    transport === "udp"
+      ? null
+      : Bun.spawn([executable!, "cluster", "gateway", ...direct], {
+          stdio: ["ignore", "ignore", "ignore"],
+        });
+  const nodes = transport === "udp" ? "db-1:7101" : "ws://127.0.0.1:7100";
+  const connect: Setup["connect"] = (options) =>
+    library.connect({ nodes, secretFile, timeoutMs, ...options });
+  const boat = await poll(() => connect({}));
+  const other = await connect({});
+  // `cluster up` waits for the latest feature level too.
+  await poll(async () => {
+    const { exit, stderr } = await run(["cluster", "upgrade", ...direct]);
+    if (exit !== 0) throw new Error(`cluster upgrade: ${stderr}`);
+  });
+  return {
+    boat,
+    other,
+    cluster: null,
+    flags: ["--nodes", nodes, "--secret-file", secretFile],
+    connect,
+    async killLeader() {
+      const id = await leaderOf(boat);
+      await hosts.killNodes([id]);
+      start(id);
+    },
+    reconnect: async () => undefined,
+    async stop() {
+      for (const client of [boat, other]) client.close();
+      gateway?.kill("SIGKILL");
+      await hosts.killNodes();
+    },
+  };
+}
+
+const startCluster = process.env["SUITE_HOSTS"] === "1" ? startOnHosts : startSeparate;
+
 export const realSetups: Record<Exclude<SetupName, "testCluster">, () => Promise<Setup>> = {
   embedded: () => startInFolder("boat"),
   shared: () => startInFolder("process"),
   grown: startGrown,
-  udp: () => startSeparate("udp"),
-  websocket: () => startSeparate("websocket"),
+  udp: () => startCluster("udp"),
+  websocket: () => startCluster("websocket"),
 };

@@ -1,9 +1,10 @@
 /**
- * Simulates separate hosts on this machine, using network namespaces that are connected by a switch
- * in this process (switch.ts). The process itself acts as one more host, which runs the clients.
+ * Simulates separate hosts on this machine, using network namespaces. They are connected either by
+ * a switch in this process, which can inject faults (switch.ts), or by a bridge in the kernel. The
+ * process itself acts as one more host, which runs the clients.
  *
- * The process must run in the fresh namespaces that tests/long/hosts/hosts.test.ts creates, so that
- * nothing is left behind when it exits.
+ * The process must run in fresh namespaces (namespaces.ts), so that nothing is left behind when it
+ * exits.
  */
 import { closeSync, openSync, readlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -12,8 +13,8 @@ import { eventually, executable } from "../real-cluster.ts";
 import type { Switch } from "./switch.ts";
 
 const port = 7101;
-/** The minimum MTU that IPv6 guarantees. */
-const mtu = 1280;
+/** The switch has the minimum MTU that IPv6 guarantees, and the bridge that of Ethernet. */
+const mtus = { switch: 1280, bridge: 1500 };
 const clientHost = 100;
 
 async function run(...words: readonly string[]): Promise<void> {
@@ -21,6 +22,19 @@ async function run(...words: readonly string[]): Promise<void> {
   const errors = await child.stderr.text();
   if ((await child.exited) !== 0) throw new Error(`${words.join(" ")}: ${errors}`);
 }
+
+/** A shell script that makes a host drop IP fragments, as many networks do. */
+const dropFragments = `for name in ipv4/ipfrag ipv6/ip6frag; do for limit in low high; do
+  file=/proc/sys/net/\${name}_\${limit}_thresh; [ ! -e $file ] || echo 0 > $file; done; done`;
+
+export type IpVersion = 4 | 6;
+
+type NodeOptions = {
+  /** The host to listen on. "own" stands for the host's own IPv4 address. */
+  readonly listenHost: string;
+  readonly program?: string;
+  readonly flags?: readonly string[];
+};
 
 type Host = {
   readonly id: number;
@@ -31,19 +45,21 @@ type Host = {
 
 export class Hosts {
   readonly #folder: string;
-  readonly #network: Switch;
+  readonly #network: Switch | "bridge";
   readonly #hosts: Host[] = [];
   /** The third byte of every node's IP address. Incrementing it gives all nodes new addresses. */
   #generation = 0;
 
-  private constructor(folder: string, network: Switch) {
+  private constructor(folder: string, network: Switch | "bridge") {
     this.#folder = folder;
     this.#network = network;
   }
 
-  static async create(folder: string, network: Switch, count: number): Promise<Hosts> {
+  static async create(folder: string, network: Switch | "bridge", count: number): Promise<Hosts> {
     const hosts = new Hosts(folder, network);
     await run("ip", "link", "set", "lo", "up");
+    if (network === "bridge") await run("ip", "link", "add", "dev", "hub", "up", "type", "bridge");
+    await run("sh", "-ec", dropFragments);
     await hosts.#plugIn(clientHost, "client");
     await run("ip", "addr", "add", `10.77.0.${clientHost}/16`, "dev", "client");
     for (let id = 1; id <= count; id++) await hosts.#add(id);
@@ -72,11 +88,14 @@ export class Hosts {
    */
   async #plugIn(id: number, name: string): Promise<void> {
     const [plug, address] = [`port${id}`, `02:00:00:00:00:${id.toString(16).padStart(2, "0")}`];
+    const mtu = this.#network === "bridge" ? mtus.bridge : mtus.switch;
     await run("ip", "link", "add", "dev", plug, "type", "veth", "peer", "name", name);
     await run("ip", "link", "set", "dev", name, "address", address, "mtu", `${mtu}`, "up");
     // A real network card splits a buffer of several datagrams into separate frames. Without this
     // setting, the switch would receive the buffer in one piece.
     await run("ip", "link", "set", "dev", name, "gso_max_segs", "1");
+    if (this.#network === "bridge")
+      return await run("ip", "link", "set", "dev", plug, "master", "hub", "up");
     // This machine must not answer ARP requests on behalf of the hosts behind the switch.
     await run("ip", "link", "set", "dev", plug, "arp", "off", "up");
     this.#network.connect(id, plug);
@@ -91,7 +110,8 @@ export class Hosts {
     await this.#plugIn(id, `eth${id}`);
     await run("ip", "link", "set", "dev", `eth${id}`, "netns", `${anchor.pid}`);
     this.#hosts.push({ id, anchor, node: null });
-    await run(...this.#enter(id), "ip", "link", "set", "dev", "lo", "up");
+    await run(...this.enter(id), "ip", "link", "set", "dev", "lo", "up");
+    await run(...this.enter(id), "sh", "-ec", dropFragments);
   }
 
   #hostOf(id: number): Host {
@@ -101,7 +121,7 @@ export class Hosts {
   }
 
   /** Returns the prefix that makes a command run in the host's network namespace. */
-  #enter = (id: number): readonly string[] => [
+  enter = (id: number): readonly string[] => [
     "nsenter",
     `--net=/proc/${this.#hostOf(id).anchor.pid}/ns/net`,
   ];
@@ -110,7 +130,7 @@ export class Hosts {
   async changeAddresses(): Promise<void> {
     this.#generation += 1;
     for (const id of this.ids) {
-      const ip = [...this.#enter(id), "ip"];
+      const ip = [...this.enter(id), "ip"];
       const { host } = this.addressOf(id);
       await run(...ip, "addr", "flush", "dev", `eth${id}`);
       await run(...ip, "addr", "add", `${host}/16`, "dev", `eth${id}`);
@@ -122,27 +142,51 @@ export class Hosts {
     writeFileSync(join(this.#folder, "hosts"), lines.join(""), { flag: "r+" });
   }
 
-  /** Starts a node on each host. All flags except `--listen` are the same on every start. */
-  startNodes(listenHost: "own" | "0.0.0.0"): void {
-    const peers = this.ids.map((id) => `${id}=${this.nameOf(id).host}:${port}`).join();
-    for (const host of this.#hosts) {
-      const { id } = host;
-      const listen = listenHost === "own" ? this.addressOf(id).host : listenHost;
-      const data = join(this.#folder, `host${id}`);
-      const flags = [
-        ...[`--id=${id}`, `--listen=${listen}:${port}`, `--peers=${peers}`, `--data=${data}`],
-        `--secret-file=${join(this.#folder, "secret")}`,
-      ];
-      const log = openSync(join(this.#folder, `node${id}.txt`), "a");
-      host.node = Bun.spawn([...this.#enter(id), executable, "node", ...flags], {
-        ...{ stdin: "ignore", stdout: "ignore", stderr: log },
-      });
-      closeSync(log);
+  ipv6Of = (id: number): string => `fd77::${id}`;
+
+  /** Gives every host an IPv6 address as well. */
+  async addIpv6(): Promise<void> {
+    await run("ip", "addr", "add", `${this.ipv6Of(clientHost)}/64`, "dev", "client", "nodad");
+    for (const id of this.ids) {
+      const address = `${this.ipv6Of(id)}/64`;
+      await run(...this.enter(id), "ip", "addr", "add", address, "dev", `eth${id}`, "nodad");
     }
   }
 
-  async killNodes(): Promise<void> {
-    for (const { node } of this.#hosts) node?.kill("SIGKILL");
-    for (const { node } of this.#hosts) await node?.exited;
+  /** Lets the host names resolve to addresses of these versions. No node may be running. */
+  setNames(versions: readonly IpVersion[]): void {
+    const lines = this.ids.flatMap((id) =>
+      versions.map((version) => {
+        const address = version === 4 ? this.addressOf(id).host : this.ipv6Of(id);
+        return `${address} ${this.nameOf(id).host}\n`;
+      }),
+    );
+    writeFileSync(join(this.#folder, "hosts"), lines.join(""));
+  }
+
+  /** Starts a node on each host. All flags except `--listen` are the same on every start. */
+  startNodes(listenHost: "own" | "0.0.0.0"): void {
+    for (const id of this.ids) this.startNode(id, { listenHost });
+  }
+
+  startNode(id: number, { listenHost, program = executable, flags = [] }: NodeOptions): void {
+    const peers = this.ids.map((id) => `${id}=${this.nameOf(id).host}:${port}`).join();
+    const listen = listenHost === "own" ? this.addressOf(id).host : listenHost;
+    const data = join(this.#folder, `host${id}`);
+    const common = [
+      ...[`--id=${id}`, `--listen=${listen}:${port}`, `--peers=${peers}`, `--data=${data}`],
+      `--secret-file=${join(this.#folder, "secret")}`,
+    ];
+    const log = openSync(join(this.#folder, `node${id}.txt`), "a");
+    this.#hostOf(id).node = Bun.spawn([...this.enter(id), program, "node", ...common, ...flags], {
+      ...{ stdin: "ignore", stdout: "ignore", stderr: log },
+    });
+    closeSync(log);
+  }
+
+  async killNodes(ids = this.ids): Promise<void> {
+    const nodes = ids.map((id) => this.#hostOf(id).node);
+    for (const node of nodes) node?.kill("SIGKILL");
+    for (const node of nodes) await node?.exited;
   }
 }

@@ -2,10 +2,13 @@
 import { expect, test } from "bun:test";
 import { root } from "../../../scripts/shared/programs.ts";
 import { formatFailure, hasFailed, runSuite } from "../../differential/suite.ts";
+import { lacksNamespaces } from "../../harness/hosts/namespaces.ts";
 import { setupNames } from "../../public/results.ts";
 
 test.each(setupNames)("the public suite passes in the setup %s", async (setup) => {
-  const results = await runSuite({ suite: root, build: null, setups: [setup] });
+  // Without namespaces, these setups use loopback, and the gate fails because of the notice.
+  const isOnHosts = (setup === "udp" || setup === "websocket") && !lacksNamespaces();
+  const results = await runSuite({ suite: root, build: null, setups: [setup], isOnHosts });
   expect(results.filter(hasFailed).map(formatFailure)).toEqual([]);
   expect(results.length).toBeGreaterThan(80);
 });

@@ -1,34 +1,15 @@
 /**
- * Tests nodes on separate hosts, with network faults and replayed datagrams (see
- * harness/hosts/run.ts).
+ * Tests nodes on separate hosts, with network faults and replayed datagrams
+ * (harness/hosts/run.ts), and with clients on every host (harness/hosts/clients.ts).
  */
 import { expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
+import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
+import { inNamespaces, lacksNamespaces } from "../../harness/hosts/namespaces.ts";
 import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacks } from "../../harness/skip.ts";
 
-/**
- * The command prefix that runs a program in new namespaces. All of its processes are killed when it
- * exits.
- */
-const inNamespaces = [
-  ...["unshare", ...(process.getuid?.() === 0 ? [] : ["--map-root-user"])],
-  ...["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child=KILL"],
-];
-
-function run(...words: readonly string[]) {
-  try {
-    const child = Bun.spawnSync([...inNamespaces, ...words]);
-    return { isOk: child.success, stderr: child.stderr.toString().trim() };
-  } catch (error) {
-    return { isOk: false, stderr: `${error}` };
-  }
-}
-
-const trial = run("ip", "link", "add", "dev", "one", "type", "veth", "peer", "name", "two");
-
-test.skipIf(lacks(`network namespaces (${trial.stderr})`, trial.isOk))(
+test.skipIf(lacksNamespaces())(
   "three nodes on three hosts stay linearizable, and elect a leader within 5 s after all of them move",
   async () => {
     await buildExecutable();
@@ -46,3 +27,16 @@ test.skipIf(lacks(`network namespaces (${trial.stderr})`, trial.isOk))(
     rmSync(folder, { recursive: true, force: true });
   },
 );
+
+test.skipIf(lacksNamespaces())("clients reach the cluster from every host", async () => {
+  await buildExecutable();
+  await buildLibrary();
+  const file = join(import.meta.dir, "../../harness/hosts/clients.ts");
+  const child = Bun.spawn([...inNamespaces, process.execPath, "test", file], {
+    cwd: root,
+    stderr: "pipe",
+  });
+  const output = await child.stderr.text();
+  expect(await child.exited, output).toBe(0);
+  expect(output).toContain("(pass)");
+});
