@@ -48,7 +48,7 @@ export async function libraryProgram(): Promise<string> {
   const end = "isFinished = true; await writing; cluster.close();";
   const calls = lines.filter((line) => !isImport(line)).join("\n");
   return [
-    ...lines.filter(isImport),
+    ...new Set(lines.filter(isImport)),
     setup,
     first
       .replace(/^import .*$/m, "")
