@@ -391,6 +391,18 @@ test("if no leader responds, the error says what is unknown and makes only harml
   }
 });
 
+test.each([
+  [refused, { command: "cluster up" }],
+  [{ kind: "other-secret" }, "pass the cluster secret: --secret-file FILE"],
+])(
+  "if the node at the default address is %j, the first suggestion is %j",
+  async (answer, first) => {
+    const target = { source: "the default", isDefaultAddress: true };
+    const check = async () => throwWithoutQuorum(cluster(answer), target);
+    expect((await check().catch(({ details }) => details)).suggestions[0]).toEqual(first);
+  },
+);
+
 test("if a cluster's first start is waiting for a member, the advice is to start that member", () => {
   const waiting = (id: number) =>
     report(id, "(role follower) (term 0) (leader none) (unconfirmed-by 3)");

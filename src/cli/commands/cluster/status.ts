@@ -7,6 +7,7 @@ import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { errorTable } from "../../../client/failure.ts";
+import { otherSecretText } from "../../../client/request.ts";
 import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
 import { explainSplit, type SplitStore, splitAdvice } from "../../../client/split.ts";
 import {
@@ -134,12 +135,15 @@ export function throwWithoutQuorum(
   const restart = target.isLocalCluster && stopped !== undefined ? stopped.id : null;
   const suggestions = restart === null ? [] : [{ command: `cluster restart ${restart}` }];
   if (!isAnyReachable) {
+    const needsSecret = unreachable.some(({ error }) => error?.includes(otherSecretText));
+    const startAdvice =
+      target.isLocalCluster || target.isDefaultAddress ? [{ command: "cluster up" }] : [];
     throw new OperatorError({
       code: "no-cluster",
       message: "no node responds",
       reason: `tried the nodes from ${target.source}; ${errors.join(", ") || "the list is empty"}`,
-      suggestions: embeddedAdvice(target) ?? [
-        ...(target.isLocalCluster || target.isDefaultAddress ? [{ command: "cluster up" }] : []),
+      suggestions: (needsSecret ? null : embeddedAdvice(target)) ?? [
+        ...(needsSecret ? ["pass the cluster secret: --secret-file FILE"] : startAdvice),
         "pass the nodes' addresses: --nodes HOST:PORT,…",
       ],
       exitCode: exitCodes.unreachable,
