@@ -162,3 +162,9 @@ test("replacing large records leaves no memory for the garbage collector", () =>
   }
   expect(buffers.reduce((sum, { byteLength }) => sum + byteLength, 0)).toBe(1 << 16);
 });
+
+test("in a smaller store, a large record takes no more memory than its slot", () => {
+  const slabs = crowded(2 ** 17 - 1);
+  slabs.allocate(9000);
+  expect(slabs.allocatedBytes).toBe(sizeClass(9000));
+});
