@@ -119,7 +119,7 @@ test("the manual does not mention releases 0.1.0 or 0.2.0, except on the compati
 });
 
 test("every page with TypeScript examples is run by a test", () => {
-  const run = [...libraryPages, "guides/testing.md", "reference/adapters.md"];
+  const run = [...libraryPages, "guides/testing.md", "guides/nestjs.md", "reference/adapters.md"];
   const others = manual.filter(
     (page) => read(page).includes("```ts\n") && !run.includes(page.slice("docs/".length)),
   );

@@ -12,6 +12,7 @@ export const entryPoints: Readonly<Record<string, string>> = {
   ".": "index",
   "./embedded": "embedded",
   "./testing": "testing",
+  "./bullmq": "adapters/bullmq",
   "./keyv": "adapters/keyv",
   "./node-cron": "adapters/node-cron",
   "./opentelemetry": "adapters/opentelemetry",

@@ -143,9 +143,9 @@ export const topics: readonly Topic[] = [
     file: "adapters",
     title: "Adapters",
     introduction:
-      "The exports of `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has an example of each.",
+      "The exports of `rusty-boat/bullmq`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has an example of each.",
     names: words(
-      "KeyvBoat runCoordinator instrument boatDriver RunCoordinator DriverOptions BoatDriver",
+      "moveQueue KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult LeftInRedis RunCoordinator DriverOptions BoatDriver",
     ),
   },
 ];

@@ -30,6 +30,7 @@
  * signal                           notifies workers of a cancellation, pause or new schedule
  * signal/restored                  exists briefly after an import or restore
  * import                           exists while an import writes the queue (backup/live-keys.ts)
+ * moved/SOURCE                     the last batch that `moveQueue` added; unknown to the store
  * ```
  *
  * Feature level 4 adds the keys below. Workers from earlier releases do not read them, so they

@@ -1,286 +1,758 @@
 /**
- * Runs the script from docs/guides/bullmq.md on Node.js, against real BullMQ on Valkey.
+ * Tests `moveQueue` against real BullMQ 5 and 6 on Valkey.
  *
  * `BULLMQ_TEST_JOBS=50000` runs the test of a busy system at full size.
  */
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
-import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { describe, expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { FlowProducer, Queue, Worker } from "bullmq";
-import { Redis } from "ioredis";
-import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
-import { type Boat, connect } from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
+import fc from "fast-check";
+import { root } from "../../../scripts/shared/programs.ts";
+import { buildRelease, readReleasedFile } from "../../../scripts/shared/releases.ts";
+import { moveQueue } from "../../../src/adapters/bullmq.ts";
+import { connect, SnoozeError } from "../../../src/index.ts";
+import { lacksProgram, lacksRelease } from "../../harness/skip.ts";
 import {
-  buildExecutable,
-  eventually,
-  RealCluster,
-  temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+  closing,
+  hourMs,
+  jobCount,
+  until,
+  useServers,
+  versions,
+  withHook,
+} from "./bullmq-support.ts";
 
-const jobCount = Number(process.env["BULLMQ_TEST_JOBS"] ?? 1500);
-const hourMs = 3_600_000;
-const folder = temporaryFolder();
-let cluster: RealCluster;
-let valkey: Bun.Subprocess;
-let boat: Boat;
-let redis: Redis;
-let connection: { host: string; port: number };
+const isSkipped = lacksProgram("node") || lacksProgram("valkey-server");
+const lacksHistory = lacksRelease("f4ce60a5");
+const s = isSkipped ? null : useServers();
+const AsyncFunction = (async () => undefined).constructor;
+const yearly = "0 3 1 6 *";
+const silent = { onError: () => undefined };
+const errorOf = (call) =>
+  call.then(
+    () => expect.unreachable(),
+    (error) => error,
+  );
+const reasonsIn = ({ left }) => Object.fromEntries(left.map(({ id, reason }) => [id, reason]));
+const containing = (text) => expect.stringContaining(text);
 
-const until = (what, isDone) =>
-  eventually(what, async () => (await isDone()) || null, Math.max(40_000, 4 * jobCount));
+let queueCount = 0;
 
-/**
- * This module is loaded before the script. It kills the process when the script is about to send a
- * certain Redis command for the given time. `watch` follows a claim, and `exec` follows a commit.
- */
-const killer = `import { Redis } from "ioredis";
-  let [command, count] = process.env.KILL_AT?.split(" ") ?? [];
-  const { sendCommand } = Redis.prototype;
-  Redis.prototype.sendCommand = function (sent, ...others) {
-    if (sent.name === command && --count === 0) process.kill(process.pid, "SIGKILL");
-    return sendCommand.call(this, sent, ...others);
-  };`;
-
-async function move(name, killAt = undefined) {
-  const env = {
-    PATH: process.env["PATH"],
-    REDIS_URL: `redis://127.0.0.1:${connection.port}`,
-    RUSTY_BOAT_DATA: cluster.folder,
-    KILL_AT: killAt,
-    TZ: "Asia/Tokyo",
-  };
-  const child = Bun.spawn(["node", "--import", "./killer.mjs", "move.mjs", name], {
-    cwd: folder,
-    env,
-    stderr: "pipe",
-  });
-  const [stdout, stderr] = await Promise.all([
-    child.stdout.text(),
-    child.stderr.text(),
-    child.exited,
-  ]);
-  expect([child.signalCode ?? child.exitCode, stderr]).toEqual([killAt ? "SIGKILL" : 0, ""]);
-  return stdout;
-}
-
-function closing(resource) {
-  onTestFinished(() => resource.close());
-  return resource;
-}
-
-/** Runs the queue's waiting jobs in BullMQ until `count` of them have failed. */
-async function failJobs(bull, count) {
-  const fail = () => Promise.reject(new Error("the receiver is down"));
-  const worker = new Worker(bull.name, fail, { connection, concurrency: 50 });
-  await until("the jobs have failed", async () => (await bull.getFailedCount()) === count);
-  await worker.close();
-}
-
-describe.skipIf(lacksProgram("node") || lacksProgram("valkey-server"))("moving from BullMQ", () => {
-  beforeAll(async () => {
-    await buildLibrary();
-    await buildExecutable();
-    const basePort = await freePorts();
-    connection = { host: "127.0.0.1", port: basePort + 20 };
-    const flags = ["--bind", connection.host, "--port", `${connection.port}`, "--save", ""];
-    valkey = Bun.spawn(["valkey-server", ...flags], { cwd: folder, stdout: "ignore" });
-    cluster = await RealCluster.up({ size: 1, basePort, flags: ["--http=off"] });
-    const secretFile = join(cluster.folder, "secret");
-    boat = await connect({ nodes: `127.0.0.1:${basePort}`, secretFile, timeoutMs: 60_000 });
-    redis = new Redis(connection);
-    const guide = readFileSync(join(root, "docs/guides/bullmq.md"), "utf8");
-    writeFileSync(join(folder, "move.mjs"), /```js\n([\s\S]*?)```/.exec(guide)[1]);
-    writeFileSync(join(folder, "killer.mjs"), killer);
-    mkdirSync(join(folder, "node_modules"));
-    const link = (name, path) =>
-      symlinkSync(join(root, path), join(folder, "node_modules", name), "junction");
-    link("rusty-boat", "dist/library");
-    for (const name of ["bullmq", "ioredis"]) link(name, `node_modules/${name}`);
-  });
-
-  afterAll(async () => {
-    boat?.close();
-    redis?.disconnect();
-    valkey?.kill("SIGKILL");
-    await cluster?.destroy();
-    rmSync(folder, { recursive: true, force: true });
-  });
-
-  test("jobs and schedules keep their properties, and the rest is named and left in Redis", async () => {
-    const bull = closing(new Queue("kinds", { connection }));
-    const queue = boat.queue("kinds");
-    await bull.add("broken", { n: 0 }, { jobId: "broken" });
-    await failJobs(bull, 1);
-    const clash = await bull.add("plain", "from BullMQ");
-    await queue.add("from a new producer", { id: clash.id });
-    const plain = await bull.add("plain", { n: 1 }, { attempts: 4 });
-    await bull.add("urgent", { n: 2 }, { jobId: "urgent", priority: 7 });
-    const later = await bull.add("later", { n: 3 }, { jobId: "later", delay: hourMs });
-    for (const at of [1, 2, 3, 4, 5])
-      await bull.add("large", "x".repeat(900_000), { jobId: `large-${at}` });
-    await bull.add("huge", "x".repeat(1_000_001), { jobId: "huge" });
-    await bull.add("unique", {}, { jobId: "unique", deduplication: { id: "d" } });
-    const children = [{ name: "child", queueName: "kinds", opts: { jobId: "child" } }];
-    await closing(new FlowProducer({ connection })).add({
-      name: "parent",
-      queueName: "kinds",
-      opts: { jobId: "parent" },
-      children,
-    });
-    const yearly = await bull.upsertJobScheduler(
-      "yearly",
-      { pattern: "0 3 1 6 *" },
-      { name: "report", data: { n: 4 } },
-    );
-    await bull.upsertJobScheduler("hourly", { every: hourMs });
-    await bull.upsertJobScheduler("limited", { pattern: "0 3 1 6 *", limit: 3 });
-    await bull.upsertJobScheduler("weekdays", { pattern: "@weekdays" });
-    await bull.pause();
-
-    await move("kinds", "eval 1");
-    const output = await move("kinds");
-    const left = [...output.matchAll(/^left in Redis: (\w+ (?:repeat:)?[\w-]+)/gm)].map(
-      ([, what]) => what,
-    );
-    const leftJobs = [
-      clash.id,
-      "child",
-      "huge",
-      "parent",
-      "repeat:limited",
-      "repeat:weekdays",
-      "unique",
-    ];
-    expect(left.toSorted()).toEqual([
-      ...leftJobs.map((id) => `job ${id}`),
-      "schedule limited",
-      "schedule weekdays",
-    ]);
-    expect(output).toEndWith(`${leftJobs.length} jobs are still in Redis\n`);
-    expect((await bull.getJobSchedulers()).map(({ key }) => key).sort()).toEqual([
-      "limited",
-      "weekdays",
-    ]);
-
-    expect(await queue.counts()).toMatchObject({ waiting: 9, delayed: 2, failed: 1 });
-    expect((await queue.summary()).blockedBy).toBe("pause");
-    expect(await queue.get(plain.id)).toMatchObject({ data: { name: "plain", data: { n: 1 } } });
-    expect(
-      (await boat.list({ prefix: "queue/kinds/:waiting" })).map((entry) => entry.text()).join(),
-    ).toContain('"attempts":4');
-    expect(await queue.get("urgent")).toMatchObject({ state: "waiting", priority: 7 });
-    expect((await queue.get("later")).times.runAt).toBe(later.timestamp + hourMs);
-    const { state, errors } = await queue.get("broken");
-    expect([state, errors[0].message, errors[0].stack]).toEqual([
-      "failed",
-      "the receiver is down",
-      expect.stringContaining("bullmq.test.ts"),
-    ]);
-    expect(await queue.schedules()).toMatchObject([
-      { name: "hourly", everyMs: hourMs },
-      {
-        name: "yearly",
-        cron: "0 3 1 6 *",
-        timeZone: "Asia/Tokyo",
-        data: { name: "report", data: { n: 4 } },
-      },
-    ]);
-    expect(
-      await queue.get(`yearly@${new Date(yearly.opts.prevMillis).toISOString()}`),
-    ).toMatchObject({ state: "delayed" });
-    expect(await boat.queues()).toEqual(["kinds"]);
-
-    await bull.add("urgent", { n: 2 }, { jobId: "urgent" });
-    expect(await move("kinds")).toEndWith(
-      `moved 0 jobs and 0 schedules; ${leftJobs.length} jobs are still in Redis\n`,
-    );
-  });
-
-  test("a busy system is moved by a script that is killed twice, and every job runs exactly once", async () => {
-    const bull = closing(new Queue("busy", { connection }));
-    const queue = boat.queue("busy");
-    const runs = new Map();
-    const ranIn = { bullmq: 0, boat: 0 };
-    const record = (system, name) => {
-      runs.set(name, (runs.get(name) ?? 0) + 1);
-      ranIn[system] += 1;
-    };
-    const names = [];
-    /** The jobs forget their IDs when they complete, so no ID can hide a batch that is added twice. */
-    async function add(count, options = () => ({})) {
-      for (let at = 0; at < count; at += 1000) {
-        const jobs = Array.from({ length: Math.min(1000, count - at) }, (_, n) => {
-          const name = `job-${names.length}`;
-          names.push(name);
-          return { name, data: { n }, opts: { removeOnComplete: true, ...options(n, name) } };
-        });
-        await bull.addBulk(jobs);
-      }
+describe.skipIf(isSkipped).each(versions)(
+  "BullMQ %d",
+  (version, { Queue, Worker, FlowProducer }) => {
+    /** Returns a new queue in each system, and functions that work on them. */
+    function newQueues(options = {}) {
+      const name = `q${++queueCount}`;
+      const common = { connection: s.connection, ...options };
+      const bull = closing(new Queue(name, common));
+      const queue = s.boat.queue(name);
+      const startWorker = (handler, own = {}) =>
+        closing(new Worker(name, handler, { ...common, ...own }));
+      return {
+        bull,
+        queue,
+        startWorker,
+        move: (given = undefined) => moveQueue(bull, queue, given),
+        /** Runs the waiting jobs in BullMQ, where they throw, until `isDone`. */
+        async failUntil(isDone, thrown = new Error("the receiver is down"), own = {}) {
+          const worker = startWorker(() => Promise.reject(thrown), { concurrency: 50, ...own });
+          await until("the jobs have failed", isDone);
+          await worker.close();
+        },
+        async moveUntil(point) {
+          const stop = (at) => at === point && Promise.reject(new Error("stopped"));
+          expect((await errorOf(moveQueue(await withHook(bull, stop), queue))).message).toBe(
+            "stopped",
+          );
+        },
+      };
     }
-    const tenth = jobCount / 10;
-    await add(tenth);
-    await failJobs(bull, tenth);
-    await add(4 * tenth);
-    await add(2 * tenth, (n, name) => ({ priority: 1 + (n % 5), jobId: name }));
-    await add(2 * tenth, (n) => ({ delay: 5 * n }));
-    await add(tenth, () => ({ delay: hourMs }));
-    names.push("parent", "child");
-    await closing(new FlowProducer({ connection })).add({
-      name: "parent",
-      queueName: "busy",
-      children: [{ name: "child", queueName: "busy" }],
-    });
-    await bull.upsertJobScheduler("tick", { pattern: "* * * * * *" }, { name: "tick" });
 
-    // The BullMQ worker is slow until the script has run, so that it leaves a backlog to move.
-    let pauseMs = 200;
-    const handle = async ({ name, id }) => {
-      record(
-        "bullmq",
-        name === "tick" ? `tick@${new Date(Number(id.split(":")[2])).toISOString()}` : name,
+    test("jobs with generated options run as they do in BullMQ", async () => {
+      const retention = fc.constantFrom(
+        ...[true, false, 0, 1000, -1, { count: 0 }, { count: 1000 }, {}],
+        ...[
+          { age: 3600 },
+          { age: "3600" },
+          { age: 3600, count: 1000, limit: 5 },
+          { age: 9, count: 0 },
+        ],
       );
-      await Bun.sleep(pauseMs);
-    };
-    closing(new Worker("busy", handle, { connection, concurrency: 2 }));
-    const worker = await queue.work(
-      ({ id, data }) => record("boat", data.name === "tick" ? id : data.name),
-      { concurrency: 50 },
-    );
-    onTestFinished(() => worker.stop());
-    let isProducing = true;
-    const producing = (async () => {
-      for (; isProducing; await Bun.sleep(20)) await add(2);
-    })();
+      const options = fc.record(
+        {
+          jobId: fc.constant(true),
+          priority: fc.constantFrom(0, 1, 2, 2 ** 21 - 1),
+          attempts: fc.constantFrom(0, 1, 2, 3, 2.5, "3"),
+          backoff: fc.constantFrom(
+            1,
+            { type: "fixed" },
+            { type: "exponential", delay: 1, jitter: 0.5 },
+          ),
+          lifo: fc.boolean(),
+          removeOnComplete: retention,
+          removeOnFail: retention,
+          keepLogs: fc.constant(3),
+          stackTraceLimit: fc.constantFrom(0, 1),
+          sizeLimit: fc.constant(100_000),
+          timestamp: fc.constant(Date.UTC(2020, 0)),
+          failParentOnFailure: fc.constant(true),
+          telemetry: fc.constant({ metadata: "{}", omitContext: true }),
+        },
+        { requiredKeys: [] },
+      );
+      const anyJob = fc.record({
+        name: fc.constantFrom("send", "ü/:", "__default__"),
+        data: fc.record({ failures: fc.nat(3), value: fc.jsonValue({ maxDepth: 2 }) }),
+        opts: options,
+      });
+      const seed = Number(process.env["PROPERTY_SEED"] ?? 1);
+      const jobs = fc.sample(anyJob, { seed, numRuns: 100 }).map((job, at) => ({
+        ...job,
+        opts: {
+          timestamp: Date.UTC(2024, 0) + at,
+          ...job.opts,
+          jobId: job.opts.jobId && `own-${at}`,
+        },
+      }));
+      const [control, subject] = [newQueues(), newQueues()];
+      const ids = (await control.bull.addBulk(jobs)).map(({ id }) => id);
+      await subject.bull.addBulk(jobs);
+      expect(await subject.move()).toMatchObject({ moved: jobs.length, left: [] });
 
-    await move("busy", "watch 4");
-    await move("busy", "multi 2");
-    const { jobs } = JSON.parse(await redis.get("bull:busy:move:batch"));
-    await until(
-      "the committed batch has run",
-      async () => (await queue.counts()).waiting === 0 && (await queue.get(jobs[0].id)) === null,
-    );
-    await move("busy");
-    isProducing = false;
-    await producing;
-    pauseMs = 0;
-    await until("nothing is left", async () => (await move("busy")).includes("nothing is left"));
+      const runs = { bullmq: new Map(), boat: new Map() };
+      const run = (system, { id, name, data }, attempt, addedAt) => {
+        runs[system].set(id, [...(runs[system].get(id) ?? []), { name, data, attempt, addedAt }]);
+        if (attempt <= data.failures) throw new Error("down");
+      };
+      control.startWorker(async (job) => run("bullmq", job, job.attemptsMade + 1, job.timestamp));
+      const handler = (job) => run("boat", job, job.attempt, job.addedAt);
+      closing(await subject.queue.work(handler, { backoffMs: 0, prefetch: 0, ...silent }));
+      await until("all jobs have ended", async () => {
+        const { waiting, delayed, running } = await subject.queue.counts();
+        const unfinished = ["waiting", "prioritized", "delayed", "active"];
+        return (
+          waiting + delayed + running + (await control.bull.getJobCountByTypes(...unfinished)) === 0
+        );
+      });
+      // The maps are in the order of the jobs' first runs.
+      expect([...runs.boat]).toEqual([...runs.bullmq]);
+      const states = await Promise.all(ids.map((id) => control.bull.getJobState(id)));
+      const stateOf = async (id) => (await subject.queue.get(id))?.state ?? "unknown";
+      await until("the same jobs are kept", async () =>
+        Bun.deepEquals(await Promise.all(ids.map(stateOf)), states),
+      );
+      expect(new Set(states)).toEqual(new Set(["completed", "failed", "unknown"]));
+    });
 
-    await until("the due jobs have run", async () => (await queue.counts()).delayed <= tenth + 1);
-    expect((await queue.counts()).failed).toBe(tenth);
-    expect(names.slice(0, tenth).filter((name) => runs.has(name))).toEqual([]);
-    await queue.retry({ all: true });
-    const inAnHour = names.slice(9 * tenth, 10 * tenth);
-    expect(inAnHour.filter((name) => runs.has(name))).toEqual([]);
-    for (let at = 0; at <= tenth; at += 200) {
-      const page = await queue.list({ state: "delayed", limit: 200 });
-      await Promise.all(page.map(({ id }) => queue.reschedule(id, { delayMs: 0 })));
+    test("jobs keep their history, due time and retention, and the notes explain the rest", async () => {
+      const { bull, queue, move, failUntil } = newQueues({ prefix: "{shop}" });
+      await bull.add("a", 0, { jobId: "broken", removeOnFail: { age: 3600 }, attempts: 2 });
+      await bull.add("a", 0, { jobId: "duplicate", deduplication: { id: "d" } });
+      await bull.add("a", 0, { jobId: "retried", attempts: 9, backoff: { type: "custom" } });
+      const settings = { backoffStrategy: (made) => (made < 7 ? 1 : hourMs) };
+      const hasRetried = async () => (await bull.getJob("retried")).attemptsMade === 7;
+      await failUntil(hasRetried, undefined, { settings });
+      await bull.add("a", 0, { jobId: "string" });
+      await failUntil(async () => (await bull.getFailedCount()) === 3, "a thrown string");
+      const backoff = { type: "exponential", delay: 500 };
+      const later = await bull.add("b", 0, {
+        delay: hourMs,
+        attempts: 2,
+        backoff,
+        removeOnFail: 5,
+      });
+      await later.changeDelay(2 * hourMs);
+      const urgent = await bull.add("c", 0, {
+        priority: 7,
+        removeOnComplete: { count: 9, age: 60 },
+      });
+      await urgent.changePriority({ priority: 3 });
+      const large = { name: "large", data: "x".repeat(900_000) };
+      await bull.addBulk([large, large, large]);
+      await bull.setGlobalConcurrency(4);
+      const dueAt = Math.floor((await s.redis.zscore(bull.toKey("delayed"), later.id)) / 4096);
+      const { finishedOn } = await bull.getJob("broken");
+
+      const progress = [];
+      const { moved, left, notes } = await move({ onProgress: (count) => progress.push(count) });
+      expect([moved, left, progress.at(-1)]).toEqual([9, [], 9]);
+      expect(notes.toSorted()).toEqual([
+        containing("BullMQ accepts the `jobId` of a moved job again"),
+        containing("Jobs without `backoff` were retried at once"),
+        "The global concurrency is not moved. Pass `running: 4` to `setLimits`.",
+        'Without `removeOnComplete`, completed jobs are now kept for five minutes at most. Affected: 8 ("large", "a", "b").',
+        containing(
+          '`backoffFor: (job) => 500 * 2 ** (job.attempt - 1)` to `work`. Affected: 1 ("b")',
+        ),
+        containing("Pass your `backoffStrategy` as `backoffFor`"),
+        containing("by count (9) has no equivalent. Completed jobs are kept for 60000 ms"),
+        containing("by count (5) has no equivalent. Failed jobs are kept for the worker's"),
+      ]);
+      expect((await queue.get(later.id)).times).toEqual({ addedAt: later.timestamp, runAt: dueAt });
+      expect(await queue.get(urgent.id)).toMatchObject({
+        state: "waiting",
+        name: "c",
+        priority: 3,
+      });
+      expect(await queue.get("broken")).toMatchObject({
+        state: "failed",
+        attempts: 2,
+        times: { finishedAt: finishedOn },
+        errors: [
+          { attempt: 2, message: "the receiver is down", stack: containing("bullmq.test.ts") },
+        ],
+      });
+      const { expiresAt } = await s.boat.get(`queue/${queue.name}/:failed/broken`);
+      expect(Math.abs(expiresAt - finishedOn - hourMs)).toBeLessThan(30_000);
+      expect((await queue.failed()).map(({ id }) => id)).toEqual(["broken", "duplicate", "string"]);
+
+      await queue.cancel({ state: "waiting" });
+      await queue.reschedule("retried", { delayMs: 0 });
+      closing(
+        await queue.work(() => Promise.reject(new Error()), { backoffMs: 20_000, ...silent }),
+      );
+      await until("the eighth attempt", async () => (await queue.get("retried")).attempts === 8);
+      const { times, errors } = await queue.get("retried");
+      expect(Math.round((times.runAt - errors[1].at) / 80_000) * 80).toBe(2560);
+    });
+
+    test("what is not understood stays untouched and is named, until its step has been followed", async () => {
+      const { bull, queue, move, failUntil, startWorker } = newQueues();
+      await bull.add("a", 0, { jobId: "broken", timeout: 5 });
+      await failUntil(async () => (await bull.getFailedCount()) === 1);
+      await bull.add("a", 0, { jobId: "running" });
+      const { promise: released, resolve: release } = Promise.withResolvers();
+      startWorker(() => released);
+      await until("the job runs", async () => (await bull.getActiveCount()) === 1);
+      const clash = await bull.add("a", 0);
+      await queue.add(0, { id: clash.id, name: "a" });
+      await bull.add("a", "x".repeat(1_000_001), { jobId: "huge" });
+      await bull.add("n".repeat(257), 0, { jobId: "long" });
+      await bull.add("a", 0, { jobId: "unique", deduplication: { id: "d" } });
+      await bull.add("a", 0, { jobId: "negative", priority: -1 });
+      await bull.add("a", 0, { jobId: "retention", removeOnFail: { days: 3 } });
+      await bull.add("a", 0, { jobId: "field" });
+      await s.redis.hset(bull.toKey("field"), "gid", "tenant");
+      await bull.add("a", 0, { jobId: "evicted" });
+      await s.redis.del(bull.toKey("evicted"));
+      const node = (jobId, children = []) => ({
+        name: "a",
+        queueName: bull.name,
+        opts: { jobId },
+        children,
+      });
+      await closing(new FlowProducer({ connection: s.connection })).add(
+        node("parent", [node("child")]),
+      );
+
+      const jobsInRedis = () =>
+        Promise.all(["huge", "parent", "broken"].map((id) => s.redis.hgetall(bull.toKey(id))));
+      const before = await jobsInRedis();
+      const result = await move();
+      expect([result.moved, await jobsInRedis()]).toEqual([0, before]);
+      expect(reasonsIn(result)).toEqual({
+        [clash.id]: "another job in rusty-boat has its ID",
+        child: "it is part of a flow",
+        broken: "it has the unknown option `timeout: 5`",
+        evicted: "its data is missing",
+        field: "it has the unknown field `gid`",
+        huge: containing("`data` must be at most 1000000 bytes"),
+        long: containing("`name` must be at most 256 bytes"),
+        negative: "it has the unknown option `priority: -1`",
+        parent: "it is part of a flow",
+        retention: "it has the unknown option `removeOnFail.days: 3`",
+        running: "it is running",
+        unique: "it uses deduplication",
+      });
+      const { step } = result.left.find(({ id }) => id === "broken");
+      await AsyncFunction("bullQueue", step.slice(step.indexOf("await")))(bull);
+      release();
+      await until("nothing is left", async () => (await move()).left.length === 0);
+    });
+
+    test("a paused queue is moved, and is paused only once", async () => {
+      const { bull, queue, move } = newQueues();
+      await bull.addBulk(
+        [1, 2, 3].map((data) => ({ name: "send", data, opts: { removeOnComplete: true } })),
+      );
+      await bull.pause();
+      expect(await move()).toEqual({ moved: 3, left: [], notes: [containing("queue.resume()")] });
+      expect(await queue.summary()).toMatchObject({ waiting: 3, isPaused: true });
+      await queue.resume();
+      await bull.add("send", 4, { deduplication: { id: "d" } });
+      expect(await move()).toMatchObject({ moved: 0, left: [{ id: "4" }], notes: [] });
+      expect((await queue.summary()).isPaused).toBe(false);
+    });
+
+    test("a wrong queue, version or argument is an error that changes nothing", async () => {
+      const { bull, queue, move } = newQueues();
+      await closing(new Queue(bull.name, { connection: s.connection, prefix: "shop" })).add("a", 0);
+      const ofVersion = (text) => Object.create(bull, { metaValues: { value: { version: text } } });
+      const calls = {
+        [`has never had a job or schedule under "bull:${bull.name}:"`]: () => move(),
+        "bullmq 4.18.2 is not supported": () => moveQueue(ofVersion("bullmq:4.18.2"), queue),
+        "bullmq-pro 6.1.0 is not supported": () => moveQueue(ofVersion("bullmq-pro:6.1.0"), queue),
+        "this version of BullMQ is not supported": () => moveQueue(ofVersion(undefined), queue),
+        "must be a `Queue` of BullMQ": () => moveQueue(queue, bull),
+        "must be the result of `boat.queue(name)`": () => moveQueue(bull, bull),
+        "`wrap` is unknown": () => move({ wrap: true }),
+        "`wrapData` must be a boolean": () => move({ wrapData: "no" }),
+      };
+      for (const [text, call] of Object.entries(calls))
+        expect(await errorOf(call())).toMatchObject({
+          code: "invalid-argument",
+          message: containing(text),
+        });
+      expect(await s.redis.keys(bull.toKey("move*"))).toEqual([]);
+      expect(await s.boat.queues()).not.toContain(queue.name);
+    });
+
+    test("a producer's next job with the ID of a moved job runs, unless BullMQ would have dropped it", async () => {
+      const { bull, queue, move, moveUntil, startWorker } = newQueues();
+      const kinds = {
+        true: { removeOnComplete: true },
+        count: { removeOnComplete: { count: 0 } },
+        one: { removeOnComplete: 1, removeOnFail: false },
+        worker: {},
+        kept: { removeOnComplete: { age: 3600 }, removeOnFail: false },
+      };
+      const add = (data) =>
+        bull.addBulk(
+          Object.entries(kinds).map(([jobId, opts]) => ({
+            name: "a",
+            data,
+            opts: { jobId, ...opts },
+          })),
+        );
+      await add(1);
+      await move();
+      await add(1);
+      expect(await move()).toMatchObject({
+        moved: 0,
+        left: [],
+        notes: expect.arrayContaining([containing("dropped as a duplicate")]),
+      });
+      await queue.cancel({ all: true });
+      await bull.remove("kept");
+
+      await add(2);
+      await moveUntil("before release 1");
+      const runs = [];
+      closing(await queue.work(({ id, data }) => void runs.push(`${id} ${data}`)));
+      await until("the moved jobs have run", async () => (await queue.summary()).completed === 3);
+      await add(3);
+      expect(Object.keys(reasonsIn(await move())).sort()).toEqual(["one", "worker"]);
+      startWorker(async ({ id, data }) => void runs.push(`${id} ${data}`), {
+        removeOnComplete: { count: 0 },
+      });
+      const expected = Object.keys(kinds).flatMap((id) =>
+        id === "kept" ? `${id} 2` : [`${id} 2`, `${id} 3`],
+      );
+      await until("the later jobs have run", () => runs.length === expected.length);
+      expect(runs.sort()).toEqual(expected.sort());
+    });
+
+    test("a job that changes while it is being moved, or whose ID is taken meanwhile, is not lost", async () => {
+      const { bull, queue } = newQueues();
+      const changed = await bull.add("a", "old");
+      await bull.add("a", "held", { jobId: "taken" });
+      const hooks = {
+        "before claim 1": () => changed.updateData("new"),
+        "after claim 1": () => queue.add("other", { id: "taken" }),
+      };
+      const result = await moveQueue(await withHook(bull, (point) => hooks[point]?.()), queue);
+      expect(result).toEqual({
+        moved: 2,
+        left: [],
+        notes: expect.arrayContaining([containing("got a new ID")]),
+      });
+      expect((await queue.list({ state: "waiting" })).map(({ data }) => data)).toEqual([
+        "other",
+        "held",
+        "new",
+      ]);
+    });
+
+    test("a move that stalls while another one finishes its batch adds nothing twice", async () => {
+      const { bull, queue, move } = newQueues();
+      const job = { name: "a", data: 0, opts: { removeOnComplete: true } };
+      await bull.addBulk(Array.from({ length: 450 }, () => job));
+      let hasOvertaken = false;
+      const overtake = async (point) => {
+        if (point !== "after claim 1") return;
+        const [{ moved }, other] = await Promise.all([move(), move()]);
+        hasOvertaken = moved + other.moved === 450;
+        // Without their IDs, only the batch's marker can keep the jobs from being added again.
+        await queue.cancel({ all: true });
+      };
+      expect(await moveQueue(await withHook(bull, overtake), queue)).toMatchObject({
+        moved: 0,
+        left: [],
+      });
+      expect([hasOvertaken, (await queue.counts()).waiting]).toEqual([true, 0]);
+    });
+
+    test("a named key for the queue is enough, and a full quota loses nothing", async () => {
+      const { bull, queue } = newQueues();
+      await bull.addBulk(Array.from({ length: 300 }, () => ({ name: "a", data: 0 })));
+      const moveWith = async (name, rights) => {
+        const secret = await s.boat.createKey(`${queue.name}-${name}`, rights);
+        const boat = closing(await connect({ nodes: s.target.nodes, secret, timeoutMs: 60_000 }));
+        return moveQueue(bull, boat.queue(queue.name));
+      };
+      const prefix = `queue/${queue.name}/`;
+      expect((await errorOf(moveWith("reader", { read: prefix }))).code).toBe("not-permitted");
+      expect(await bull.getWaitingCount()).toBe(300);
+      expect(await errorOf(moveWith("small", { write: prefix, quotaBytes: 20_000 }))).toMatchObject(
+        {
+          code: "store-full",
+          message: containing("200 jobs or schedules are on hold in Redis"),
+        },
+      );
+      expect(await moveWith("large", { write: prefix })).toMatchObject({ moved: 300, left: [] });
+    });
+
+    test("schedulers keep their next run, data and options, or are named", async () => {
+      const { bull, queue, move } = newQueues();
+      const opts = { attempts: 4, priority: 3, removeOnComplete: false };
+      const add = (id, timing, template = undefined) =>
+        bull.upsertJobScheduler(id, timing, template);
+      await add(
+        "yearly",
+        { pattern: yearly, tz: "Asia/Tokyo" },
+        { name: "report", data: { n: 4 }, opts },
+      );
+      await add("offset", { every: 24 * hourMs, offset: 1234 });
+      await add("a:b:c:d:e", { every: hourMs });
+      await add("immediate", { pattern: yearly, immediately: true });
+      await add("limited", { pattern: yearly, limit: 3 });
+      await add("ending", { every: hourMs, endDate: Date.now() + 9 * hourMs });
+      await add("later", { every: hourMs, startDate: Date.now() + 9 * hourMs });
+      await add("syntax", { pattern: "0 3 * * 1", nthDayOfWeek: 2 });
+      await add("own", { every: hourMs });
+      await queue.repeat("own", "ours", { everyMs: 2 * hourMs });
+      const nextOf = Object.fromEntries(
+        (await bull.getJobSchedulers()).map(({ key, next }) => [key, next]),
+      );
+
+      const result = await move();
+      const schedules = result.left.filter(({ kind }) => kind === "schedule");
+      expect([result.moved, result.left.length, reasonsIn({ left: schedules })]).toEqual([
+        4,
+        8,
+        {
+          ending: "it has a limit or an end date",
+          later: "its start date is in the future",
+          limited: "it has a limit or an end date",
+          syntax: "it has the unknown option `repeat.nthDayOfWeek: 2`",
+        },
+      ]);
+      expect(result.notes).toContainEqual(containing("cannot keep its completed jobs forever"));
+      expect(result.notes).toContainEqual(containing('kept as it is. Affected: 1 ("own")'));
+      const moved = await queue.schedules();
+      expect(moved).toMatchObject([
+        { name: "a:b:c:d:e", everyMs: hourMs, data: {} },
+        { name: "immediate", cron: yearly },
+        { name: "offset", everyMs: 24 * hourMs },
+        { name: "own", data: "ours" },
+        { name: "yearly", jobName: "report", cron: yearly, timeZone: "Asia/Tokyo", data: { n: 4 } },
+      ]);
+      for (const { name, nextAt } of moved) if (name !== "own") expect(nextAt).toBe(nextOf[name]);
+      expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 0 });
+      const again = {
+        name: "report",
+        cron: yearly,
+        timeZone: "Asia/Tokyo",
+        attempts: 4,
+        priority: 3,
+      };
+      expect(await queue.repeat("yearly", { n: 4 }, again)).toEqual({
+        changed: false,
+        nextAt: nextOf.yearly,
+      });
+    });
+
+    test("a schedule neither skips nor gains a run, even if BullMQ has just started one", async () => {
+      const { bull, queue, move, startWorker } = newQueues();
+      const every = 500_000;
+      const timeOf = async (id) =>
+        Number((await bull.upsertJobScheduler(id, { every })).id.split(":")[2]);
+      const advanced = await timeOf("advanced");
+      const worker = startWorker(async () => undefined);
+      await until("the first run", async () => (await bull.getCompletedCount()) === 1);
+      await worker.close();
+      // Imitate a worker that has taken the job, but has not yet added the next one.
+      const started = await timeOf("started");
+      await s.redis.rpoplpush(bull.toKey("wait"), bull.toKey("active"));
+      await s.redis.hset(bull.toKey(`repeat:started:${started}`), "processedOn", started);
+      const due = await timeOf("due");
+
+      expect(await move()).toMatchObject({ moved: 3, left: [{ reason: "it is running" }] });
+      const runs = [];
+      closing(await queue.work(({ id }) => void runs.push(id)));
+      await until("the run that was due", () => runs.length > 0);
+      expect(runs).toEqual([`due@${new Date(due).toISOString()}`]);
+      const nextRuns = (await queue.schedules()).map(({ nextAt }) => nextAt - every);
+      expect(nextRuns).toEqual([advanced, due, started]);
+    });
+
+    if (version === 5)
+      test("old-style repeatable jobs stay, even after a run, and their steps replace them", async () => {
+        const { bull, queue, move, startWorker } = newQueues();
+        const repeat = { every: 24 * hourMs, immediately: true };
+        await bull.add("ran", { customer: 1 }, { repeat });
+        await bull.add("keyed", {}, { repeat: { ...repeat, key: "own-key" } });
+        const worker = startWorker(async () => undefined);
+        await until("the first runs", async () => (await bull.getCompletedCount()) === 2);
+        await worker.close();
+        const options = { attempts: 4, priority: 3, removeOnComplete: true };
+        await bull.add(
+          "invoice",
+          { customer: 2 },
+          { ...options, repeat: { pattern: yearly, tz: "Asia/Tokyo" } },
+        );
+        await bull.add("invoice", { customer: 3 }, { repeat: { every: 24 * hourMs, limit: 2 } });
+
+        const { moved, left } = await move();
+        const schedules = left.filter(({ kind }) => kind === "schedule");
+        expect([moved, left.length, schedules.map(({ reason }) => reason).sort()]).toEqual([
+          0,
+          8,
+          [
+            ...Array(3).fill("it is an old-style repeatable job"),
+            containing("no equivalent of its limit"),
+          ],
+        ]);
+        expect(schedules.map(({ step }) => step).join()).toContain(
+          '{"name":"invoice","cron":"0 3 1 6 *","timeZone":"Asia/Tokyo","attempts":4,"priority":3,"keepIdMs":0}',
+        );
+        for (const { step } of schedules)
+          await AsyncFunction("bullQueue", "queue", step)(bull, queue);
+        expect((await move()).left).toEqual([]);
+        const customers = (await queue.schedules()).map(
+          ({ jobName, data }) => `${jobName} ${data.customer}`,
+        );
+        expect(customers.sort()).toEqual(["invoice 2", "invoice 3", "keyed undefined", "ran 1"]);
+      });
+
+    // The script has a schedule on hold, then also its job; then it has claimed or committed the jobs.
+    const killPoints = { 5: ["eval 1", "multi 3", "watch 3"], 6: ["watch 2", "multi 4"] };
+    test.skipIf(lacksHistory).each(killPoints[version])(
+      "a move that the script of 0.5.0 began is finished, after a kill at %s",
+      async (killAt) => {
+        const { bull, queue, move, failUntil } = newQueues();
+        await bull.add("a", 0, { jobId: "broken" });
+        await failUntil(async () => (await bull.getFailedCount()) === 1);
+        await bull.addBulk(
+          [{}, { priority: 2 }, { delay: hourMs }].map((opts, data) => ({ name: "a", data, opts })),
+        );
+        await bull.upsertJobScheduler(
+          "s",
+          { pattern: yearly, tz: "UTC" },
+          { name: "b", data: { n: 1 } },
+        );
+        const [{ next }] = await bull.getJobSchedulers();
+        const [, source] = /```js\n(.*?)```/s.exec(
+          readReleasedFile("f4ce60a5", "docs/guides/bullmq.md"),
+        );
+        await s.runOnNode(version, bull.name, { killAt, source });
+
+        expect((await errorOf(move())).message).toContain("Pass `wrapData: true`");
+        expect((await move({ wrapData: true })).left).toEqual([]);
+        await s.boat.delete({ prefix: "bullmq-move/" });
+        expect((await errorOf(move())).message).toContain("Pass `wrapData: true`");
+        const [waiting, delayed, failed] = await Promise.all(
+          ["waiting", "delayed", "failed"].map(async (state) =>
+            (await queue.list({ state })).map(({ data }) => data),
+          ),
+        );
+        const wrapped = [0, 1, 2, 0].map((data) => ({ name: "a", data }));
+        expect([...waiting, delayed[0], ...failed]).toEqual(wrapped);
+        // The next run is either a job that the script has moved, or still up to the schedule.
+        const [schedule] = await queue.schedules();
+        expect(schedule.data).toEqual({ name: "b", data: { n: 1 } });
+        const hasJob = (await queue.get(`s@${new Date(next).toISOString()}`)) !== null;
+        expect([delayed.length, hasJob || schedule.nextAt === next]).toEqual([
+          hasJob ? 2 : 1,
+          true,
+        ]);
+        expect(await s.redis.keys(bull.toKey("move:*"))).toEqual([bull.toKey("move:state")]);
+      },
+    );
+
+    if (version === 6) {
+      test("the example in the guide moves a queue", async () => {
+        const { bull, queue } = newQueues();
+        await bull.add("a", 0);
+        const [, code] = /```js\n(.*?)```/s.exec(
+          readFileSync(join(root, "docs/guides/bullmq.md"), "utf8"),
+        );
+        const source = code.replaceAll('"mail"', JSON.stringify(bull.name));
+        expect(await s.runOnNode(version, bull.name, { source })).toContain("moved 1, left 0");
+        expect((await queue.counts()).waiting).toBe(1);
+      });
+
+      test.skipIf(lacksHistory).each(["ea85b51c", "f4ce60a5"])(
+        "a worker of release %s runs the new kinds of jobs, and keeps their fields when it retries them",
+        async (release) => {
+          const { bull, queue, move } = newQueues();
+          const options = { attempts: 3, removeOnFail: true };
+          await bull.add("moved", 0, { jobId: "moved", ...options });
+          await bull.upsertJobScheduler(
+            "s",
+            { every: hourMs },
+            { name: "scheduled", opts: options },
+          );
+          await move();
+          await queue.add(0, { id: "dropped", name: "dropped", attempts: 1, keepFailedMs: 0 });
+          const snooze = () => Promise.reject(new SnoozeError({ delayMs: hourMs }));
+          const snoozer = await queue.work(snooze);
+          await until("the snoozes", async () => (await queue.counts()).delayed === 3);
+          await snoozer.stop();
+          const wakeAll = async () => {
+            for (const { id } of await queue.list({ state: "delayed" }))
+              await queue.reschedule(id, { delayMs: 0 });
+          };
+          await wakeAll();
+
+          const old = await import(join((await buildRelease(release)).library, "index.js"));
+          const oldQueue = closing(await old.connect(s.target)).queue(queue.name);
+          const errors = [];
+          const onError = ({ message }) => errors.push(message);
+          const worker = await oldQueue.work(() => Promise.reject(new Error("down")), {
+            backoffMs: hourMs,
+            onError,
+          });
+          await until(
+            "the retries",
+            async () => errors.length === 3 && (await queue.get("dropped")) === null,
+          );
+          await worker.stop();
+          expect(errors).toEqual(["down", "down", "down"]);
+          const jobs = await queue.list({ state: "delayed" });
+          expect(
+            jobs.map(({ name, attempts, snoozes }) => `${name} ${attempts} ${snoozes}`).sort(),
+          ).toEqual(["moved 1 1", "scheduled 1 1"]);
+          await wakeAll();
+          closing(await oldQueue.work(({ attempt }) => attempt));
+          expect(await queue.result("moved")).toBe(2);
+        },
+      );
     }
-    await until("all jobs have run", () => names.every((name) => runs.has(name)));
-    await worker.stop();
-    expect([...runs].filter(([, count]) => count !== 1)).toEqual([]);
-    expect(Math.min(ranIn.bullmq, ranIn.boat - jobCount / 2)).toBeGreaterThan(0);
-    process.stderr.write(`${names.length} jobs; runs: ${JSON.stringify(ranIn)}\n`);
-  });
-});
+
+    test("a busy system is moved by a process that is killed twice, and every job runs exactly once", async () => {
+      const { bull, queue, move, failUntil, startWorker } = newQueues();
+      const exponential = { type: "exponential", delay: 20_000 };
+      /** The options of the surveyed applications. */
+      const kinds = [
+        (key) => ({ jobId: key, removeOnComplete: true, removeOnFail: true }),
+        () => ({
+          attempts: 3,
+          backoff: exponential,
+          removeOnComplete: { count: 200 },
+          removeOnFail: { count: 100 },
+        }),
+        () => ({
+          attempts: 5,
+          backoff: exponential,
+          removeOnComplete: true,
+          removeOnFail: 100_000,
+        }),
+        () => ({
+          attempts: 12,
+          backoff: { type: "custom" },
+          removeOnComplete: { age: 604_800, count: 30 },
+        }),
+        (key, n) => ({
+          jobId: key,
+          priority: 1 + (n % 5),
+          removeOnComplete: true,
+          removeOnFail: false,
+        }),
+        (_, n) => ({ delay: n, removeOnComplete: true }),
+      ];
+      const keys = [];
+      async function add(count, optionsOf = (key, n) => kinds[keys.length % kinds.length](key, n)) {
+        for (let at = 0; at < count; at += 1000) {
+          const jobs = Array.from({ length: Math.min(1000, count - at) }, (_, n) => {
+            const key = `job-${keys.length}`;
+            keys.push(key);
+            return { name: `kind-${n % 3}`, data: { key }, opts: optionsOf(key, n) };
+          });
+          await bull.addBulk(jobs);
+        }
+      }
+      const tenth = jobCount / 10;
+      await add(tenth, () => ({ removeOnComplete: true }));
+      await failUntil(async () => (await bull.getFailedCount()) === tenth);
+      await add(tenth, () => ({ delay: hourMs, removeOnComplete: true }));
+      await add(8 * tenth);
+      await add(5, (key) => ({ deduplication: { id: key } }));
+      const node = (key, children = []) => ({
+        name: "flow",
+        queueName: bull.name,
+        data: { key },
+        children,
+      });
+      await closing(new FlowProducer({ connection: s.connection })).add(
+        node("parent", [node("child")]),
+      );
+      keys.push("parent", "child");
+      await bull.upsertJobScheduler("tick", { pattern: "* * * * * *" }, { name: "tick" });
+      if (version === 5) await bull.add("old", {}, { repeat: { pattern: yearly } });
+
+      const runs = new Map();
+      const ranIn = { bullmq: 0, boat: 0 };
+      const record = (system, key) => {
+        runs.set(key, (runs.get(key) ?? 0) + 1);
+        ranIn[system] += 1;
+      };
+      // The BullMQ worker is slow until the move has ended, so that it leaves a backlog to move.
+      let pauseMs = 200;
+      const handle = async ({ id, data }) => {
+        record("bullmq", data.key ?? `tick@${new Date(Number(id.split(":")[2])).toISOString()}`);
+        await Bun.sleep(pauseMs);
+      };
+      startWorker(handle, { concurrency: 2 });
+      const worker = closing(
+        await queue.work(({ id, data }) => record("boat", data.key ?? id), { concurrency: 50 }),
+      );
+      let isProducing = true;
+      const producing = (async () => {
+        for (; isProducing; await Bun.sleep(20)) await add(2);
+      })();
+
+      await s.runOnNode(version, bull.name, { killAt: "after claim 2" });
+      await s.runOnNode(version, bull.name, { killAt: "before release 2" });
+      await until("the committed batch has run", async () => (await queue.counts()).waiting === 0);
+      await s.runOnNode(version, bull.name);
+      isProducing = false;
+      await producing;
+      const { left } = await move();
+      const expected =
+        /^it (is running|is part of a flow|uses deduplication|is an old-style|is the next run)/;
+      expect(left.filter(({ reason }) => !expected.test(reason))).toEqual([]);
+      for (const { kind, step } of left)
+        if (kind === "schedule") await AsyncFunction("bullQueue", "queue", step)(bull, queue);
+      pauseMs = 0;
+      await until("nothing is left", async () => (await move()).left.length === 0);
+
+      await until("the due jobs have run", async () => (await queue.counts()).delayed === tenth);
+      expect((await queue.counts()).failed).toBe(tenth);
+      expect(keys.slice(0, 2 * tenth).filter((key) => runs.has(key))).toEqual([]);
+      await queue.retry({ all: true });
+      for (let at = 0; at < tenth; at += 200) {
+        const page = await queue.list({ state: "delayed", limit: 200 });
+        await Promise.all(page.map(({ id }) => queue.reschedule(id, { delayMs: 0 })));
+      }
+      await until("all jobs have run", () => keys.every((key) => runs.has(key)));
+      await worker.stop();
+      expect([...runs].filter(([, count]) => count !== 1)).toEqual([]);
+      expect(Math.min(ranIn.bullmq, ranIn.boat - jobCount / 2)).toBeGreaterThan(0);
+      process.stderr.write(
+        `${keys.length} jobs; runs: ${JSON.stringify(ranIn)}; left: ${left.length}\n`,
+      );
+    });
+  },
+);

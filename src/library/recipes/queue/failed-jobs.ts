@@ -3,6 +3,7 @@
  * individually. Also adds a job directly to that list.
  */
 import { decodeUtf8 } from "../../../base/bytes.ts";
+import { storeLimits } from "../../../store/operations/command.ts";
 import { checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
@@ -91,7 +92,7 @@ export async function addFailedJob(
 ): Promise<boolean> {
   const waiting: JobRecord = JSON.parse(decodeUtf8((job.step as { value: Uint8Array }).value)!);
   const { data, ...fields } = waiting;
-  const { id, attempts = 1, keepFailedMs: ttlMs } = fields;
+  const { id, attempts = 1 } = fields;
   const finishedAt = host.unixMs();
   const error = describeThrown(thrown, attempts, finishedAt);
   const record = {
@@ -102,12 +103,7 @@ export async function addFailedJob(
     end: { finishedAt },
     data,
   };
-  const expiry = ttlMs === undefined ? {} : { ttlMs };
-  const steps = [
-    { put: keys.failed + id, value: record, ...expiry },
-    { put: failureKey(keys, record)!, value: "", ...expiry },
-    { put: keys.id + id, value: "", ...expiry },
-  ];
+  const steps = failedSteps(keys, record, 0);
   const isNew = [keys.id, keys.failed].map((prefix) => ({ key: prefix + id, exists: false }));
   // Require the feature level that a retry of the job will need.
   const guard = fields.group === undefined ? needsLevel3(keys) : needsLevel4(keys);
@@ -117,6 +113,20 @@ export async function addFailedJob(
     await explainFullStore(host, keys, error);
     throw error;
   }
+}
+
+/** @internal Returns the steps that store a new job that failed `ageMs` ago. */
+export function failedSteps(keys: QueueKeys, record: JobRecord, ageMs: number): AnyTxnStep[] {
+  const { id, keepFailedMs } = record;
+  const expiry =
+    keepFailedMs === undefined
+      ? {}
+      : { ttlMs: Math.max(keepFailedMs - ageMs, storeLimits.leaseMsMin) };
+  return [
+    { put: keys.failed + id, value: record, ...expiry },
+    { put: failureKey(keys, record)!, value: "", ...expiry },
+    { put: keys.id + id, value: "", ...expiry },
+  ];
 }
 
 type Action = "retry" | "delete";

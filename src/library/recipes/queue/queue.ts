@@ -27,6 +27,7 @@ import {
 import { type FailedJob, type FailedOptions, failedJobs } from "./failed-jobs.ts";
 import { forgetGroupLimits } from "./full-groups.ts";
 import { cancelJob, rescheduleJob } from "./job-changes.ts";
+import { JobImport } from "./job-import.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
 import { getJob } from "./job-lookup.ts";
 import { awaitResult } from "./job-result.ts";
@@ -85,6 +86,11 @@ export class Queue<Data = unknown, Result = unknown> {
    */
   get defaults(): JobDefaults {
     return this.#producer.defaults;
+  }
+
+  /** @internal Gives `rusty-boat/bullmq`, which is bundled separately, access to this queue. */
+  startImport(): JobImport {
+    return new JobImport(this.#producer);
   }
 
   /**

@@ -209,10 +209,38 @@ function checkOverlap(
  * one.
  */
 export async function setSchedule(
+  producer: Producer,
+  schedule: { readonly name: string; readonly data: unknown },
+  options: RepeatOptions,
+): Promise<{ changed: boolean; nextAt: number | null }> {
+  const { host, keys } = producer;
+  const definition = checkSchedule(producer, schedule, options);
+  return await traceAdd({ keys, operation: "create", name: options.name }, (trace) =>
+    writeWithRetries(host, keys, { ...definition, trace }, limitsIn(options)),
+  );
+}
+
+type NewSchedule = Pick<ScheduleRecord, "data" | "nextAt" | "lastAt"> & {
+  readonly id: string;
+  readonly options: RepeatOptions;
+};
+
+/** @internal Returns the steps that create a schedule whose next run is already known. */
+export function newScheduleSteps(
+  producer: Producer,
+  { id: name, data, options, nextAt, lastAt }: NewSchedule,
+): AnyTxnStep[] {
+  const { keys } = producer;
+  const { timing, rules } = checkSchedule(producer, { name, data }, options);
+  const after = { timing, rules, nextAt, lastAt, data };
+  return [...replaceSteps(keys, name, { before: null, after }), signalStep(keys, {})];
+}
+
+function checkSchedule(
   { host, keys, defaults }: Producer,
   { name, data }: { readonly name: string; readonly data: unknown },
   options: RepeatOptions,
-): Promise<{ changed: boolean; nextAt: number | null }> {
+): Definition {
   const call = "repeat";
   const { unixMs } = host;
   checkJobId(keys, name, call, "name");
@@ -227,7 +255,6 @@ export async function setSchedule(
     call,
     bullmqJobOptions,
   );
-  const limits = limitsIn(options);
   const timing = checkTiming(options, unixMs());
   const overlap = checkOverlap(name, options);
   const { group: _group, ...withoutGroup } = defaults;
@@ -239,9 +266,7 @@ export async function setSchedule(
     json,
     call,
   );
-  return await traceAdd({ keys, operation: "create", name: options.name }, (trace) =>
-    writeWithRetries(host, keys, { name, timing, rules, json, trace }, limits),
-  );
+  return { name, timing, rules, json };
 }
 
 async function writeWithRetries(

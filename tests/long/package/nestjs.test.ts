@@ -1,0 +1,83 @@
+/** Compiles the files in docs/guides/nestjs.md, and runs them on Node.js with the real packages. */
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
+import { connect } from "../../../src/index.ts";
+import { examplesIn } from "../../harness/examples.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { buildExecutable, RealCluster, temporaryFolder } from "../../harness/real-cluster.ts";
+import { lacksPosix, lacksProgram } from "../../harness/skip.ts";
+
+const folder = temporaryFolder();
+
+/** An application that receives SIGTERM while a job runs. The job then still needs the client. */
+const main = `// main.ts
+  import { NestFactory } from "@nestjs/core";
+  import { setTimeout } from "node:timers/promises";
+  import { BOAT } from "./jobs.module.js";
+  import { Mailer, MailModule, SignupService } from "./mail.module.js";
+  const app = await NestFactory.createApplicationContext(MailModule, { logger: ["error"] });
+  app.enableShutdownHooks();
+  app.get(Mailer).send = async (to, subject) => {
+    process.kill(process.pid, "SIGTERM");
+    await setTimeout(200);
+    await app.get(BOAT).put(subject, to);
+  };
+  await app.get(SignupService).signUp("ann");`;
+
+const compilerOptions = {
+  module: "nodenext",
+  target: "es2023",
+  strict: true,
+  skipLibCheck: true,
+  isolatedModules: true,
+  experimentalDecorators: true,
+  emitDecoratorMetadata: true,
+  types: ["node"],
+};
+
+async function run(words, variables = {}) {
+  const env = { PATH: process.env["PATH"], ...variables };
+  const child = Bun.spawn(words, { cwd: folder, env, stderr: "pipe" });
+  const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  await child.exited;
+  return { status: child.signalCode ?? child.exitCode, output: stdout + stderr };
+}
+
+describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => {
+  beforeAll(async () => {
+    await buildLibrary();
+    mkdirSync(join(folder, "node_modules"));
+    symlinkSync(join(root, "dist/library"), join(folder, "node_modules/rusty-boat"));
+    for (const scope of ["@nestjs", "@types"])
+      symlinkSync(join(root, "node_modules", scope), join(folder, "node_modules", scope));
+    for (const code of [...(await examplesIn("guides/nestjs.md")), main])
+      writeFileSync(join(folder, /^\/\/ (\S+)/.exec(code)[1]), code);
+    writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
+    writeFileSync(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions }));
+    const tsc = join(root, "node_modules/typescript/bin/tsc");
+    expect(await run([process.execPath, tsc])).toEqual({ status: 0, output: "" });
+  });
+
+  afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+  test("its test passes", async () => {
+    const passed = { status: 0, output: expect.stringContaining("pass 1") };
+    expect(await run(["node", "--test", "mail.test.js"])).toEqual(passed);
+  });
+
+  test("on SIGTERM, a running job finishes before the client closes", async () => {
+    await buildExecutable();
+    const basePort = await freePorts();
+    const cluster = await RealCluster.up({ size: 1, basePort, flags: ["--http=off"] });
+    onTestFinished(() => cluster.destroy());
+    const ended = await run(["node", "main.js"], { RUSTY_BOAT_DATA: cluster.folder });
+    expect(ended).toEqual({ status: "SIGTERM", output: "" });
+    const boat = await connect({ nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile });
+    onTestFinished(() => boat.close());
+    expect((await boat.get("Welcome")).text()).toBe("ann");
+    const counts = { waiting: 0, delayed: 1, running: 0, failed: 0 };
+    expect(await boat.queue("mail").counts()).toEqual(counts);
+  });
+});
