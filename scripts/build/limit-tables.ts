@@ -13,7 +13,11 @@ import { rangeLimits } from "../../src/gateway/etcd/keys/range-buffers.ts";
 import { snapshotCallLimits } from "../../src/gateway/etcd/maintenance.ts";
 import { relayLimits } from "../../src/gateway/relay.ts";
 import { httpLimits } from "../../src/gateway/server.ts";
-import { jobBytesMax, keepIdMsDefault } from "../../src/library/recipes/queue/jobs.ts";
+import {
+  jobBytesMax,
+  jobNameBytesMax,
+  keepIdMsDefault,
+} from "../../src/library/recipes/queue/jobs.ts";
 import { resultLimit } from "../../src/library/recipes/queue/worker/kept-jobs.ts";
 import { progressLimit } from "../../src/library/recipes/queue/worker/taken-job.ts";
 import {
@@ -208,6 +212,11 @@ const tables: Readonly<Record<string, string>> = {
       "Random",
       "If the queue still has a job with this ID, even a failed or completed one, `add` does nothing.",
     ],
+    [
+      "`name`",
+      "None",
+      `The kind of job, up to ${jobNameBytesMax} bytes, for a handler that processes several kinds.`,
+    ],
     ["`delayMs`, `runAt`", "No delay", "The earliest time at which the job may start."],
     ["`priority`", "0", "An integer. Jobs with lower numbers start first."],
     [
@@ -221,7 +230,11 @@ const tables: Readonly<Record<string, string>> = {
       duration(keepIdMsDefault),
       "How long to keep the job and its ID after it completes.",
     ],
-    ["`keepFailedMs`", "The worker's setting", "How long to keep the job after it has failed."],
+    [
+      "`keepFailedMs`",
+      "The worker's setting",
+      "How long to keep the job after it has failed. 0 means 100 ms, the minimum.",
+    ],
   ]),
   "worker-options": optionTable([
     ["`concurrency`", count(worker.concurrency), "How many handlers can run at the same time."],
@@ -231,6 +244,7 @@ const tables: Readonly<Record<string, string>> = {
       duration(backoffMsDefault),
       "The delay before the first retry, which doubles with each attempt, or a [function](#retries-and-errors).",
     ],
+    ["`backoffFor`", "None", "Chooses the [delay](#retries-and-errors) for a particular job."],
     ["`maxCrashes`", count(worker.maxCrashes), "A job fails after this many [crashes](#crashes)."],
     [
       "`isolateAfterCrashes`",

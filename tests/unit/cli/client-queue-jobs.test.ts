@@ -258,3 +258,14 @@ test("the output includes the limits, the reason why jobs are waiting, and skipp
     /\n\ndigest skips a scheduled run while a run is unfinished; 2 skipped\n$/,
   );
 });
+
+test("job names are shown with control characters escaped", async () => {
+  const queue = t.boat.queue("mail");
+  const name = "send\x1b";
+  await queue.add(0, { id: "a", name, failedWith: { message: "down" } });
+  await queue.repeat("nightly", 0, { name, cron: "0 3 * * *" });
+  const run = await commandLine();
+  for (const line of ["jobs mail failed", "failed mail", "show mail a", "schedules mail"])
+    expect((await run(line)).stdout).toMatch(/named? +send\\/);
+  expect(JSON.parse((await run("show mail a --json")).stdout).job.name).toBe(name);
+});

@@ -42,9 +42,9 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
   }[state];
   const facts: ComponentChildren[] = [
     job.name !== undefined && (
-      <strong>
-        <Name name={toKey(job.name)} />
-      </strong>
+      <>
+        name <Name name={toKey(job.name)} />
+      </>
     ),
     at !== undefined && (
       <>

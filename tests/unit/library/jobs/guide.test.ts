@@ -1,0 +1,73 @@
+/** Runs the recipes in docs/guides/jobs.md, and checks what the guide says about them. */
+import { expect, test } from "bun:test";
+import { SnoozeError } from "../../../../src/index.ts";
+import { examplesIn } from "../../../harness/examples.ts";
+import { gate, useBench } from "../recipe-support.ts";
+
+const t = useBench();
+const examples = await examplesIn("guides/jobs.md");
+const AsyncFunction = (async () => undefined).constructor;
+
+/**
+ * Runs the example that declares `queue`, and then calls `then` while the example's worker is still
+ * running. In the example, `boat.get` returns its result only after `afterRead` has settled.
+ */
+async function runExample(queue, afterRead, then) {
+  const code = examples.find((one) => one.includes(`const ${queue} = `)).replace(/^import .*/, "");
+  const body = `${code}; await then(typeof onChange === "function" ? onChange : null);`;
+  const transpiled = new Bun.Transpiler({ loader: "ts", target: "bun" }).transformSync(body);
+  const boat = {
+    queue: (name) => t.boat.queue(name),
+    transact: (work) => t.boat.transact(work),
+    get: (key) => t.boat.get(key).finally(afterRead),
+  };
+  await AsyncFunction("boat", "SnoozeError", "then", transpiled)(boat, SnoozeError, then);
+}
+
+test.each([
+  ["pages", "html/home", (text) => `<p>${text}</p>`],
+  ["index", "words/home", (text) => `["${text}"]`],
+])("the recipe for %s merges changes, and misses none", async (queue, output, format) => {
+  let reads = 0;
+  const held = gate();
+  const afterRead = () => ++reads && held.opened;
+  await t.boat.put("page/home", "first");
+  await runExample(queue, afterRead, async (onChange) => {
+    const edit = (text) => t.boat.put("page/home", text).then(() => onChange("home"));
+    const expectRun = async (count, text) => {
+      await t.cluster.advance("10s");
+      expect([reads, (await t.boat.get(output)).text()]).toEqual([count, format(text)]);
+    };
+    await t.cluster.advance("3s");
+    expect(reads).toBe(1);
+    // These changes arrive after the running job has read the page.
+    for (const text of ["a", "b", "c"]) await edit(text);
+    held.open();
+    await expectRun(2, "c");
+
+    await edit("later");
+    await expectRun(3, "later");
+  });
+});
+
+test("the recipe for snoozing holds back a customer's jobs, and uses no attempts", async () => {
+  let reads = 0;
+  await t.boat.put("throttled/acme", "");
+  await runExample(
+    "crm",
+    () => void reads++,
+    async () => {
+      const queue = t.boat.queue("crm");
+      await t.cluster.advance("1s");
+      await queue.addMany(
+        ["acme", "zeta"].map((group, at) => ({ data: { contact: 2 + at }, group })),
+      );
+      await t.boat.delete("throttled/acme");
+      await t.cluster.advance("20s");
+      expect([reads, await t.boat.count({ prefix: "exported/" })]).toEqual([2, 1]);
+      await t.cluster.advance("20s");
+      const completed = await queue.list({ state: "completed" });
+      expect(completed.map(({ attempts }) => attempts)).toEqual([0, 0, 0]);
+    },
+  );
+});
