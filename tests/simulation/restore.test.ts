@@ -551,7 +551,7 @@ test("a restore that only fits without some data of completed jobs succeeds, wit
 });
 
 /** Writes jobs with a long group name each, so that their index exceeds the part that is free. */
-async function addJobs(site: Site, queue: string, kinds = Object.values(jobs), count = 1800) {
+async function addJobs(site: Site, queue: string, kinds = Object.values(jobs), count = 2400) {
   for (let first = 0; first < count; first += 300) {
     const success = Array.from({ length: 300 }, (_, at) =>
       putOf(kinds[at % kinds.length](first + at, queue, `${"g".repeat(200)}${first + at}`, 1)),

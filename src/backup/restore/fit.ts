@@ -6,8 +6,8 @@ import type { SpaceBreakdown } from "../../client/status/node-status.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
 import {
   chargedIndexBytes,
+  droppableCharge,
   IndexGrowth,
-  indexCharges,
 } from "../../store/operations/index-charges.ts";
 import { droppableBytesOf } from "../../store/operations/job-record.ts";
 import { queueNameOf } from "../../store/operations/queue-keys.ts";
@@ -100,14 +100,15 @@ export class Size {
   #addToIndex(key: string, value: Uint8Array): void {
     const name = queueNameOf(key);
     if (name === undefined) return;
-    if (this.#queue?.name !== name) this.#queue = { name, index: new IndexGrowth() };
+    if (this.#queue?.name !== name)
+      this.#queue = { name, index: new IndexGrowth(sizeRulesAt(this.#options.level).indexCharges) };
     this.indexBytes += this.#queue.index.add({ name, key, value }, undefined);
   }
 
   #addDroppable(key: string, value: Uint8Array): void {
     const bytes = droppableBytesOf(key, value);
     this.droppableBytes += bytes;
-    if (bytes > 0) this.droppableIndexBytes += indexCharges.droppable(key.length);
+    if (bytes > 0) this.droppableIndexBytes += droppableCharge(key.length);
   }
 }
 

@@ -45,6 +45,21 @@ export class OrderedKeys {
     return this.keysFrom(key).next().value === key;
   }
 
+  /** Returns the first key that starts with `prefix`, if there is one. */
+  firstWithPrefix(prefix: string): string | undefined {
+    if (this.isEmpty) return undefined;
+    const blockAt = this.#findBlock(prefix);
+    const block = this.#blocks[blockAt]!;
+    const at = block.lowerBound();
+    const first = at < block.count ? block.keyAt(at) : this.#blocks[blockAt + 1]?.keyAt(0);
+    return first?.startsWith(prefix) ? first : undefined;
+  }
+
+  /** Replaces a key in place. The new key must have the same length and the same neighbors. */
+  replace(key: string, replacement: string): void {
+    must(this.#blocks[this.#findBlock(key)], "a replaced key is in a block").replace(replacement);
+  }
+
   add(key: string): void {
     if (this.isEmpty) this.#blocks.push(new KeyBlock());
     const blockAt = this.#findBlock(key);
@@ -213,6 +228,15 @@ class KeyBlock {
     offsets.push(usedBytes + sought.length);
     for (let moved = count; moved > at; moved--)
       offsets[moved] = offsets[moved - 1]! + sought.length;
+  }
+
+  replace(replacement: string): void {
+    const at = this.lowerBound();
+    assert(at < this.count && this.compare(at) === 0, "a replaced key exists");
+    assert(replacement.length === sought.length, "a replaced key keeps its length");
+    const from = this.#offsets[at]!;
+    for (let byte = 0; byte < replacement.length; byte++)
+      this.#bytes[from + byte] = replacement.charCodeAt(byte);
   }
 
   remove(): void {

@@ -114,7 +114,7 @@ export function surcharge(store: SizedKeys, growthBytes = 0): number {
  * has grown by `growthBytes`. It never counts toward the quota of a named key.
  */
 export function indexCharge({ queues, quota, level }: SizedKeys, growthBytes = 0): number {
-  const indexBytes = queues.indexBytes + growthBytes;
+  const indexBytes = queues.indexBytesBy(sizeRulesAt(level).indexCharges) + growthBytes;
   if (indexBytes <= freeIndexBytes || !sizeRulesAt(level).chargesIndex) return 0;
   return chargedIndexBytes(indexBytes, quota);
 }

@@ -7,30 +7,75 @@
  * A waiting job is charged as if it were delayed or had failed, and a group as if it had started a
  * job. Working through a backlog therefore does not raise the charges, even if every job fails.
  */
+import { unreachable } from "../../base/assert.ts";
 import { quotaBytesOf, type StateCapacity } from "../../machine/quota.ts";
 import { type IndexedKey, noGroup, parseIndexedKey, type QueuedKey } from "./indexed-keys.ts";
 import { queueKindOf, queuePrefixOf } from "./queue-keys.ts";
 import { digits } from "./timed-command.ts";
 
-/** Each function takes the length of the name or key that the structure holds. */
-export const indexCharges = {
-  queue: (nameLength: number): number => 256 + nameLength,
-  /** A queue's `JobIndex`. */
-  index: 352,
-  /** The part of a `JobIndex` that only a queue with groups has. */
-  groups: 448,
-  /** A group, including its place in the round robin. */
-  group: (nameLength: number): number => 304 + nameLength,
-  /** The jobs with the same group and rank, including their timer. */
-  lane: (groupLength: number): number => 144 + 4 * groupLength,
-  /** A waiting or delayed job that has a rank, or a failed job that has a group. */
-  job: (groupLength: number, idLength = 0): number => 72 + groupLength + idLength,
-  /** The table of a queue's groups that have completed jobs, and one group in that table. */
-  completedGroups: 192,
-  completedGroup: (nameLength: number): number => 160 + nameLength,
-  /** A completed job whose data can be dropped. */
-  droppable: (keyLength: number): number => 32 + keyLength + (keyLength >> 2),
-} as const;
+/**
+ * The structures that have a charge:
+ *
+ * - "queue": a queue, with its name.
+ * - "index": a queue's `JobIndex`.
+ * - "groups": the part of a `JobIndex` that only a queue with groups has.
+ * - "group": a group, including its place in the round robin.
+ * - "lane": the jobs with the same group and rank, including their timer.
+ * - "job": a waiting or delayed job that has a rank, or a running or failed job that has a group.
+ * - "failure": the ID of a failed job that has a group.
+ * - "completedGroups": the table of a queue's groups that have completed jobs.
+ * - "completedGroup": one group in that table.
+ */
+type Structure =
+  | ("queue" | "index" | "groups" | "group" | "lane" | "job" | "failure")
+  | ("completedGroups" | "completedGroup");
+
+/** Returns the charge for a structure. `length` is that of the queue's or group's name, or the ID. */
+export type IndexCharges = (structure: Structure, length: number) => number;
+
+export const sixthLevelCharges: IndexCharges = (structure, length) => {
+  switch (structure) {
+    case "queue":
+      return 256 + length;
+    case "index":
+      return 352;
+    case "groups":
+      return 448;
+    case "group":
+      return 304 + length;
+    case "lane":
+      return 144 + 4 * length;
+    case "job":
+      return 72 + length;
+    case "failure":
+      return length;
+    case "completedGroups":
+      return 192;
+    case "completedGroup":
+      return 160 + length;
+    default:
+      return unreachable(structure);
+  }
+};
+
+/** The charges for packed groups (queues/group-table.ts). None is higher than at level 6. */
+export const seventhLevelCharges: IndexCharges = (structure, length) => {
+  switch (structure) {
+    case "groups":
+      return 48;
+    case "group":
+      return 112 + length;
+    case "lane":
+      return 88 + 3 * length;
+    case "job":
+      return 48;
+    default:
+      return sixthLevelCharges(structure, length);
+  }
+};
+
+/** Returns the charge for a completed job whose data can be dropped. It is the same at all levels. */
+export const droppableCharge = (keyLength: number): number => 32 + keyLength + (keyLength >> 2);
 
 /** The most that one key with names of valid length can add to the charges. */
 export const indexChargeMax = (keyLength: number): number => 3072 + 8 * keyLength;
@@ -50,10 +95,35 @@ export function chargedIndexBytes(indexBytes: number, quota: StateCapacity | nul
 }
 
 /** Returns the charge for a key itself, without the lane and the group that it may create. */
-export function chargeOfKey(indexed: IndexedKey): number {
+function chargeOfKey(charges: IndexCharges, indexed: IndexedKey): number {
   if (indexed.kind === "paused") return 0;
-  const idLength = indexed.kind === "failed" ? indexed.failure.length - digits - 1 : 0;
-  return indexCharges.job(indexed.group.length, idLength);
+  const jobBytes = charges("job", indexed.group.length);
+  if (indexed.kind !== "failed") return jobBytes;
+  return jobBytes + charges("failure", indexed.failure.length - digits - 1);
+}
+
+/**
+ * Adds up the charges for an index by the rules of every level. A leader can therefore tell what
+ * the store would count at a higher level, and raising the level needs no recount.
+ */
+export class IndexLedger {
+  #sixthLevelBytes = 0;
+  #seventhLevelBytes = 0;
+
+  bytesBy(charges: IndexCharges): number {
+    return charges === sixthLevelCharges ? this.#sixthLevelBytes : this.#seventhLevelBytes;
+  }
+
+  /** Accounts for a structure that is created (`by` is 1) or removed (`by` is -1). */
+  count(structure: Structure, length: number, by: 1 | -1): void {
+    this.#sixthLevelBytes += by * sixthLevelCharges(structure, length);
+    this.#seventhLevelBytes += by * seventhLevelCharges(structure, length);
+  }
+
+  countKey(indexed: IndexedKey, by: 1 | -1): void {
+    this.#sixthLevelBytes += by * chargeOfKey(sixthLevelCharges, indexed);
+    this.#seventhLevelBytes += by * chargeOfKey(seventhLevelCharges, indexed);
+  }
 }
 
 /** The structures that a queue already has. */
@@ -71,37 +141,41 @@ type NewKey = { readonly name: string; readonly key: string; readonly value: Uin
 
 /** Calculates the charges for a series of new keys, without building their index. */
 export class IndexGrowth {
+  readonly #charges: IndexCharges;
   readonly #created = new Set<string>();
+
+  constructor(charges: IndexCharges) {
+    this.#charges = charges;
+  }
 
   /** Returns the charges that a key adds. `queue` is undefined if the queue does not exist yet. */
   add({ name, key, value }: NewKey, queue: ExistingQueue | undefined): number {
     const prefix = queuePrefixOf(name);
-    let bytes = queue === undefined ? this.#once(prefix, indexCharges.queue(name.length)) : 0;
+    let bytes = queue === undefined ? this.#once("queue", prefix, name.length) : 0;
     const indexed = parseIndexedKey(name, queueKindOf(key, prefix.length), key, value);
     if (indexed === null) return bytes;
     const { group } = indexed;
     if (indexed.kind === "completed") {
-      if (indexed.droppableBytes > 0) bytes += indexCharges.droppable(key.length);
+      if (indexed.droppableBytes > 0) bytes += droppableCharge(key.length);
       if (group === noGroup || queue?.completedGroups?.has(group)) return bytes;
-      if (!queue?.completedGroups)
-        bytes += this.#once(`${prefix}completed`, indexCharges.completedGroups);
-      const groupBytes = indexCharges.completedGroup(group.length);
-      return bytes + this.#once(`${prefix}completed/${group}`, groupBytes);
+      if (!queue?.completedGroups) bytes += this.#once("completedGroups", prefix, 0);
+      return bytes + this.#once("completedGroup", prefix + group, group.length);
     }
     const index = queue?.index;
-    bytes += chargeOfKey(indexed);
-    if (!index) bytes += this.#once(`${prefix}index`, indexCharges.index);
+    bytes += chargeOfKey(this.#charges, indexed);
+    if (!index) bytes += this.#once("index", prefix, 0);
     if (indexed.kind === "queued" && !index?.hasLane(indexed))
-      bytes += this.#once(`${prefix}lane/${indexed.rank}${group}`, indexCharges.lane(group.length));
+      bytes += this.#once("lane", prefix + indexed.rank + group, group.length);
     if (group === noGroup || index?.group(group) !== undefined) return bytes;
-    if (!index?.hasNamedGroups) bytes += this.#once(`${prefix}groups`, indexCharges.groups);
-    return bytes + this.#once(`${prefix}group/${group}`, indexCharges.group(group.length));
+    if (!index?.hasNamedGroups) bytes += this.#once("groups", prefix, 0);
+    return bytes + this.#once("group", prefix + group, group.length);
   }
 
-  /** Charges for a structure once, however many of the keys need it. */
-  #once(structure: string, bytes: number): number {
-    if (this.#created.has(structure)) return 0;
-    this.#created.add(structure);
-    return bytes;
+  /** Charges for the structure `name` once, however many of the keys need it. */
+  #once(structure: Structure, name: string, length: number): number {
+    const id = `${structure} ${name}`;
+    if (this.#created.has(id)) return 0;
+    this.#created.add(id);
+    return this.#charges(structure, length);
   }
 }

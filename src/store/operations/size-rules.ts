@@ -7,6 +7,7 @@
  * rules of a released level must therefore never change.
  */
 import type { StateCapacity } from "../../machine/quota.ts";
+import { type IndexCharges, seventhLevelCharges, sixthLevelCharges } from "./index-charges.ts";
 
 export type SizeRules = {
   /** The charge for each key, on top of its contents. */
@@ -21,6 +22,8 @@ export type SizeRules = {
   readonly authorBytes: number;
   /** Whether the queues' memory counts toward the store's quota (index-charges.ts). */
   readonly chargesIndex: boolean;
+  /** The charges for that memory. Where it does not count, they only estimate it. */
+  readonly indexCharges: IndexCharges;
   /**
    * Whether there is a reserve, which is extra space above the quota for locks, leases and running
    * jobs (keys/reserve.ts). If so, the keys of rate limits may use only a share of the quota.
@@ -39,6 +42,7 @@ const firstLevelRules: SizeRules = {
   chargesAttachedKeys: false,
   authorBytes: 0,
   chargesIndex: false,
+  indexCharges: seventhLevelCharges,
   hasReserve: false,
   limitsTombstones: false,
   hasLargerQuota: false,
@@ -58,9 +62,12 @@ const sixthLevelRules: SizeRules = {
   chargesAttachedKeys: true,
   authorBytes: 160,
   chargesIndex: true,
+  indexCharges: sixthLevelCharges,
   limitsTombstones: true,
   hasLargerQuota: true,
 };
+
+const seventhLevelRules: SizeRules = { ...sixthLevelRules, indexCharges: seventhLevelCharges };
 
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly SizeRules[] = [
@@ -70,7 +77,7 @@ const rulesByLevel: readonly SizeRules[] = [
   thirdLevelRules,
   thirdLevelRules,
   sixthLevelRules,
-  sixthLevelRules,
+  seventhLevelRules,
 ];
 
 /** Returns a level's rules. A level that is not listed has the rules of the last listed level. */

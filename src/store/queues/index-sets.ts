@@ -1,47 +1,47 @@
 /**
- * The sorted sets of the job indexes (job-index.ts). All queues share the same sets, because a set
- * takes about 400 bytes even if it has only one entry. Each entry starts with the `SCOPE` of its
- * queue's index.
+ * The structures of the job indexes (job-index.ts). All queues share the same sorted sets, because
+ * a set takes about 400 bytes even if it has only one entry. Each entry starts with the `SCOPE` of
+ * its queue's index, or with the `ID` of its group. Ranks and stamps are packed (packed-hex.ts).
  */
 import { toBinaryString } from "../../base/bytes.ts";
 import { writeU48 } from "../../base/little-endian.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
-
-const scopeLength = 6;
+import { IndexLedger } from "../operations/index-charges.ts";
+import { GroupTable, scopeLength } from "./group-table.ts";
 
 export class IndexSets {
-  /** All lanes as `SCOPE GROUP~RANK`. `listedLanes` holds them in `formatListedLane` form. */
-  readonly lanes = new OrderedKeys();
-  readonly listedLanes = new OrderedKeys();
+  readonly groups = new GroupTable();
   /**
-   * The number of waiting and delayed jobs in each lane that has more than one, by the lane's entry
-   * in `lanes`.
+   * The lanes of the groups that have several, as `ID RANK JOBS`, where `JOBS` is the number of
+   * waiting and delayed jobs. A group with a single lane records it itself (`Group.onlyRank`).
    */
-  readonly laneJobs = new Map<string, number>();
-  /** One `SCOPE GROUP~RANK-STAMP` entry for each key under `later/`. */
+  readonly lanes = new OrderedKeys();
+  /** All lanes in the order of `list`, as `SCOPE RANK GROUP~`, or `SCOPE RANK` without a group. */
+  readonly listedLanes = new OrderedKeys();
+  /** One `ID RANK STAMP` entry for each key under `later/`. */
   readonly later = new OrderedKeys();
   /**
    * Each lane with jobs under `later/` is in exactly one of these two sets. If the lane's first job
-   * under `later/` is due, `dueLanes` contains `SCOPE GROUP~RANK`. Otherwise, `timers` contains
+   * under `later/` is due, `dueLanes` contains `ID RANK`. Otherwise, `timers` contains
    * `SCOPE STAMP GROUP~RANK`, with the stamp of that job.
    */
   readonly dueLanes = new OrderedKeys();
   readonly timers = new OrderedKeys();
-  /** One `SCOPE GROUP~TIME-ID` entry for each failed job that has a group. */
+  /** For each failed job that has a group, the group's `ID` followed by the job's `TIME-ID`. */
   readonly failed = new OrderedKeys();
   /**
    * The groups that can start a job, in the order in which they will be served. After the `SCOPE`,
    * each entry has the next job's `RANK`, the round-robin position `TURN`, and the `GROUP` name.
    */
   readonly open = new OrderedKeys();
-  /** The sum of the charges (index-charges.ts) for all job indexes. */
-  chargedBytes = 0;
+  /** The charges (index-charges.ts) for all of the queues' metadata. */
+  readonly ledger = new IndexLedger();
   #scopes = 0;
   readonly #scopeBytes = new Uint8Array(scopeLength);
 
   /**
-   * Returns a scope that no other index has had. Scopes differ between replicas, but they do not
-   * affect the order of one queue's entries.
+   * Returns a scope or ID that no other index or group has had. They differ between replicas, but
+   * they do not affect the order of one queue's or one group's entries.
    */
   createScope(): string {
     writeU48(this.#scopeBytes, 0, this.#scopes++);

@@ -12,25 +12,26 @@
  * particular, the sorted set of open groups is only a cache, so the timing of `refresh` calls does
  * not affect the result.
  *
- * A store can have a queue or a group for each of its jobs, so both are kept small. Their memory is
- * charged to the quota (index-charges.ts), and a new field or set needs a charge too.
+ * A store can have a queue or a group for each of its jobs, so both are kept small
+ * (group-table.ts, index-sets.ts). Their memory is charged to the quota (index-charges.ts), and a
+ * new field or set needs a charge too.
  */
 import { unreachable } from "../../base/assert.ts";
-import { ownString } from "../../base/bytes.ts";
+import { ownString, toBinaryString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import { mergeKeys, type OrderedKeys } from "../keys/ordered-keys.ts";
-import { chargeOfKey, indexCharges } from "../operations/index-charges.ts";
 import { type IndexedKey, noGroup, type QueuedKey } from "../operations/indexed-keys.ts";
 import {
   isGroupOfSchedule,
   isLaterKey,
   type QueueKeys,
   queueKeysOf,
-  timeOfStamp,
 } from "../operations/queue-keys.ts";
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { rankedLater, rankedReady } from "../operations/timed-command.ts";
+import { type Group, type GroupState, type MutableGroup, scopeLength } from "./group-table.ts";
 import type { IndexSets } from "./index-sets.ts";
+import { afterBytes, ranks, stamps, timeOfPackedStamp } from "./packed-hex.ts";
 
 /**
  * Identifies the jobs that share a group and a rank. `rank` is in the hexadecimal form used in
@@ -38,54 +39,6 @@ import type { IndexSets } from "./index-sets.ts";
  */
 export type Lane = { readonly group: string; readonly rank: string };
 export type IndexedJob = { readonly key: string; readonly rank: string; readonly stamp: string };
-
-/**
- * Whether a group can start a job:
- *
- * - "idle": the group has no due job.
- * - "open": it has a due job and can start it.
- * - "full": it has a due job but is at its concurrency limit.
- * - "paused": it has a due job but is paused.
- */
-type GroupState = "idle" | "open" | "full" | "paused";
-
-export type Group = {
-  readonly name: string;
-  /**
-   * Number of the group's keys under `ready/`. The next three fields count its keys under `later/`,
-   * `running_grouped/` and `failed/`.
-   */
-  ready: number;
-  later: number;
-  running: number;
-  failed: number;
-  isPaused: boolean;
-  /** The size of the jobs that the four counts cover (`jobBytes`). */
-  bytes: number;
-  /**
-   * The time of the group's most recent job start, formatted like a job's stamp
-   * (`TIME-REVISION-POSITION`). Empty if none of the group's jobs has started yet.
-   */
-  lastStart: string;
-  /** Whether the group can start a job. This field and `next` are valid only after `refresh`. */
-  state: GroupState;
-  /**
-   * The group's first due job as `RANK STAMP PART`, where the part is "r" for `ready/` or "l" for
-   * `later/`. Empty if the group has no due job.
-   */
-  next: string;
-  /** True if the group's queued jobs have changed, so that `next` must be looked up again. */
-  isNextStale: boolean;
-};
-
-/** The part of an index that exists only while the queue has groups. */
-type NamedGroups = {
-  /** The groups by name. A group exists as long as it has a job or is paused. */
-  readonly byName: Map<string, Group>;
-  /** The groups that have changed since the last `refresh`. */
-  readonly stale: Set<Group>;
-  readonly states: Record<GroupState, number>;
-};
 
 const noStates: Readonly<Record<GroupState, number>> = { idle: 0, open: 0, full: 0, paused: 0 };
 
@@ -99,11 +52,11 @@ export type Turns = {
    * delayed job counts as due if its stamp is <= this string.
    */
   readonly dueUntil: string;
-  readonly lastStarts: readonly { readonly group: string; readonly stamp: string }[];
+  /** In the order of the groups' names. */
+  readonly lastStarts: Iterable<{ readonly group: string; readonly stamp: string }>;
 };
 
-const rankLength = 8;
-const stampLength = 30;
+const rankLength = ranks.textLength;
 
 /** A string that sorts after every stamp and rank. */
 const afterStamps = "~";
@@ -128,15 +81,29 @@ export const parseListedLane = (text: string): Lane => ({
   group: text[rankLength] === "g" ? text.slice(rankLength + 1, text.indexOf("~")) : noGroup,
 });
 
-const formatLane = ({ group, rank }: Lane): string => `${group}~${rank}`;
-
 /** Returns the time at which a group's next job became due. Valid only after `refresh`. */
-export const dueAtOf = ({ next }: Group): number => timeOfStamp(next.slice(rankLength));
+export const dueAtOf = ({ next }: Group): number => timeOfPackedStamp(next, ranks.length);
 
-function firstBelow(keys: Pick<OrderedKeys, "keysFrom">, prefix: string): string | undefined {
-  const first = keys.keysFrom(prefix).next().value;
-  return first?.startsWith(prefix) ? first : undefined;
+/** Returns the stamp of a group's most recent job start, or "" if no job has started yet. */
+export const lastStartOf = ({ lastStart }: Group): string => lastStart && stamps.unpack(lastStart);
+
+/** The number of jobs in an entry of `IndexSets.lanes` takes four bytes. */
+const laneJobs = new DataView(new ArrayBuffer(4));
+const laneJobsBytes = new Uint8Array(laneJobs.buffer);
+
+function formatLaneJobs(jobs: number): string {
+  laneJobs.setUint32(0, jobs);
+  return toBinaryString(laneJobsBytes);
 }
+
+function jobsOfLane(entry: string): number {
+  let jobs = 0;
+  for (let at = scopeLength + ranks.length; at < entry.length; at++)
+    jobs = 256 * jobs + entry.charCodeAt(at);
+  return jobs;
+}
+
+const groupOfTimer = (timer: string): string => timer.slice(stamps.length, -ranks.length - 1);
 
 function* suffixesUnder(
   keys: Pick<OrderedKeys, "keysFrom">,
@@ -161,9 +128,11 @@ export class JobIndex {
   /** The prefix of this index's entries in `#sets`. */
   readonly #scope: string;
   readonly #queue: string;
-  /** The counts of the ranked jobs without a group, or null if there are no such jobs. */
-  #ungrouped: Group | null = null;
-  #named: NamedGroups | null = null;
+  /** Whether there are ranked jobs without a group. They are counted as the group `noGroup`. */
+  #hasUngrouped = false;
+  /** The number of groups in each state, or null if there is no group except `noGroup`. */
+  #states: Record<GroupState, number> | null = null;
+  #staleCount = 0;
   #runningPerGroup = Number.POSITIVE_INFINITY;
 
   constructor(table: KeyTable, sets: IndexSets, queue: string) {
@@ -178,29 +147,35 @@ export class JobIndex {
   }
 
   get isEmpty(): boolean {
-    return this.#ungrouped === null && this.#named === null;
+    return !this.#hasUngrouped && this.#states === null;
   }
 
   get hasNamedGroups(): boolean {
-    return this.#named !== null;
+    return this.#states !== null;
   }
 
   /** Number of groups in each state, excluding `noGroup`. Valid only after `refresh`. */
   get states(): Readonly<Record<GroupState, number>> {
-    return this.#named?.states ?? noStates;
+    return this.#states ?? noStates;
   }
 
+  /**
+   * Returns a group, which exists as long as it has a job or is paused. The result is valid until
+   * the index changes.
+   */
   group(name: string): Group | undefined {
-    return name === noGroup ? (this.#ungrouped ?? undefined) : this.#named?.byName.get(name);
+    return this.#sets.groups.get(this.#scope, name);
   }
 
-  /** Returns all groups except `noGroup`, in no particular order. */
-  namedGroups(): Iterable<Group> {
-    return this.#named?.byName.values() ?? [];
+  /** Yields all groups except `noGroup`, in name order. The index must not change meanwhile. */
+  *namedGroups(): Generator<Group, undefined> {
+    if (this.#states === null) return;
+    for (const group of this.#sets.groups.inOrder(this.#scope))
+      if (group.name !== noGroup) yield group;
   }
 
-  hasLane(lane: Lane): boolean {
-    return this.#sets.lanes.has(this.#scope + formatLane(lane));
+  hasLane({ group, rank }: Lane): boolean {
+    return this.#sets.listedLanes.has(this.#listedEntryOf(group, ranks.pack(rank)));
   }
 
   /**
@@ -208,22 +183,24 @@ export class JobIndex {
    * size of the job that the key holds. This method never reads the key table.
    */
   count(indexed: IndexedKey, bytes: number, by: 1 | -1): void {
-    const group = this.group(indexed.group) ?? this.#addGroup(indexed.group);
-    this.#sets.chargedBytes += by * chargeOfKey(indexed);
+    const group = this.#edit(indexed.group) ?? this.#addGroup(indexed.group);
+    let staysIdle = false;
+    this.#sets.ledger.countKey(indexed, by);
     if (indexed.kind !== "paused") group.bytes += by * bytes;
     switch (indexed.kind) {
       case "queued":
         this.#countQueued(indexed, group, by);
         group[indexed.part] += by;
-        group.isNextStale = true;
+        // A job that is not due changes nothing for a group without due jobs. Loading a large
+        // number of delayed jobs therefore leaves no work for `refresh`.
+        staysIdle = group.ready === 0 && group.next === "" && indexed.stamp > this.#dueUntil;
+        group.isNextStale ||= !staysIdle;
         break;
       case "running":
         group.running += by;
         break;
       case "failed":
-        this.#sets.failed[by > 0 ? "add" : "remove"](
-          `${this.#scope}${group.name}~${indexed.failure}`,
-        );
+        this.#sets.failed[by > 0 ? "add" : "remove"](group.id + indexed.failure);
         group.failed += by;
         break;
       case "paused":
@@ -233,97 +210,111 @@ export class JobIndex {
         unreachable(indexed);
     }
     const { ready, later, running, failed, isPaused } = group;
-    if (ready + later + running + failed > 0 || isPaused) this.#markStale(group);
-    else this.#removeGroup(group);
+    if (ready + later + running + failed === 0 && !isPaused) this.#removeGroup(group);
+    else if (!staysIdle) this.#markStale(group);
   }
 
-  #countQueued(job: QueuedKey, { ready, later }: Group, by: 1 | -1): void {
-    const { lanes, listedLanes, laneJobs } = this.#sets;
-    const lane = formatLane(job);
-    const entry = this.#scope + lane;
-    const before = laneJobs.get(entry) ?? Number(by < 0 || (ready + later > 0 && lanes.has(entry)));
-    const after = before + by;
-    if (after > 1) laneJobs.set(before > 1 ? entry : ownString(entry), after);
-    else if (before > 1) laneJobs.delete(entry);
+  #countQueued(job: QueuedKey, group: MutableGroup, by: 1 | -1): void {
+    const rank = ranks.pack(job.rank);
+    if (this.#countInLane(group, rank, by) === (by > 0 ? 1 : 0)) {
+      this.#sets.listedLanes[by > 0 ? "add" : "remove"](this.#listedEntryOf(group.name, rank));
+      this.#sets.ledger.count("lane", group.name.length, by);
+    }
+    if (job.part === "later") this.#countLater(group, rank, stamps.pack(job.stamp), by);
+  }
+
+  /** Changes the number of jobs in a lane, and returns the new number. */
+  #countInLane(group: MutableGroup, rank: string, by: 1 | -1): number {
+    const { lanes } = this.#sets;
+    const { id, onlyRank } = group;
+    const queued = group.ready + group.later;
+    if (queued === 0 || onlyRank === rank) {
+      group.onlyRank = queued + by === 0 ? "" : rank;
+      return queued + by;
+    }
+    if (onlyRank !== "") lanes.add(id + onlyRank + formatLaneJobs(queued));
+    group.onlyRank = "";
+    const entry = lanes.firstWithPrefix(id + rank);
+    const jobs = (entry === undefined ? 0 : jobsOfLane(entry)) + by;
+    if (entry === undefined) lanes.add(id + rank + formatLaneJobs(jobs));
+    else if (jobs > 0) lanes.replace(entry, id + rank + formatLaneJobs(jobs));
     else {
-      const change = by > 0 ? "add" : "remove";
-      lanes[change](entry);
-      listedLanes[change](this.#scope + formatListedLane(job));
-      this.#sets.chargedBytes += by * indexCharges.lane(job.group.length);
+      lanes.remove(entry);
+      const other = lanes.firstWithPrefix(id)!;
+      if (jobsOfLane(other) < queued + by) return 0;
+      lanes.remove(other);
+      group.onlyRank = other.slice(scopeLength, scopeLength + ranks.length);
     }
-    if (job.part === "later") this.#countLater(lane, job.stamp, by);
+    return jobs;
   }
 
-  #countLater(lane: string, stamp: string, by: number): void {
+  #listedEntryOf(group: string, rank: string): string {
+    return this.#scope + rank + (group === noGroup ? "" : `${group}~`);
+  }
+
+  #countLater(group: Group, rank: string, stamp: string, by: 1 | -1): void {
     const { later, dueLanes, timers } = this.#sets;
-    const scope = this.#scope;
-    const prefix = `${scope}${lane}-`;
-    if (by < 0) later.remove(prefix + stamp);
-    const other = firstBelow(later, prefix)?.slice(-stampLength);
-    if (by > 0) later.add(prefix + stamp);
+    const lane = group.id + rank;
+    if (by < 0) later.remove(lane + stamp);
+    const hasOthers = group.later + Math.min(by, 0) > 0;
+    const other = hasOthers ? later.firstWithPrefix(lane)?.slice(lane.length) : undefined;
+    if (by > 0) later.add(lane + stamp);
     if (other !== undefined && other < stamp) return;
-    const [before, after] = by > 0 ? [other, stamp] : [stamp, other];
-    if (before !== undefined && before <= this.#dueUntil) dueLanes.remove(scope + lane);
-    else if (before !== undefined) timers.remove(scope + before + lane);
-    if (after !== undefined && after <= this.#dueUntil) dueLanes.add(scope + lane);
-    else if (after !== undefined) timers.add(scope + after + lane);
-  }
-
-  #addGroup(name: string): Group {
-    const group: Group = {
-      name: ownString(name),
-      ready: 0,
-      later: 0,
-      running: 0,
-      failed: 0,
-      isPaused: false,
-      bytes: 0,
-      lastStart: "",
-      state: "idle",
-      next: "",
-      isNextStale: false,
+    const change = (first: string | undefined, action: "add" | "remove"): void => {
+      if (first === undefined) return;
+      if (stamps.unpack(first) <= this.#dueUntil) dueLanes[action](lane);
+      else timers[action](`${this.#scope}${first}${group.name}~${rank}`);
     };
-    if (name === noGroup) {
-      this.#ungrouped = group;
-      return group;
-    }
-    if (this.#named === null) {
-      this.#named = { byName: new Map(), stale: new Set(), states: { ...noStates } };
-      this.#sets.chargedBytes += indexCharges.groups;
-    }
-    this.#named.byName.set(group.name, group);
-    this.#named.states.idle += 1;
-    this.#sets.chargedBytes += indexCharges.group(name.length);
-    return group;
+    change(by > 0 ? other : stamp, "remove");
+    change(by > 0 ? stamp : other, "add");
   }
 
-  #removeGroup(group: Group): void {
-    if (group === this.#ungrouped) {
-      this.#ungrouped = null;
+  #edit(name: string): MutableGroup | undefined {
+    return this.#sets.groups.edit(this.#scope, name);
+  }
+
+  #addGroup(name: string): MutableGroup {
+    const { groups, ledger } = this.#sets;
+    if (name === noGroup) this.#hasUngrouped = true;
+    else {
+      if (this.#states === null) ledger.count("groups", 0, 1);
+      this.#states ??= { ...noStates };
+      this.#states.idle += 1;
+      ledger.count("group", name.length, 1);
+    }
+    return groups.add(this.#scope, name, this.#sets.createScope());
+  }
+
+  #removeGroup(group: MutableGroup): void {
+    const { groups, ledger } = this.#sets;
+    groups.remove(this.#scope, group);
+    if (group.name === noGroup) {
+      this.#hasUngrouped = false;
       return;
     }
-    const { byName, stale, states } = this.#named!;
+    const states = this.#states!;
     this.#setState(group, "idle", "");
     states.idle -= 1;
-    byName.delete(group.name);
-    stale.delete(group);
-    this.#sets.chargedBytes -= indexCharges.group(group.name.length);
-    if (byName.size > 0) return;
-    this.#named = null;
-    this.#sets.chargedBytes -= indexCharges.groups;
+    if (group.isStale) this.#staleCount -= 1;
+    ledger.count("group", group.name.length, -1);
+    if (states.idle + states.open + states.full + states.paused > 0) return;
+    this.#states = null;
+    ledger.count("groups", 0, -1);
   }
 
-  #markStale(group: Group): void {
-    if (group !== this.#ungrouped) this.#named!.stale.add(group);
+  #markStale(group: MutableGroup): void {
+    if (group.isStale || group.name === noGroup) return;
+    this.#sets.groups.markStale(this.#scope, group);
+    this.#staleCount += 1;
   }
 
   /**
    * Changes a group's state and its next job. An open group has an entry in the set of open groups,
    * which is derived from `next` and `lastStart`.
    */
-  #setState(group: Group, state: GroupState, next: string): void {
+  #setState(group: MutableGroup, state: GroupState, next: string): void {
     if (state === group.state && next === group.next) return;
-    const { states } = this.#named!;
+    const states = this.#states!;
     if (group.state === "open") this.#sets.open.remove(this.#openEntryOf(group));
     states[group.state] -= 1;
     states[state] += 1;
@@ -333,8 +324,8 @@ export class JobIndex {
   }
 
   #openEntryOf({ name, next, lastStart }: Group): string {
-    const turn = turnOf(lastStart, next.slice(rankLength, -1));
-    return this.#scope + next.slice(0, rankLength) + turn + name;
+    const turn = turnOf(lastStart, next.slice(ranks.length, -1));
+    return this.#scope + next.slice(0, ranks.length) + turn + name;
   }
 
   // Round-robin state
@@ -344,10 +335,10 @@ export class JobIndex {
       this.lastPlainStart = ownString(stamp);
       return;
     }
-    const group = this.group(name);
+    const group = this.#edit(name);
     if (group === undefined) return;
     this.#setState(group, "idle", group.next);
-    group.lastStart = ownString(stamp);
+    group.lastStart = stamp && stamps.pack(stamp);
     this.#markStale(group);
   }
 
@@ -364,16 +355,16 @@ export class JobIndex {
     const passed: string[] = [];
     let until = stamp;
     for (const timer of suffixesUnder(this.#sets.timers, this.#scope)) {
-      if (timer.slice(0, stampLength) > until) break;
+      if (stamps.unpack(timer) > until) break;
       // Once the limit is reached, continue only with the lanes whose stamp equals this lane's.
       // Lanes with the same stamp must become due together.
-      if (passed.push(timer) === lanesMax) until = timer.slice(0, stampLength);
+      if (passed.push(timer) === lanesMax) until = stamps.unpack(timer);
     }
     if (until > this.#dueUntil) this.#dueUntil = ownString(until);
     for (const timer of passed) {
       this.#sets.timers.remove(this.#scope + timer);
-      this.#sets.dueLanes.add(this.#scope + timer.slice(stampLength));
-      const group = this.group(timer.slice(stampLength, -rankLength - 1))!;
+      const group = this.#edit(groupOfTimer(timer))!;
+      this.#sets.dueLanes.add(group.id + timer.slice(-ranks.length));
       group.isNextStale = true;
       this.#markStale(group);
     }
@@ -385,17 +376,19 @@ export class JobIndex {
    * already marked as due are omitted. A lane is the set of jobs that have the same group and rank.
    */
   *timers(): Generator<{ readonly at: number; readonly group: Group }, undefined> {
-    for (const timer of suffixesUnder(this.#sets.timers, this.#scope)) {
-      const group = this.group(timer.slice(stampLength, -rankLength - 1))!;
-      yield { at: timeOfStamp(timer), group };
-    }
+    for (const timer of suffixesUnder(this.#sets.timers, this.#scope))
+      yield { at: timeOfPackedStamp(timer, 0), group: this.group(groupOfTimer(timer))! };
   }
 
+  /** The result must be read before the index changes. */
   get turns(): Turns {
-    const lastStarts = [{ group: noGroup, stamp: this.lastPlainStart }];
-    for (const { name, lastStart } of this.namedGroups())
-      if (lastStart !== "") lastStarts.push({ group: name, stamp: lastStart });
-    return { dueUntil: this.#dueUntil, lastStarts };
+    return { dueUntil: this.#dueUntil, lastStarts: this.#lastStarts() };
+  }
+
+  *#lastStarts(): Turns["lastStarts"] {
+    yield { group: noGroup, stamp: this.lastPlainStart };
+    for (const group of this.namedGroups())
+      if (group.lastStart !== "") yield { group: group.name, stamp: lastStartOf(group) };
   }
 
   restoreTurns({ dueUntil, lastStarts }: Turns): void {
@@ -409,12 +402,12 @@ export class JobIndex {
    * Returns the maximum number of the group's jobs that may run at once. Valid only after
    * `refresh`.
    */
-  limitOf({ name }: Group): number {
+  limitOf({ name }: Pick<Group, "name">): number {
     return isGroupOfSchedule(name) ? 1 : this.#runningPerGroup;
   }
 
   get staleCount(): number {
-    return this.#named?.stale.size ?? 0;
+    return this.#staleCount;
   }
 
   /**
@@ -423,31 +416,35 @@ export class JobIndex {
    */
   refresh(limits = decodeLimits(this.#table.peek(this.keys.limits)?.value)): void {
     const { runningPerGroup = Number.POSITIVE_INFINITY } = limits;
-    // A new limit can only change the state of groups that have running jobs.
-    if (runningPerGroup !== this.#runningPerGroup)
-      for (const group of this.namedGroups()) if (group.running > 0) this.#markStale(group);
+    if (runningPerGroup !== this.#runningPerGroup) this.#markRunningGroupsStale();
     this.#runningPerGroup = runningPerGroup;
-    const stale = this.#named?.stale;
-    if (stale === undefined || stale.size === 0) return;
-    for (const group of stale) {
+    if (this.#staleCount === 0) return;
+    this.#sets.groups.updateStale(this.#scope, (group) => {
       const next = group.isNextStale ? this.#findNext(group) : group.next;
       group.isNextStale = false;
       this.#setState(group, next === "" ? "idle" : this.stateWhenDue(group), next);
-    }
-    stale.clear();
+    });
+    this.#staleCount = 0;
+  }
+
+  /** A new limit can only change the state of the groups that have running jobs. */
+  #markRunningGroupsStale(): void {
+    const names: string[] = [];
+    for (const { name, running } of this.namedGroups()) if (running > 0) names.push(name);
+    for (const name of names) this.#markStale(this.#edit(name)!);
   }
 
   #findNext(group: Group): string {
     const job = this.dueJobs(group).next().value;
     if (job === undefined) return "";
-    const next = job.rank + job.stamp + (isLaterKey(this.keys, job.key) ? "l" : "r");
-    return next === group.next ? group.next : ownString(next);
+    const part = isLaterKey(this.keys, job.key) ? "l" : "r";
+    return ranks.pack(job.rank) + stamps.pack(job.stamp) + part;
   }
 
   /** Returns the first due job of a group that is not idle. Call `refresh` first. */
   nextJobOf({ name, next }: Group): IndexedJob {
-    const rank = next.slice(0, rankLength);
-    const stamp = next.slice(rankLength, -1);
+    const rank = ranks.unpack(next);
+    const stamp = stamps.unpack(next, ranks.length);
     const key = next.endsWith("l")
       ? this.#laterKey({ group: name, rank }, stamp)
       : `${this.#readyPrefix(name)}${rank}-${stamp}`;
@@ -465,7 +462,7 @@ export class JobIndex {
    */
   *openGroups(): Generator<Group, undefined> {
     for (const entry of suffixesUnder(this.#sets.open, this.#scope))
-      yield this.group(entry.slice(rankLength + stampLength))!;
+      yield this.group(entry.slice(ranks.length + stamps.length))!;
   }
 
   // Jobs
@@ -479,7 +476,7 @@ export class JobIndex {
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
     const ready = skipsReady ? null : suffixesUnder(this.#table, prefix);
-    const later = group.later === 0 ? null : this.#dueLater(name);
+    const later = group.later === 0 ? null : this.#dueLater(group);
     let nextReady = ready?.next().value;
     let nextLater = later?.next().value;
     while (nextReady !== undefined || nextLater !== undefined) {
@@ -496,7 +493,8 @@ export class JobIndex {
 
   /** Yields the ungrouped jobs that are due but still stored under `later/`. */
   *dueLaterWithoutGroup(): Generator<IndexedJob, undefined> {
-    for (const rest of this.#dueLater(noGroup)) {
+    if (!this.#hasUngrouped) return;
+    for (const rest of this.#dueLater(this.group(noGroup)!)) {
       const rank = rest.slice(0, rankLength);
       const stamp = rest.slice(rankLength + 1);
       yield { key: this.#laterKey({ group: noGroup, rank }, stamp), rank, stamp };
@@ -504,12 +502,25 @@ export class JobIndex {
   }
 
   /** Yields `RANK-STAMP` for each of a group's due jobs under `later/`. */
-  *#dueLater(group: string): Generator<string, undefined> {
-    for (const rank of suffixesUnder(this.#sets.dueLanes, `${this.#scope}${group}~`))
-      for (const stamp of suffixesUnder(this.#sets.later, `${this.#scope}${group}~${rank}-`)) {
+  *#dueLater({ id }: Group): Generator<string, undefined> {
+    for (const rank of suffixesUnder(this.#sets.dueLanes, id))
+      for (const stamp of this.#laterStamps(id + rank, "")) {
         if (stamp > this.#dueUntil) break;
-        yield `${rank}-${stamp}`;
+        yield `${ranks.unpack(rank)}-${stamp}`;
       }
+  }
+
+  /** Yields the stamps of a lane's jobs under `later/`. `lane` and `from` are in packed form. */
+  *#laterStamps(lane: string, from: string): Generator<string, undefined> {
+    for (const stamp of suffixesUnder(this.#sets.later, lane, from)) yield stamps.unpack(stamp);
+  }
+
+  /** Yields the packed ranks of a group's lanes, starting at `from`. */
+  *#ranksOf({ id, onlyRank }: Group, from: string): Generator<string, undefined> {
+    if (onlyRank === "")
+      for (const lane of suffixesUnder(this.#sets.lanes, id, from))
+        yield lane.slice(0, ranks.length);
+    else if (onlyRank >= from) yield onlyRank;
   }
 
   #readyPrefix(group: string): string {
@@ -531,16 +542,18 @@ export class JobIndex {
    * only that group's lanes.
    */
   *lanesFrom(first: Lane, group: string | undefined): Generator<Lane, undefined> {
-    if (group === undefined)
-      for (const lane of suffixesUnder(
-        this.#sets.listedLanes,
-        this.#scope,
-        formatListedLane(first),
-      ))
-        yield parseListedLane(lane);
-    else
-      for (const rank of suffixesUnder(this.#sets.lanes, `${this.#scope}${group}~`, first.rank))
-        yield { group, rank };
+    const from = ranks.packBound(first.rank);
+    if (group !== undefined) {
+      const found = this.group(group);
+      for (const rank of found === undefined ? [] : this.#ranksOf(found, from))
+        yield { group, rank: ranks.unpack(rank) };
+      return;
+    }
+    // A position comes from a client, so its rank can be malformed. Its group then has no effect.
+    const hasGroup = first.group !== noGroup && ranks.unpack(from) === first.rank;
+    const start = hasGroup ? `${from}${first.group}~` : from;
+    for (const lane of suffixesUnder(this.#sets.listedLanes, this.#scope, start))
+      yield { rank: ranks.unpack(lane), group: lane.slice(ranks.length, -1) };
   }
 
   /**
@@ -557,18 +570,17 @@ export class JobIndex {
   ): Generator<IndexedJob, undefined> {
     const { rank } = lane;
     const border = time + afterStamps;
-    const later = suffixesUnder(
-      this.#sets.later,
-      `${this.#scope}${formatLane(lane)}-`,
-      isDue || from > border ? from : border,
+    const later = this.#laterStamps(
+      this.group(lane.group)!.id + ranks.pack(rank),
+      stamps.packBound(isDue || from > border ? from : border),
     );
     if (!isDue) {
       for (const stamp of later) yield { key: this.#laterKey(lane, stamp), rank, stamp };
       return;
     }
     // Each stamp gets a suffix that records whether it came from `later/` or `ready/`.
-    const tagged = function* (stamps: Iterable<string>, part: "l" | "r") {
-      for (const stamp of stamps) {
+    const tagged = function* (untagged: Iterable<string>, part: "l" | "r") {
+      for (const stamp of untagged) {
         if (part === "l" && stamp > border) return undefined;
         yield stamp + part;
       }
@@ -583,12 +595,13 @@ export class JobIndex {
     }
   }
 
-  countDelayed({ name, later }: Pick<Group, "name" | "later">, time: string): number {
-    if (later === 0) return 0;
+  countDelayed(group: Group, time: string): number {
+    if (group.later === 0) return 0;
+    const border = stamps.packBound(time + afterStamps);
     let count = 0;
-    for (const rank of suffixesUnder(this.#sets.lanes, `${this.#scope}${name}~`)) {
-      const prefix = `${this.#scope}${name}~${rank}-`;
-      count += this.#sets.later.countBetween(prefix + time + afterStamps, prefix + afterStamps);
+    for (const rank of this.#ranksOf(group, "")) {
+      const lane = group.id + rank;
+      count += this.#sets.later.countBetween(lane + border, lane + afterBytes);
     }
     return count;
   }
@@ -598,7 +611,8 @@ export class JobIndex {
    * If `before` is "", yields all of them.
    */
   *failuresOf(group: string, before: string): Generator<string, undefined> {
-    const prefix = `${this.#scope}${group}~`;
+    const prefix = this.group(group)?.id;
+    if (prefix === undefined) return;
     for (const entry of this.#sets.failed.keysBefore(prefix + (before || afterStamps))) {
       if (!entry.startsWith(prefix)) return;
       yield entry.slice(prefix.length);

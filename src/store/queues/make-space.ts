@@ -7,7 +7,7 @@
 import type { Revision } from "../../base/ids.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { indexCharge, type Overrun, type Shortage, type StoreFull } from "../keys/quota.ts";
-import { indexCharges } from "../operations/index-charges.ts";
+import { droppableCharge } from "../operations/index-charges.ts";
 import { droppableBytesOf } from "../operations/job-record.ts";
 import { reserveBytesOf } from "../operations/limits.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
@@ -69,7 +69,7 @@ export function planDrops(store: Keyspace, shortage: Shortage | null): Drops | S
       const value = keys.valueViewOf(key)!;
       chosen.add(key);
       dataBytes += droppableBytesOf(key, value);
-      indexBytes += indexCharges.droppable(key.length);
+      indexBytes += droppableCharge(key.length);
       rewritableBytes -= key.length + value.length;
     }
     // A quota that was lowered can be exceeded by any amount. The write then only has to make up

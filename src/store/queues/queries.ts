@@ -27,7 +27,8 @@ import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { formatDue, readClock } from "../operations/timed-command.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
-import { dueAtOf, type Group, type JobIndex } from "./job-index.ts";
+import { createGroup, type Group } from "./group-table.ts";
+import { dueAtOf, type JobIndex } from "./job-index.ts";
 import { selectJobs } from "./select-jobs.ts";
 
 /**
@@ -120,23 +121,14 @@ export function largestQueues(
   });
 }
 
-/** The part of a `Group` that listings show. */
-type ListedGroup = Pick<Group, "name" | "ready" | "later" | "running" | "failed" | "isPaused">;
-
-const byBacklog = (a: ListedGroup, b: ListedGroup): number =>
+const byBacklog = (a: Group, b: Group): number =>
   b.ready + b.later - a.ready - a.later || b.failed - a.failed || byName(a, b);
 
-function* ordinaryGroups(index: JobIndex): Generator<Group> {
-  for (const group of index.namedGroups()) if (!isGroupOfSchedule(group.name)) yield group;
-}
-
-function countJobs(index: JobIndex | null, group: ListedGroup, time: number): GroupCounts {
+function countJobs(index: JobIndex | null, group: Group, time: number): GroupCounts {
   const { name, ready, later, running, failed, isPaused } = group;
   const delayed = index?.countDelayed(group, formatDue(time)) ?? 0;
   return { group: name, waiting: ready + later - delayed, delayed, running, failed, isPaused };
 }
-
-const withoutJobs = { ready: 0, later: 0, running: 0, failed: 0, isPaused: false } as const;
 
 /** Answers a "sized-groups" or "largest-groups" query. */
 export function measureGroups(
@@ -147,19 +139,18 @@ export function measureGroups(
 ): GroupSizesReply {
   const { index = null, completedGroups = null } = queues.byName.get(queue) ?? {};
   const hasLimit = "bytesPerGroup" in decodeLimits(keys.peek(queueKeysOf(queue).limits)?.value);
-  const bytesOf = ({ name }: ListedGroup): number => queues.groupBytes(queue, name);
-  const bySize = (a: ListedGroup, b: ListedGroup): number =>
-    bytesOf(b) - bytesOf(a) || byName(a, b);
-  function* allGroups(): Generator<ListedGroup> {
-    if (index !== null) yield* ordinaryGroups(index);
+  const bytesOf = ({ name, bytes }: Group): number => bytes + (completedGroups?.get(name) ?? 0);
+  const bySize = (a: Group, b: Group): number => bytesOf(b) - bytesOf(a) || byName(a, b);
+  function* allGroups(): Generator<Group> {
+    for (const group of index?.namedGroups() ?? []) if (!isGroupOfSchedule(group.name)) yield group;
     // A group that has only completed jobs is of interest only if they can fill its limit.
     for (const name of (hasLimit && completedGroups?.keys()) || [])
-      if (index?.group(name) === undefined) yield { name, ...withoutJobs };
+      if (index?.group(name) === undefined) yield createGroup(name, "");
   }
   const groups =
     wanted === ""
       ? firstOf(allGroups(), limit, topic === "largest-groups" ? bySize : byBacklog)
-      : [index?.group(wanted) ?? { name: wanted, ...withoutJobs }];
+      : [index?.group(wanted) ?? createGroup(wanted, "")];
   const items = groups.map((one) => ({ ...countJobs(index, one, time), bytes: bytesOf(one) }));
   return { kind: "groups-measured", items, hasLimit };
 }
@@ -185,9 +176,11 @@ export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   index.refresh();
   // Clients from release 0.4.0 do not know about paused groups. Report a paused group as full,
   // since neither kind can start a job.
-  const groups = [...index.namedGroups()].filter(
-    (group) => group.state !== "idle" && (group.state === "open") === (state === "open"),
-  );
+  function* groupsOf(all: Iterable<Group>): Generator<Group> {
+    for (const group of all)
+      if (group.state !== "idle" && (group.state === "open") === (state === "open")) yield group;
+  }
+  const groups = groupsOf(index.namedGroups());
   const oldest = firstOf(groups, limit, (a, b) => dueAtOf(a) - dueAtOf(b) || byName(a, b));
   const items = oldest.map((group) => {
     const turn = dueAtOf(group);
@@ -210,10 +203,15 @@ function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): Groups
   index.refresh();
   const states = { ...index.states };
   let oldest = time;
-  for (const group of index.namedGroups()) {
-    const dueAt = group.state === "idle" ? 0 : dueAtOf(group);
-    if (dueAt > 0) oldest = Math.min(oldest, dueAt);
+  // Each pass unpacks every group, so one pass finds both the oldest job and the largest groups.
+  function* visitGroups(all: Iterable<Group>): Generator<Group> {
+    for (const group of all) {
+      const dueAt = group.state === "idle" ? 0 : dueAtOf(group);
+      if (dueAt > 0) oldest = Math.min(oldest, dueAt);
+      if (!isGroupOfSchedule(group.name)) yield group;
+    }
   }
+  const items = firstOf(visitGroups(index.namedGroups()), query.limit, byBacklog).map(countsOf);
   let sampled = 0;
   for (const { at, group } of index.timers()) {
     if (at > time || ++sampled > sampledTimersMax) break;
@@ -221,6 +219,5 @@ function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): Groups
     oldest = Math.min(oldest, at);
   }
   const { open, full, paused } = states;
-  const items = firstOf(ordinaryGroups(index), query.limit, byBacklog).map(countsOf);
   return { ...none, items, open, full, paused, oldestWaitingMs: time - oldest };
 }

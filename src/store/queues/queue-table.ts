@@ -8,7 +8,7 @@ import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyWrites } from "../keys/reserve.ts";
 import type { Slices } from "../keys/slices.ts";
-import { IndexGrowth, indexCharges } from "../operations/index-charges.ts";
+import { droppableCharge, type IndexCharges, IndexGrowth } from "../operations/index-charges.ts";
 import {
   type CompletedKey,
   type IndexedKey,
@@ -28,7 +28,7 @@ import { queueRulesAt } from "../operations/queue-rules.ts";
 import { itemBytesBy, type SizeRules } from "../operations/size-rules.ts";
 import { DroppableJobs } from "./droppable-jobs.ts";
 import { IndexSets } from "./index-sets.ts";
-import { JobIndex, type Turns } from "./job-index.ts";
+import { JobIndex } from "./job-index.ts";
 import { SuspectJobs } from "./suspect-jobs.ts";
 
 type Usage = { -readonly [Part in keyof QueueUsage]: number };
@@ -55,7 +55,7 @@ export type Queue = Usage & {
  * the index is refreshed immediately. Without this limit, a single "take" step could have too many
  * groups to refresh.
  */
-const staleGroupsMax = 1000;
+const staleGroupsMax = 250;
 
 const usageParts: Partial<Record<QueueKeyKind, keyof Usage>> = {
   waiting: "open",
@@ -85,10 +85,10 @@ export class QueueTable {
   readonly droppable: DroppableJobs;
   readonly suspects = new SuspectJobs();
   /**
-   * Round-robin state read from a snapshot, held here until the snapshot's keys have been loaded
-   * (turn-blocks.ts).
+   * The blocks of a snapshot's round-robin state, held here until the snapshot's keys have been
+   * loaded (turn-blocks.ts).
    */
-  readonly loadedTurns: (Turns & { readonly queue: string })[] = [];
+  readonly loadedTurns: Uint8Array[] = [];
   /** The part of `indexBytes` that is freed when the data of all completed jobs is dropped. */
   droppableIndexBytes = 0;
   /** The size of all queues' keys and values. */
@@ -101,8 +101,7 @@ export class QueueTable {
   #last: Queue | null = null;
   #lastPrefix = "";
   readonly #sets = new IndexSets();
-  /** The charges for everything except the contents of the job indexes and of `droppable`. */
-  #chargedBytes = 0;
+  readonly #ledger = this.#sets.ledger;
 
   constructor(table: KeyTable) {
     this.#table = table;
@@ -114,9 +113,13 @@ export class QueueTable {
     if (queueRulesAt(level).dropsData === "on-demand") this.droppable.byKey = null;
   }
 
-  /** The memory that this table takes, by the charges in index-charges.ts. */
+  /** The memory that this table takes, by the charges of the store's level (index-charges.ts). */
   get indexBytes(): number {
-    return this.#chargedBytes + this.droppableIndexBytes + this.#sets.chargedBytes;
+    return this.indexBytesBy(this.#table.sizeRules.indexCharges);
+  }
+
+  indexBytesBy(charges: IndexCharges): number {
+    return this.#ledger.bytesBy(charges) + this.droppableIndexBytes;
   }
 
   /** Returns the size of a group's jobs in all states, as the `bytesPerGroup` limit counts it. */
@@ -162,7 +165,7 @@ export class QueueTable {
     else if (isOldIndexKind.has(kind)) queue.oldIndexKeys += by;
     if (queue.keyCount > 0) return;
     this.byName.delete(queue.name);
-    this.#chargedBytes -= indexCharges.queue(queue.name.length);
+    this.#ledger.count("queue", queue.name.length, -1);
     this.#last = null;
   }
 
@@ -205,19 +208,19 @@ export class QueueTable {
       completedGroups: null,
     };
     this.byName.set(name, queue);
-    this.#chargedBytes += indexCharges.queue(name.length);
+    this.#ledger.count("queue", name.length, 1);
     return queue;
   }
 
   #countIndexed(queue: Queue, indexed: IndexedKey, bytes: number, by: 1 | -1): void {
     if (queue.index === null) {
       queue.index = new JobIndex(this.#table, this.#sets, queue.name);
-      this.#chargedBytes += indexCharges.index;
+      this.#ledger.count("index", 0, 1);
     }
     queue.index.count(indexed, bytes, by);
     if (!queue.index.isEmpty) return;
     queue.index = null;
-    this.#chargedBytes -= indexCharges.index;
+    this.#ledger.count("index", 0, -1);
   }
 
   #countCompleted(
@@ -227,21 +230,20 @@ export class QueueTable {
   ): void {
     if (droppableBytes > 0) {
       this.droppable.count({ key, record, bytes: droppableBytes }, by);
-      this.droppableIndexBytes += by * indexCharges.droppable(key.length);
+      this.droppableIndexBytes += by * droppableCharge(key.length);
     }
     if (group === noGroup) return;
-    if (queue.completedGroups === null) this.#chargedBytes += indexCharges.completedGroups;
+    if (queue.completedGroups === null) this.#ledger.count("completedGroups", 0, 1);
     queue.completedGroups ??= new Map();
     const sizes = queue.completedGroups;
     const before = sizes.get(group) ?? 0;
     const after = before + by * bytes;
     if (after === 0) sizes.delete(group);
     else sizes.set(before === 0 ? ownString(group) : group, after);
-    if (before === 0 || after === 0)
-      this.#chargedBytes += by * indexCharges.completedGroup(group.length);
+    if (before === 0 || after === 0) this.#ledger.count("completedGroup", group.length, by);
     if (sizes.size > 0) return;
     queue.completedGroups = null;
-    this.#chargedBytes -= indexCharges.completedGroups;
+    this.#ledger.count("completedGroups", 0, -1);
   }
 
   /**
@@ -250,7 +252,7 @@ export class QueueTable {
    */
   indexGrowth(writes: KeyWrites): number {
     let growthBytes = 0;
-    const growth = new IndexGrowth();
+    const growth = new IndexGrowth(this.#table.sizeRules.indexCharges);
     for (const [key, write] of writes) {
       const name = write === null ? undefined : queueNameOf(key);
       if (name === undefined || this.#table.has(key)) continue;

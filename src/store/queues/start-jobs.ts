@@ -25,7 +25,8 @@ import {
   type Take,
   waitMs,
 } from "../schedule.ts";
-import { type Group, type IndexedJob, type JobIndex, turnOf } from "./job-index.ts";
+import type { Group } from "./group-table.ts";
+import { type IndexedJob, type JobIndex, lastStartOf, turnOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";
 
@@ -121,15 +122,15 @@ export function startJobs(
  */
 function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   if (index.states.full > 0) return true;
-  const after = new Map<Group, Pick<Group, "running" | "ready">>();
+  const after = new Map<string, Pick<Group, "name" | "running" | "ready">>();
   for (const { group: name, key } of starts) {
     if (name === noGroup) continue;
-    const group = index.group(name)!;
-    const { running, ready } = after.get(group) ?? group;
-    after.set(group, { running: running + 1, ready: ready - Number(!isLaterKey(index.keys, key)) });
+    const { running, ready } = after.get(name) ?? index.group(name)!;
+    const wasReady = !isLaterKey(index.keys, key);
+    after.set(name, { name, running: running + 1, ready: ready - Number(wasReady) });
   }
-  return [...after].some(
-    ([group, { running, ready }]) => running >= index.limitOf(group) && ready > 0,
+  return [...after.values()].some(
+    (group) => group.running >= index.limitOf(group) && group.ready > 0,
   );
 }
 
@@ -242,7 +243,7 @@ function* openGroups(view: QueueView, index: JobIndex): Generator<Contender, und
     if (room <= 0) continue;
     const next = index.nextJobOf(group);
     const others = jobsAfterFirst(index, group);
-    const order = next.rank + turnOf(group.lastStart, next.stamp);
+    const order = next.rank + turnOf(lastStartOf(group), next.stamp);
     yield { group: group.name, order, room, keepsOrder: limit === 1, next, others };
   }
 }

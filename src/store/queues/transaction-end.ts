@@ -21,7 +21,8 @@ import { decodeTotals, encodeTotals } from "../operations/queue-totals.ts";
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { realTimeMin } from "../operations/time.ts";
 import { type StoreClock, wallClockTimeOf } from "../time/clock.ts";
-import type { Group, JobIndex } from "./job-index.ts";
+import type { Group } from "./group-table.ts";
+import { type JobIndex, lastStartOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 
 /** The net changes that a transaction has made so far to a queue's running jobs. */
@@ -75,7 +76,7 @@ function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges
   for (const name of byGroup.keys()) {
     const group = index.group(name);
     if (group === undefined || group.ready + group.later > 0) continue;
-    const { lastStart } = group;
+    const lastStart = lastStartOf(group);
     view.afterCommit(() => {
       const current = view.queues.indexOf(index.keys.name);
       if (current === null || current.group(name)?.lastStart !== "") return;

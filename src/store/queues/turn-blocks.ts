@@ -18,30 +18,33 @@ const groupsPerBlock = 500;
 
 /**
  * Returns the snapshot blocks for the round-robin state, with queues and groups sorted by name. The
- * state can change while the snapshot's keys are being written, so this function copies the state
+ * state can change while the snapshot's keys are being written, so this function encodes the state
  * immediately.
  */
 export function serializeTurns({ queues }: { readonly queues: QueueTable }): Iterator<Uint8Array> {
-  const saved = [...queues.byName.values()]
-    .flatMap(({ name: queue, index }) => (index === null ? [] : { queue, ...index.turns }))
-    .filter(({ dueUntil, lastStarts }) => dueUntil !== "" || lastStarts.some((one) => one.stamp))
-    .sort((a, b) => (a.queue < b.queue ? -1 : 1));
-  return (function* () {
-    for (const turns of saved) {
-      const sorted = turns.lastStarts.toSorted((a, b) => (a.group < b.group ? -1 : 1));
-      for (let at = 0; at < sorted.length; at += groupsPerBlock)
-        yield blockSchema.encode({ ...turns, lastStarts: sorted.slice(at, at + groupsPerBlock) });
+  const blocks: Uint8Array[] = [];
+  const indexed = [...queues.byName.values()].filter(({ index }) => index !== null);
+  for (const { name: queue, index } of indexed.sort((a, b) => (a.name < b.name ? -1 : 1))) {
+    const { dueUntil, lastStarts: all } = index!.turns;
+    const lastStarts: { group: string; stamp: string }[] = [];
+    let hasState = dueUntil !== "";
+    for (const start of all) {
+      hasState ||= start.stamp !== "";
+      if (lastStarts.push(start) === groupsPerBlock)
+        blocks.push(blockSchema.encode({ queue, dueUntil, lastStarts: lastStarts.splice(0) }));
     }
-  })();
+    if (hasState && lastStarts.length > 0)
+      blocks.push(blockSchema.encode({ queue, dueUntil, lastStarts }));
+  }
+  return blocks.values();
 }
 
 export function deserializeTurns(
   { queues }: { readonly queues: QueueTable },
   block: Uint8Array,
 ): boolean {
-  const turns = blockSchema.decode(block);
-  if (turns !== null) queues.loadedTurns.push(turns);
-  return turns !== null;
+  queues.loadedTurns.push(new Uint8Array(block));
+  return blockSchema.decode(block) !== null;
 }
 
 /**
@@ -49,7 +52,8 @@ export function deserializeTurns(
  * Returns false if the snapshot has state for a queue without groups.
  */
 export const restoreTurns = ({ queues }: { readonly queues: QueueTable }): boolean =>
-  queues.loadedTurns.splice(0).every((turns) => {
+  queues.loadedTurns.splice(0).every((block) => {
+    const turns = blockSchema.decode(block)!;
     const index = queues.indexOf(turns.queue);
     index?.restoreTurns(turns);
     return index !== null;

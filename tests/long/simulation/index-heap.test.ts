@@ -23,7 +23,7 @@ test.each([
   ["a queue for each plain job", (at) => jobs.plain(at, user(at))],
   ["a queue for each ranked job", (at) => jobs.ranked(at, user(at), "", 1)],
   ["a queue for each grouped job", (at) => jobs.grouped(at, user(at), "g", 1)],
-  ["a group for each job", (at) => jobs.grouped(at, "q", user(at), 1)],
+  ["a group for each delayed job", (at) => jobs.groupedDelayed(at, "q", user(at), 1)],
   ["a long group for each job", (at) => jobs.groupedDelayed(at, "q", user(at).padEnd(256), 1)],
   ["a group for each failed job", (at) => jobs.failed(at, "q", user(at))],
   ["a group for each completed job", (at) => jobs.completed(at, "q", user(at))],
@@ -36,7 +36,7 @@ test.each([
   const queues = new QueueTable(table);
   for (const { key, value } of items) queues.count(key, value, 1);
   for (const { index } of queues.byName.values()) {
-    index?.advance(hex(1), 1);
+    index?.advance(hex(2e12), Number.POSITIVE_INFINITY);
     for (const { name } of [{ name: "" }, ...(index?.namedGroups() ?? [])])
       index?.onStarted(name, stamp(0));
     index?.refresh();

@@ -1,8 +1,8 @@
-/** Tests that the memory of queues and groups counts toward the store's quota at level 6. */
+/** Tests that the memory of queues and groups counts toward the store's quota from level 6 on. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
-import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
+import { freeIndexBytes, sixthLevelCharges } from "../../../src/store/operations/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
@@ -48,6 +48,24 @@ test("the charges follow from the keys: writes announce them, snapshots keep the
   expect([bench.store.queues.indexBytes, bench.store.queues.droppable.bytes]).toEqual([0, 0]);
 });
 
+test.each([
+  ["plain", 257, 257],
+  ["delayed", 825, 745],
+  ["grouped", 1607, 925],
+  ["running", 1443, 822],
+  ["failed", 1467, 846],
+  ["paused", 1366, 774],
+  ["completed", 691, 691],
+])("a queue with one %s job counts %d bytes at level 6 and %d at level 7", (kind, ...bytes) => {
+  const bench = new Queue(5);
+  bench.write(putOf(jobs[kind](1, "q", "group", 1)));
+  const bytesAt = (level) => {
+    setLevel(bench.store, level);
+    return bench.store.queues.indexBytes;
+  };
+  expect([6, 7].map(bytesAt)).toEqual(bytes);
+});
+
 /** Adds jobs with a group each until the store refuses one, and returns their number. */
 function fillWithGroups(write) {
   let count = 0;
@@ -79,13 +97,13 @@ test.each([
 ])("groups take no space from the keys %s", (_, level, limit) => {
   const bench = new Queue(level);
   fillWithGroups(limit(bench));
-  expect(bench.store.queues.indexBytes).toBeGreaterThan(1.2 * freeIndexBytes);
+  expect(bench.store.queues.indexBytesBy(sixthLevelCharges)).toBeGreaterThan(1.2 * freeIndexBytes);
   expect((1 << 20) - storedBytes(bench.store)).toBeWithin(0, 400);
 });
 
 test("in a store whose reserve is used up, every job can start and back off without raising the charges", () => {
   const bench = new Queue();
-  bench.add(times(2500, (id) => ({ id, group: `g${id}` })));
+  bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
   const charged = bench.store.queues.indexBytes;
   const running = bench.take(100).items;
   setQuota(bench, usedBytes(bench.store));
@@ -156,8 +174,8 @@ test.each([
 
 test("a plain put of a job is refused if its key fits but its new group does not", () => {
   const bench = new Queue();
-  bench.add(times(2000, (id) => ({ id, group: `g${id}` })));
-  setQuota(bench, usedBytes(bench.store) + 500);
+  bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
+  setQuota(bench, usedBytes(bench.store) + 300);
   const kinds = ["new", "g1"].map(
     (group) => bench.write(putOf(jobs.grouped(1, "q", group, plainRank))).kind,
   );

@@ -262,7 +262,7 @@ test("a named key can drop the data in a range that another key's quota once spl
 
 test("the index entries of the jobs that lose their data count as freed space", () => {
   const bench = withJobs();
-  bench.add(times(2000, (id) => ({ id, group: `g${id}` })));
+  bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
   const write = quotas["the store's quota"](bench, 0);
   write(put("web/grows", 3 * freedBytes + 100));
   expect(dropped(bench)).toEqual([1, 2, 3]);

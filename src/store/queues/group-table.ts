@@ -1,0 +1,253 @@
+/**
+ * The groups of all job indexes (job-index.ts). A store can have a group for each of its jobs, and
+ * an object with its strings takes about 400 bytes. Only the groups that have changed recently are
+ * therefore objects. All others are *packed* into one entry of a sorted set:
+ *
+ * ```
+ * SCOPE NAME 0 0   the index's scope and the name, in which a zero byte is written as 0 1
+ * FLAGS            one byte: the state, and which of the optional fields follow
+ * ID               the group's own scope
+ * COUNTS           `ready`, `later`, `running`, `failed` and `bytes`, with 7 bits in each byte
+ * RANK START NEXT  `onlyRank`, `lastStart` and `next`, each omitted if it is empty
+ * ```
+ *
+ * Which groups are packed differs between replicas, and affects no result.
+ */
+import { ownString } from "../../base/bytes.ts";
+import { OrderedKeys } from "../keys/ordered-keys.ts";
+import { ranks, stamps } from "./packed-hex.ts";
+
+/**
+ * Whether a group can start a job:
+ *
+ * - "idle": the group has no due job.
+ * - "open": it has a due job and can start it.
+ * - "full": it has a due job but is at its concurrency limit.
+ * - "paused": it has a due job but is paused.
+ */
+export type GroupState = (typeof groupStates)[number];
+const groupStates = ["idle", "open", "full", "paused"] as const;
+
+/** The ranks and stamps of a group are in packed form (packed-hex.ts). */
+export type MutableGroup = {
+  readonly name: string;
+  /** The prefix of the group's own entries in the index's sets. */
+  readonly id: string;
+  /**
+   * Number of the group's keys under `ready/`. The next three fields count its keys under `later/`,
+   * `running_grouped/` and `failed/`.
+   */
+  ready: number;
+  later: number;
+  running: number;
+  failed: number;
+  isPaused: boolean;
+  /** The size of the jobs that the four counts cover (`jobBytes`). */
+  bytes: number;
+  /** The rank that all of the group's queued jobs have. Empty if they have several ranks, or none. */
+  onlyRank: string;
+  /**
+   * The time of the group's most recent job start, as a stamp. Empty if none of the group's jobs has
+   * started yet.
+   */
+  lastStart: string;
+  /** Whether the group can start a job. This field and `next` are valid only after `refresh`. */
+  state: GroupState;
+  /**
+   * The group's first due job as `RANK STAMP PART`, where the part is "r" for `ready/` or "l" for
+   * `later/`. Empty if the group has no due job.
+   */
+  next: string;
+  /** True if the group has changed since the last `refresh`. */
+  isStale: boolean;
+  /** True if the group's queued jobs have changed, so that `next` must be looked up again. */
+  isNextStale: boolean;
+};
+
+export type Group = Readonly<MutableGroup>;
+
+export const scopeLength = 6;
+
+/**
+ * The maximum number of groups that are objects, where each index that has such groups counts as
+ * one more. They take about 0.5 MiB.
+ */
+const unpackedMax = 1250;
+
+/** The groups of one index that are objects, and those among them that are stale. */
+type Unpacked = { readonly byName: Map<string, MutableGroup>; readonly stale: Set<MutableGroup> };
+
+export class GroupTable {
+  readonly #unpacked = new Map<string, Unpacked>();
+  #unpackedGroups = 0;
+  readonly #packed = new OrderedKeys();
+  /** One `SCOPE NAME` entry for each packed group that is stale. */
+  readonly #packedStale = new OrderedKeys();
+
+  /** Returns a group for reading. The result is valid until the table is changed. */
+  get(scope: string, name: string): Group | undefined {
+    const group = this.#unpacked.get(scope)?.byName.get(name);
+    if (group !== undefined) return group;
+    const entry = this.#findPacked(scope, name);
+    return entry === undefined ? undefined : unpack(entry);
+  }
+
+  /** Returns a group for changing. It may be changed until the next `edit`, `add` or `inOrder`. */
+  edit(scope: string, name: string): MutableGroup | undefined {
+    const found = this.#unpacked.get(scope)?.byName.get(name);
+    if (found !== undefined) return found;
+    const entry = this.#findPacked(scope, name);
+    if (entry === undefined) return undefined;
+    const group = unpack(entry);
+    this.#packed.remove(entry);
+    if (group.isStale) this.#packedStale.remove(scope + name);
+    return this.#keep(scope, group);
+  }
+
+  /** Adds an empty group, and returns it for changing. */
+  add(scope: string, name: string, id: string): MutableGroup {
+    return this.#keep(scope, createGroup(ownString(name), id));
+  }
+
+  remove(scope: string, group: MutableGroup): void {
+    const { byName, stale } = this.#unpacked.get(scope)!;
+    byName.delete(group.name);
+    stale.delete(group);
+    this.#unpackedGroups -= 1;
+    if (byName.size === 0) this.#unpacked.delete(scope);
+  }
+
+  markStale(scope: string, group: MutableGroup): void {
+    group.isStale = true;
+    this.#unpacked.get(scope)!.stale.add(group);
+  }
+
+  /** Passes each stale group of an index to `update`, which may change only that group. */
+  updateStale(scope: string, update: (group: MutableGroup) => void): void {
+    for (;;) {
+      const stale = this.#unpacked.get(scope)?.stale;
+      for (const group of stale ?? []) {
+        group.isStale = false;
+        update(group);
+      }
+      stale?.clear();
+      const packed = this.#packedStale.firstWithPrefix(scope);
+      if (packed === undefined) return;
+      this.edit(scope, packed.slice(scopeLength));
+    }
+  }
+
+  /** Yields an index's groups in name order. The table must not change during the iteration. */
+  *inOrder(scope: string): Generator<Group, undefined> {
+    this.#pack(scope);
+    for (const entry of this.#packed.keysFrom(scope)) {
+      if (!entry.startsWith(scope)) return;
+      yield unpack(entry);
+    }
+  }
+
+  #findPacked(scope: string, name: string): string | undefined {
+    return this.#packed.isEmpty ? undefined : this.#packed.firstWithPrefix(keyOf(scope, name));
+  }
+
+  #keep(scope: string, group: MutableGroup): MutableGroup {
+    if (this.#unpackedGroups + this.#unpacked.size >= unpackedMax)
+      for (const other of this.#unpacked.keys()) this.#pack(other);
+    let unpacked = this.#unpacked.get(scope);
+    if (unpacked === undefined) {
+      unpacked = { byName: new Map(), stale: new Set() };
+      this.#unpacked.set(scope, unpacked);
+    }
+    unpacked.byName.set(group.name, group);
+    if (group.isStale) unpacked.stale.add(group);
+    this.#unpackedGroups += 1;
+    return group;
+  }
+
+  #pack(scope: string): void {
+    for (const group of this.#unpacked.get(scope)?.byName.values() ?? []) {
+      this.#packed.add(keyOf(scope, group.name) + packFields(group));
+      if (group.isStale) this.#packedStale.add(scope + group.name);
+      this.#unpackedGroups -= 1;
+    }
+    this.#unpacked.delete(scope);
+  }
+}
+
+/** Returns a group without jobs. */
+export const createGroup = (name: string, id: string): MutableGroup => ({
+  name,
+  id,
+  ready: 0,
+  later: 0,
+  running: 0,
+  failed: 0,
+  isPaused: false,
+  bytes: 0,
+  onlyRank: "",
+  lastStart: "",
+  state: "idle",
+  next: "",
+  isStale: false,
+  isNextStale: false,
+});
+
+/** Ends a name. It sorts before any continuation of the name, so the entries are in name order. */
+const nameEnd = "\0\0";
+const escapedZero = "\0\x01";
+
+const keyOf = (scope: string, name: string): string =>
+  scope + (name.includes("\0") ? name.replaceAll("\0", escapedZero) : name) + nameEnd;
+
+/** The bits of `FLAGS`. The two lowest bits hold the state. */
+const flag = { isPaused: 4, isStale: 8, isNextStale: 16, hasRank: 32, hasStart: 64 } as const;
+
+function packCount(count: number): string {
+  if (count < 128) return String.fromCharCode(count);
+  return String.fromCharCode(128 + (count % 128)) + packCount(Math.floor(count / 128));
+}
+
+function packFields(group: Group): string {
+  const { id, ready, later, running, failed, bytes, onlyRank, lastStart, next } = group;
+  const flags =
+    groupStates.indexOf(group.state) |
+    (group.isPaused ? flag.isPaused : 0) |
+    (group.isStale ? flag.isStale : 0) |
+    (group.isNextStale ? flag.isNextStale : 0) |
+    (onlyRank === "" ? 0 : flag.hasRank) |
+    (lastStart === "" ? 0 : flag.hasStart);
+  const counts = [ready, later, running, failed, bytes].map(packCount).join("");
+  return String.fromCharCode(flags) + id + counts + onlyRank + lastStart + next;
+}
+
+function unpack(entry: string): MutableGroup {
+  let at = entry.indexOf(nameEnd, scopeLength);
+  const name = entry.slice(scopeLength, at);
+  at += nameEnd.length;
+  const readText = (length: number): string => {
+    at += length;
+    return entry.slice(at - length, at);
+  };
+  const readCount = (): number => {
+    const byte = entry.charCodeAt(at++);
+    return byte < 128 ? byte : byte - 128 + 128 * readCount();
+  };
+  const flags = entry.charCodeAt(at++);
+  const group = createGroup(
+    name.includes("\0") ? name.replaceAll(escapedZero, "\0") : name,
+    readText(scopeLength),
+  );
+  group.state = groupStates[flags & 3]!;
+  group.isPaused = (flags & flag.isPaused) !== 0;
+  group.isStale = (flags & flag.isStale) !== 0;
+  group.isNextStale = (flags & flag.isNextStale) !== 0;
+  group.ready = readCount();
+  group.later = readCount();
+  group.running = readCount();
+  group.failed = readCount();
+  group.bytes = readCount();
+  if ((flags & flag.hasRank) !== 0) group.onlyRank = readText(ranks.length);
+  if ((flags & flag.hasStart) !== 0) group.lastStart = readText(stamps.length);
+  group.next = entry.slice(at);
+  return group;
+}
