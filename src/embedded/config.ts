@@ -19,7 +19,7 @@ import {
 } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
-import { memoryLimitBytes } from "../platform/resources.ts";
+import { memoryLimitBytes, visibleMemoryLimitBytes } from "../platform/resources.ts";
 import { createSecretAdvice, findSecretFile, readPeerSecrets } from "../platform/secret-file.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import type { Settings, Uncopyable } from "./options.ts";
@@ -37,6 +37,21 @@ const memoryLimits = {
 
 export const defaultMemoryBytes = (limitBytes: number): number =>
   Math.max(memoryLimits.bytesMin, Math.floor((limitBytes * memoryLimits.share) / mib) * mib);
+
+/**
+ * Returns the node's memory settings if `memoryBytes` is not given. The limit of a hidden parent
+ * cgroup caps the default as a whole, because a quarter of it would shrink quotas that fit.
+ */
+export function defaultMemory(
+  visibleBytes = visibleMemoryLimitBytes(),
+  limitBytes = memoryLimitBytes(),
+): Pick<NodeConfig, "memoryBytesMax" | "memoryFallbackBytes"> {
+  const share = defaultMemoryBytes(visibleBytes);
+  const cap = Math.max(memoryLimits.bytesMin, Math.floor(limitBytes / mib) * mib);
+  return share <= cap
+    ? { memoryBytesMax: share }
+    : { memoryBytesMax: cap, memoryFallbackBytes: share };
+}
 
 type Rule = readonly [expected: string, isValid: (value: unknown) => boolean];
 
@@ -153,7 +168,7 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
   const addresses = options.join === undefined ? null : parseAddresses(options.join);
   const as = options.learner === true ? "learner" : "voter";
   const replaces = options.replaces === undefined ? null : nodeId(options.replaces);
-  const memoryBytes = options.memoryBytes ?? defaultMemoryBytes(memoryLimitBytes());
+  const { memoryBytes } = options;
   return {
     ...nodeDefaults,
     id,
@@ -170,7 +185,7 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
     legacyHandshake: options.legacyHandshake ?? true,
     heartbeatMs: options.heartbeatMs ?? nodeDefaults.heartbeatMs,
     electionMsMin: options.electionMs ?? nodeDefaults.electionMsMin,
-    memoryBytesMax: memoryBytes,
+    ...(memoryBytes === undefined ? defaultMemory() : { memoryBytesMax: memoryBytes }),
     isEmbedded: true,
     datagramBytesMax: defaultDatagramBytes([listen, ...peers.values(), ...(addresses ?? [])]),
     isMtuFixed: false,

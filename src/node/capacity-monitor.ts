@@ -28,6 +28,8 @@ const timing = {
 export type CapacityMonitor = {
   readonly budgets: Budgets;
   readonly capacity: (level: FeatureLevel) => Capacity;
+  /** The capacity with `memoryFallbackBytes`, or null if the node has no larger fallback. */
+  readonly fallbackCapacity: ((level: FeatureLevel) => Capacity) | null;
   /** Returns the free disk space minus the amount reserved for the budgets. */
   readonly spareDiskBytes: () => number;
   readonly beforeTurn: (
@@ -50,12 +52,14 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     return { ...space, ...diskUseOf(space) };
   };
   let disk = await measure();
-  const budgets = budgetsFor({
-    memoryBytes,
-    diskBytes: disk.roomBytes,
-    segmentBytesMax,
-    isEmbedded,
+  const machine = { diskBytes: disk.roomBytes, segmentBytesMax, isEmbedded };
+  const budgets = budgetsFor({ ...machine, memoryBytes });
+  const { memoryFallbackBytes = memoryBytes } = config;
+  const { storeBytes, earlierStoreBytes } = budgetsFor({
+    ...machine,
+    memoryBytes: memoryFallbackBytes,
   });
+  const fallbackBudgets = { ...budgets, storeBytes, earlierStoreBytes };
   let isMeasuring = false;
   let measuredAt = distantPast;
   let busyAt = distantPast;
@@ -81,6 +85,10 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
   return {
     budgets,
     capacity: (level) => capacityOf(budgets, disk, level),
+    fallbackCapacity:
+      memoryFallbackBytes > memoryBytes
+        ? (level) => capacityOf(fallbackBudgets, disk, level)
+        : null,
     spareDiskBytes: () => disk.freeBytes - diskReserveBytes(budgets),
     beforeTurn,
   };

@@ -77,6 +77,11 @@ export type NodeConfig = {
    */
   readonly memoryBytesMax: number;
   /**
+   * The memory from which the quota is derived while the store does not fit `memoryBytesMax`
+   * (store/facts/fallback-capacity.ts). It has no effect unless it is larger.
+   */
+  readonly memoryFallbackBytes?: number | undefined;
+  /**
    * Set if the node runs as a thread in an application. `memoryBytesMax` is then the amount that
    * the node may add to the process's memory use.
    */
@@ -343,6 +348,7 @@ export function nodeArguments(config: NodeConfig): string[] {
     "segment-size": config.segmentBytesMax,
     "snapshot-every": config.snapshotEntries,
     "memory-max": config.memoryBytesMax,
+    "memory-fallback": config.memoryFallbackBytes,
     mtu: config.datagramBytesMax,
     "log-level": config.logLevel,
     "secret-file": config.secretFile,

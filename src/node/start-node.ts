@@ -20,7 +20,7 @@ import { canSendTo } from "../platform/local-hosts.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
 import type { ReplicaDriver } from "../platform/replica-driver.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
-import { overwritesInPlace } from "../platform/resources.ts";
+import { containerMemoryBytes, overwritesInPlace } from "../platform/resources.ts";
 import { followSecretFile } from "../platform/secret-file.ts";
 import type { Machine, SecureSocket } from "../platform/secure-socket.ts";
 import { randomId, systemClock, systemRandom } from "../platform/system.ts";
@@ -61,6 +61,7 @@ import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
+import { logMemory, outgrownWarning } from "./surroundings.ts";
 
 /** On shutdown, a leader waits up to `waitMs` for another node to take over as leader. */
 const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
@@ -219,11 +220,16 @@ async function serve(
   const checked = await checkBootstrap(config, { disk, keys, log, machine, stopRequested });
   if (checked === "stopped") return;
   garbageCollector.setMemoryMax(config.memoryBytesMax);
+  logMemory(config, containerMemoryBytes(), log);
   const monitor = await startCapacityMonitor(config);
   const definition: MachineDefinition = storeDefinition({
     hashSeed: randomId(),
     watchBytesMax: monitor.budgets.watchBytes,
     capacity: monitor.capacity,
+    fallback: monitor.fallbackCapacity && {
+      capacity: monitor.fallbackCapacity,
+      onOutgrown: (usedBytes) => log.warn(outgrownWarning(config, usedBytes)),
+    },
     chooseId: () => chooseStoreId(systemRandom(), Date.now()),
     unixMs: Date.now,
     onWork: (bytes) => garbageCollector.onWork(bytes),

@@ -1,14 +1,37 @@
 /** Determines how much memory, CPU time and disk space are available to this process. */
-import { readFileSync, type StatsFs, statfsSync } from "node:fs";
+import { existsSync, readFileSync, type StatsFs, statfsSync } from "node:fs";
 import { readdir, stat, statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, join } from "node:path";
 
+/** Returns true if this process runs in a container of Docker, Podman, Kubernetes or ECS. */
+export const isInContainer = (root = "/", variables = process.env): boolean =>
+  [".dockerenv", "run/.containerenv"].some((file) => existsSync(join(root, file))) ||
+  ["KUBERNETES_SERVICE_HOST", "ECS_CONTAINER_METADATA_URI_V4"].some((name) => name in variables);
+
 /**
  * Returns the lowest memory limit of the process's cgroup and its ancestors, or the machine's total
  * memory if that is lower. Tests pass a different `root`.
+ *
+ * A container cannot see the folders of its ancestors, such as an ECS task. Cgroup v1 reports their
+ * limit in `memory.stat`, but cgroup v2 does not report it at all.
  */
 export function memoryLimitBytes(root = "/"): number {
+  const inherited = cgroupFolders("memory", root).map(({ folder }) => {
+    const statistics = readOrEmpty(join(folder, "memory.stat"));
+    return Number(/^hierarchical_memory_limit (\d+)$/m.exec(statistics)?.[1]);
+  });
+  return Math.min(visibleMemoryLimitBytes(root), ...inherited.filter((bytes) => bytes > 0));
+}
+
+/** Returns `memoryLimitBytes` if a cgroup sets it, or null if it is the machine's total memory. */
+export function containerMemoryBytes(root = "/"): number | null {
+  const bytes = memoryLimitBytes(root);
+  return bytes < totalmem() ? bytes : null;
+}
+
+/** Like `memoryLimitBytes`, but without the limits of ancestors whose folders are hidden. */
+export function visibleMemoryLimitBytes(root = "/"): number {
   const limits = cgroupFolders("memory", root).flatMap(({ folder, isVersion2 }) => {
     // `memory.high` counts as a limit too. Above it, the kernel throttles the process so heavily
     // that it misses heartbeats.

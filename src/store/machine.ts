@@ -23,6 +23,7 @@ import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
 import { StoreCosts } from "./costs.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
+import { type CapacityFallback, fallbackCapacityFact } from "./facts/fallback-capacity.ts";
 import { StoreUses } from "./facts/limit-uses.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
 import { addToHash } from "./keys/content-hash.ts";
@@ -85,6 +86,8 @@ type StoreOptions = {
    * option is omitted or the function returns null, there is no limit.
    */
   readonly capacity?: (level: FeatureLevel) => Capacity | null;
+  /** A larger capacity for a store that does not fit `capacity`. By default there is none. */
+  readonly fallback?: CapacityFallback | null;
   /**
    * Returns the URLs at which this node's gateway serves etcd clients. Called once at startup. By
    * default there are none.
@@ -108,7 +111,7 @@ type StoreOptions = {
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
-  const { capacity = () => null } = options;
+  const { capacity = () => null, fallback = null } = options;
   const create = (): StoreMachine => {
     const store = createStore({}, options.hashSeed);
     store.slices = new Slices(options.sliceKeys);
@@ -143,7 +146,9 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
       };
     },
     createFacts: (host) => [
-      capacityFact(host, capacity),
+      fallback === null
+        ? capacityFact(host, capacity)
+        : fallbackCapacityFact(host, capacity, fallback),
       clientUrlsFact(host, options.clientUrls?.() ?? []),
       ...(options.unixMs === undefined ? [] : [timeOfDayFact(host, options.unixMs)]),
     ],

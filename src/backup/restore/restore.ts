@@ -48,6 +48,7 @@ import type { RestorePoint } from "../restore-point.ts";
 import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
+import { awaitQuota, fallbackSpace } from "./fallback-space.ts";
 import { type Fit, predictFit, Size } from "./fit.ts";
 
 export type RestoreProgress = {
@@ -123,6 +124,11 @@ class Restore {
   readonly #prefix: string;
   /** The cluster's feature level, once the check of its quota has read it. */
   #level: number = latestLevel;
+  /**
+   * Set if the restore needs a quota that the nodes provide only once the store is marked. It fails
+   * with `refusal` if it cannot set the mark.
+   */
+  #fallback: { readonly quotaBytes: number; readonly refusal: OperatorError } | null = null;
   readonly #counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
   readonly #warnings: string[] = [];
 
@@ -352,22 +358,23 @@ class Restore {
       );
     }
     const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
+    const fallback = this.#prefix === "" ? fallbackSpace(statuses) : null;
+    const fit = fallback && (await this.#predict(work, fallback, level));
+    if (
+      fallback !== null &&
+      fit !== null &&
+      enforcesQuota(statuses) &&
+      fit.neededBytesMin <= fallback.quotaBytes
+    ) {
+      const quotaBytes = Math.min(fit.neededBytes, fallback.quotaBytes);
+      this.#fallback = { quotaBytes, refusal: doesNotFitError(space, reason) };
+      return this.#warn(
+        `${reason}; the restore needs a larger quota, with which the nodes can run out of memory, so raise the memory limit of their containers`,
+      );
+    }
     if (this.#options.dryRun !== undefined || !enforcesQuota(statuses))
       return this.#warn(`the restore does not fit: ${reason}`);
-    throw new OperatorError({
-      code: "store-full",
-      message: "the restore does not fit into the quota",
-      reason,
-      suggestions: [
-        { purpose: "see which node sets the quota", command: "cluster doctor" },
-        {
-          commandLine: `give the nodes more ${space.resource}, or restore some keys with --prefix`,
-          embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore some keys with \`rusty-boat cluster restore TARGET --prefix PREFIX\``,
-        },
-      ],
-      exitCode: exitCodes.negative,
-      effect: "nothing was written",
-    });
+    throw doesNotFitError(space, reason);
   }
 
   /** Predicts the store's size, allowing for the keys that are replaced or have expired. */
@@ -437,7 +444,9 @@ class Restore {
     const { loaded, writer } = work;
     const { mark, access } = plan;
     const isMarked = access !== null && (await this.#begin(work, mark, access.relation));
+    if (this.#fallback !== null && !isMarked) throw this.#fallback.refusal;
     try {
+      if (this.#fallback !== null) await awaitQuota(this.#destination, this.#fallback.quotaBytes);
       // Access rules are written first, so that no restored key is ever readable without
       // authentication.
       if (access !== null) await writeAccess(this.#destination, access);
@@ -651,4 +660,21 @@ function otherRestoreError(mark: string): OperatorError {
       : [`if the target has several stores, finish it with --store ${storeWord(store)}`]),
     "to restore all keys from a different point in time or backup instead: --overwrite",
   );
+}
+
+function doesNotFitError(space: ClusterSpace, reason: string): OperatorError {
+  return new OperatorError({
+    code: "store-full",
+    message: "the restore does not fit into the quota",
+    reason,
+    suggestions: [
+      { purpose: "see which node sets the quota", command: "cluster doctor" },
+      {
+        commandLine: `give the nodes more ${space.resource}, or restore some keys with --prefix`,
+        embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore some keys with \`rusty-boat cluster restore TARGET --prefix PREFIX\``,
+      },
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
 }

@@ -24,7 +24,7 @@ import { nodesOfUnknownFormat } from "../../node/convert-files.ts";
 import { checkFirstStart } from "../../node/first-start.ts";
 import { acceptCopiedNode } from "../../node/process-host.ts";
 import { loopbackHost } from "../../platform/local-hosts.ts";
-import { memoryLimitBytes } from "../../platform/resources.ts";
+import { memoryLimitBytes, visibleMemoryLimitBytes } from "../../platform/resources.ts";
 import {
   createSecretAdvice,
   findSecretFile,
@@ -106,17 +106,30 @@ export const tuningArgs = {
   },
 } as const satisfies ArgsDef;
 
+/** The number of nodes and gateways on this machine. */
+type Processes = { readonly nodes: number; readonly gateways: number };
+
 /**
- * Converts the tuning flags to node settings. The default memory limit is the node's share of the
- * machine's memory. That share is computed from `processes`, the number of nodes and gateways on
- * this machine.
+ * Returns the node's share of the memory. If a hidden parent cgroup lowers that share, the share
+ * without that limit becomes the fallback.
  */
+function defaultMemory(
+  processes: Processes,
+): Pick<NodeConfig, "memoryBytesMax" | "memoryFallbackBytes"> {
+  const memoryBytesMax = memoryShare({ bytes: memoryLimitBytes(), ...processes });
+  const memoryFallbackBytes = memoryShare({ bytes: visibleMemoryLimitBytes(), ...processes });
+  return { memoryBytesMax, ...(memoryFallbackBytes > memoryBytesMax && { memoryFallbackBytes }) };
+}
+
+/** Converts the tuning flags to node settings. */
 export const parseTuning = (
   args: ArgValues<typeof tuningArgs>,
   addresses: Iterable<Address>,
-  processes: { readonly nodes: number; readonly gateways: number },
+  processes: Processes,
 ) => ({
-  memoryBytesMax: args["memory-max"] ?? memoryShare({ bytes: memoryLimitBytes(), ...processes }),
+  ...(args["memory-max"] === undefined
+    ? defaultMemory(processes)
+    : { memoryBytesMax: args["memory-max"] }),
   heartbeatMs: args.heartbeat,
   electionMsMin: args.election,
   segmentBytesMax: args["segment-size"],
@@ -196,6 +209,10 @@ const nodeArgs = {
   ...etcdArgs,
   check: flag("Validate the configuration, print it, then exit"),
   ...tuningArgs,
+  "memory-fallback": option(
+    "Memory that determines the quota while a restore or an existing store does not fit --memory-max (default: none, unless a parent cgroup has lowered the default of --memory-max)",
+    sizeIn({ min: nodeLimits.memoryBytesMin, max: nodeLimits.memoryBytesMax, example: 2 ** 31 }),
+  ),
 } as const;
 
 export const nodeCommand = command({
@@ -286,6 +303,7 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
     etcd: etcdConfig(args),
     clientUrls: clientUrlsOf(args, args["advertise-client"] ?? advertise),
     ...tuning,
+    ...(args["memory-fallback"] !== undefined && { memoryFallbackBytes: args["memory-fallback"] }),
   };
 }
 

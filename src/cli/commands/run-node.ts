@@ -16,7 +16,9 @@ import type { Logger } from "../../node/logger.ts";
 import { createLogger } from "../../node/logger.ts";
 import { processHost } from "../../node/process-host.ts";
 import { startNode } from "../../node/start-node.ts";
+import { warnIfOnlyOnLoopback } from "../../node/surroundings.ts";
 import { hostToReach } from "../../platform/local-hosts.ts";
+import { isInContainer } from "../../platform/resources.ts";
 import { formatSnapshot } from "../output/node-snapshot.ts";
 import type { Colors } from "../output/output.ts";
 import { defaultColumns } from "../output/sexpr-printer.ts";
@@ -63,6 +65,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   // process while the node is reading its journal.
   const node = startNode({ ...config, gatewayProblems }, log, processHost);
   const address = await Promise.race([node.listening, node.stopped]);
+  // The nodes of `cluster up` are meant to be on loopback.
+  if (address && process.send === undefined && isInContainer()) warnIfOnlyOnLoopback(config, log);
   if (address && stoppingSince === null) gateways = startGateways(config, log);
   try {
     await node.stopped;

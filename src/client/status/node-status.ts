@@ -142,6 +142,8 @@ export type NodeSpace = {
   readonly quota: StateCapacity | null;
   /** The largest store that this node's memory and disk can hold. */
   readonly capacity: StateCapacity;
+  /** The larger capacity that the node reports during a restore. Absent if it has none. */
+  readonly fallback?: StateCapacity;
   /** The number of completed jobs whose data the node has dropped. Absent if there are none. */
   readonly droppedJobs?: number;
   /** Absent below feature level 6, and if the store has no queues. */
@@ -260,7 +262,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     release: short.release,
     level: short.level,
     supportedLevel: short.supportedLevel,
-    space: spaceOf(getListField(value, "space")),
+    space: spaceOf(value),
     limits: (getField(value, "limits") ?? []).flatMap((use) => limitUseOfSexp(use) ?? []),
     backup: backupOf(getListField(value, "backup")),
   };
@@ -272,11 +274,12 @@ function backupOf(backup: Sexp): NodeStatus["backup"] {
   return revision === null || ageMs === null ? null : { revision, ageMs };
 }
 
-function spaceOf(space: Sexp): NodeSpace | null {
-  const roomOf = (name: string): StateCapacity | null => {
-    const memoryBytes = getIntegerField(getListField(space, name), "memory");
-    const diskBytes = getIntegerField(getListField(space, name), "disk");
-    const surchargeBytes = getIntegerField(getListField(space, name), "surcharge");
+function spaceOf(status: Sexp): NodeSpace | null {
+  const space = getListField(status, "space");
+  const roomOf = (name: string, parent: Sexp = space): StateCapacity | null => {
+    const memoryBytes = getIntegerField(getListField(parent, name), "memory");
+    const diskBytes = getIntegerField(getListField(parent, name), "disk");
+    const surchargeBytes = getIntegerField(getListField(parent, name), "surcharge");
     if (memoryBytes === null || diskBytes === null) return null;
     return { memoryBytes, diskBytes, ...(surchargeBytes !== null && { surchargeBytes }) };
   };
@@ -286,10 +289,12 @@ function spaceOf(space: Sexp): NodeSpace | null {
   const droppedJobs = getIntegerField(space, "dropped-job-data");
   const dropped = droppedJobs === null ? {} : { droppedJobs };
   const breakdown = breakdownOf(getListField(space, "breakdown"));
+  const fallback = roomOf("fallback-capacity", status);
   return {
     usedBytes,
     quota: roomOf("quota"),
     capacity,
+    ...(fallback && { fallback }),
     ...dropped,
     ...(breakdown && { breakdown }),
   };

@@ -12,7 +12,7 @@ import { backupCommand } from "../../../src/cli/commands/cluster/backup.ts";
 import { restoreCommand } from "../../../src/cli/commands/cluster/restore.ts";
 import { nodeCommand } from "../../../src/cli/commands/node.ts";
 import { resolveCluster } from "../../../src/connection/cluster-search.ts";
-import { defaultMemoryBytes, toNodeConfig } from "../../../src/embedded/config.ts";
+import { defaultMemory, defaultMemoryBytes, toNodeConfig } from "../../../src/embedded/config.ts";
 import { toBoatError, withOptionNames } from "../../../src/embedded/errors.ts";
 import { type OpenOptions, resolveLocation, toSettings } from "../../../src/embedded/options.ts";
 import { replyError } from "../../../src/library/errors.ts";
@@ -93,6 +93,23 @@ test("by default, a node uses a quarter of the memory, but at least 128 MiB", ()
     128, 256, 2048,
   ]);
 });
+
+test.each([
+  [8192, 8192, 2048, undefined],
+  [8192, 2048, 2048, undefined],
+  [8192, 512, 512, 2048],
+  [8192, 100, 128, 2048],
+  [256, 100, 128, undefined],
+])(
+  "with %d MiB and a hidden parent's limit of %d MiB, a node uses %d MiB",
+  (visible, limit, used, fallback) => {
+    const mib = 2 ** 20;
+    expect(defaultMemory(visible * mib, limit * mib)).toEqual({
+      memoryBytesMax: used * mib,
+      memoryFallbackBytes: fallback && fallback * mib,
+    });
+  },
+);
 
 test("messages that an embedded node can produce mention a CLI flag only as part of a command", async () => {
   const root = join(import.meta.dir, "../../../src");

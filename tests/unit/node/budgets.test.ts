@@ -129,6 +129,16 @@ test.each<[string, Record<string, string>, number]>([
     },
     5000,
   ],
+  ...["docker/1f/", ""].map((folder) => [
+    `cgroup v1 and a limit on a hidden parent, mounted at /${folder}`,
+    {
+      "proc/self/cgroup": "10:memory:/docker/1f\n",
+      [`sys/fs/cgroup/memory/${folder}memory.limit_in_bytes`]: "9223372036854771712\n",
+      [`sys/fs/cgroup/memory/${folder}memory.stat`]:
+        "rss 10\nhierarchical_memory_limit 6000\nhierarchical_memsw_limit 9000\n",
+    },
+    6000,
+  ]),
 ])("detects the memory limit of a process with %s", (_, files, expected) => {
   expect(readFromFiles(files, memoryLimitBytes)).toBe(expected);
 });

@@ -1,0 +1,32 @@
+/** Logs what a node assumes about its container, and warns about settings that do not suit it. */
+import { formatAddress, isLoopback } from "../base/address.ts";
+import { formatBytes } from "../base/byte-size.ts";
+import type { NodeConfig } from "./config.ts";
+import type { Logger } from "./logger.ts";
+
+const memorySetting = ({ isEmbedded }: NodeConfig): string =>
+  isEmbedded === true ? "`memoryBytes`" : "--memory-max";
+
+/** `limitBytes` is the container's memory limit, or null if there is none. */
+export function logMemory(config: NodeConfig, limitBytes: number | null, log: Logger): void {
+  const assumes = `n${config.id} may use ${formatBytes(config.memoryBytesMax)} of memory`;
+  if (limitBytes === null) log.info(`${assumes}; it has found no container limit`);
+  else if (config.memoryBytesMax <= limitBytes)
+    log.info(`${assumes}, of the container's ${formatBytes(limitBytes)}`);
+  else
+    log.warn(
+      `${assumes}, which exceeds the container's limit of ${formatBytes(limitBytes)}, so it can be killed before its store is full; raise the limit, or lower ${memorySetting(config)} if it is above the minimum`,
+    );
+}
+
+export const outgrownWarning = (config: NodeConfig, usedBytes: number): string =>
+  `n${config.id} has a store of ${formatBytes(usedBytes)}, which is too large for its ${formatBytes(config.memoryBytesMax)} of memory. It keeps accepting writes, but can be killed if it runs out of memory; raise the container's limit, or delete keys`;
+
+/** Warns if a node that runs in a container cannot be reached from outside it. */
+export function warnIfOnlyOnLoopback({ id, listen }: NodeConfig, log: Logger): void {
+  if (!isLoopback(listen.host)) return;
+  const wanted = formatAddress({ host: "::", port: listen.port });
+  log.warn(
+    `n${id} runs in a container and listens only on loopback (${formatAddress(listen)}), so a published port or another container cannot reach it; to change that, give it a secret and --listen '${wanted}'`,
+  );
+}

@@ -1,0 +1,49 @@
+/** Tests what a node logs about its container. */
+import { expect, test } from "bun:test";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
+import { logMemory, warnIfOnlyOnLoopback } from "../../../src/node/surroundings.ts";
+import { containerMemoryBytes, isInContainer } from "../../../src/platform/resources.ts";
+
+const mib = 2 ** 20;
+
+function linesOf(write) {
+  const lines = [];
+  write({ info: (text) => lines.push(`info ${text}`), warn: (text) => lines.push(`warn ${text}`) });
+  return lines.join("\n");
+}
+
+test.each([
+  [{}, null, /^info n1 may use 256 MiB of memory; it has found no container limit$/],
+  [{}, 256 * mib, /^info .* of the container's 256 MiB$/],
+  [{}, 255 * mib, /^warn .* exceeds the container's limit of 255 MiB.* --memory-max/],
+  [{ isEmbedded: true }, 255 * mib, /^warn .* `memoryBytes`/],
+])("a node logs its memory, and warns if the container has less (%j, %p)", (more, limit, line) => {
+  const config = { id: 1, memoryBytesMax: 256 * mib, ...more };
+  expect(linesOf((log) => logMemory(config, limit, log))).toMatch(line);
+});
+
+test.each([
+  ["127.0.0.1", true],
+  ["::1", true],
+  ["localhost", true],
+  ["::", false],
+  ["10.0.0.1", false],
+])("a node in a container that listens on %s warns: %p", (host, warns) => {
+  const lines = linesOf((log) => warnIfOnlyOnLoopback({ id: 1, listen: { host, port: 7 } }, log));
+  expect(lines).toMatch(warns ? /^warn .*only on loopback.*--listen '\[::\]:7'$/ : /^$/);
+});
+
+test("a container is recognized by its engine's file or variable", () => {
+  const root = temporaryFolder();
+  expect([isInContainer(root, {}), containerMemoryBytes(root)]).toEqual([false, null]);
+  for (const name of ["KUBERNETES_SERVICE_HOST", "ECS_CONTAINER_METADATA_URI_V4"])
+    expect(isInContainer(root, { [name]: "set" })).toBe(true);
+  for (const file of [".dockerenv", "run/.containerenv"]) {
+    const other = temporaryFolder();
+    mkdirSync(join(other, "run"));
+    writeFileSync(join(other, file), "");
+    expect(isInContainer(other, {})).toBe(true);
+  }
+});
