@@ -2,9 +2,10 @@
  * Compiles src/main.ts into a standalone executable that embeds Bun, for any supported platform.
  */
 
-import { chmodSync } from "node:fs";
+import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../shared/programs.ts";
+import { startableOnMac } from "./mac-signature.ts";
 import { buildLivePage, livePage } from "./pages.ts";
 
 /**
@@ -49,6 +50,13 @@ export async function compileExecutable(
   );
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
   if ((await child.exited) !== 0) return `${stdout}${stderr}`;
+  const target = platform ?? `${process.platform}-${process.arch}`;
+  if (target.startsWith("darwin")) {
+    const built = readFileSync(outfile);
+    const file = startableOnMac(built, target === "darwin-x64" ? "x64" : "arm64");
+    if (file === null) return `${outfile} has no valid code signature, so macOS would not run it\n`;
+    if (file !== built) writeFileSync(outfile, file);
+  }
   chmodSync(outfile, 0o755);
   return null;
 }

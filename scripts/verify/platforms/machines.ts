@@ -3,11 +3,12 @@
  * builds of the executable, and unusually configured machines.
  */
 import assert from "node:assert/strict";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { devDependencies, version } from "../../../package.json";
 import { currentPlatform } from "../../../src/platform/run-executable.js";
 import { compileExecutable, type Platform } from "../../build/compile.ts";
+import { checkSignature } from "../../build/mac-signature.ts";
 import {
   installConda,
   installNode,
@@ -194,6 +195,20 @@ const buildWithoutStatx = async (): Promise<string> => {
   return join(built, "run");
 };
 
+/** Nothing can be run for macOS, so this only checks what macOS requires of the signatures. */
+const macRow: Row = {
+  title: "macOS: the code signatures",
+  async install() {
+    const [x64, arm64] = [await installBun("darwin-x64"), await installBun("darwin-arm64")];
+    const stateOf = (file: string): string => checkSignature(readFileSync(file));
+    return async () => {
+      assert.deepEqual([stateOf(x64), stateOf(arm64)], ["valid", "valid"], "Bun's own signatures");
+      assert.notEqual(stateOf(await compileFor("darwin-x64", x64)), "invalid");
+      assert.equal(stateOf(await compileFor("darwin-arm64", arm64)), "valid");
+    };
+  },
+};
+
 export const machineRows: readonly Row[] = [
   ...[20, 22, 24].map((major) =>
     runtimeRow(`Node.js ${major}`, async () => [await installNode(major)]),
@@ -225,4 +240,5 @@ export const machineRows: readonly Row[] = [
   unusualRow("no statx", async () => ({ prefix: [await buildWithoutStatx()] }), buildWithoutStatx),
   muslRow,
   arm64Row,
+  macRow,
 ];
