@@ -39,6 +39,11 @@ jobs:
           node-version: 24
       - name: Allow the user namespaces in which tests simulate several hosts
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Install Valkey, which the gate would otherwise get through micromamba
+        if: matrix.name == 'Gate'
+        run: |
+          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/valkey" --override-channels --channel conda-forge valkey-server
+          sudo ln -s "$RUNNER_TEMP/valkey/bin/valkey-server" /usr/local/bin/
       - run: npm ci
       - run: echo "FIRST_SEED=$((1800000000 + GITHUB_RUN_NUMBER * 5000))" >> "$GITHUB_ENV"
       - run: ${{ matrix.command }}
