@@ -1,6 +1,4 @@
-# Runs three nodes on one machine. To create the secret and start them:
-#   (umask 027; echo "peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \n')" > secret) && sudo chown 10001 secret
-#   docker compose -f docs/deploy/compose.yaml up --detach
+# Runs three nodes on one machine. See README.md for the setup steps.
 x-node: &node
   build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
   # With on-failure, the nodes would not come back after Docker or the machine restarts.

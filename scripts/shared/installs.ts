@@ -77,7 +77,15 @@ export async function installPackages(
   return join(folder, "node_modules");
 }
 
-const debianRelease = "trixie";
+export const debianRelease = "trixie";
+
+/** Returns the address of the Debian mirror that this machine uses. */
+export async function debianMirror(): Promise<string> {
+  const find = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
+  const [mirror = ""] = (await output(find)).split("\n");
+  if (mirror === "") throw new Error("Debian's packages need Debian, after apt-get update");
+  return mirror;
+}
 
 /**
  * Downloads Debian 13 packages from this machine's mirror, unpacks them, and returns the root
@@ -93,9 +101,7 @@ export async function unpackDebian(
 ): Promise<string> {
   const { architecture, packages, withDependencies = false } = wanted;
   const installed = await installOnce(name, "apt-get", async (folder) => {
-    const find = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
-    const [mirror = ""] = (await output(find)).split("\n");
-    if (mirror === "") throw new Error(`${name} needs Debian, after apt-get update`);
+    const mirror = await debianMirror();
     const state = join(folder, "apt");
     const archives = join(state, "archives");
     for (const part of ["lists", "archives"])

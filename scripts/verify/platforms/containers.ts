@@ -1,57 +1,32 @@
 /**
- * The `verify platforms` checks for the files in docs/deploy. They do not need a Docker engine, and
- * do not start any containers.
+ * The `verify platforms` checks for the files in docs/deploy that need no containers. `verify
+ * deployment` runs the others.
  */
 import assert from "node:assert/strict";
-import { cpSync, readFileSync } from "node:fs";
-import { basename, delimiter, dirname, join } from "node:path";
-import { version } from "../../../package.json";
+import { delimiter, join } from "node:path";
 import { withRustyBoat } from "../../shared/etcd-servers.ts";
-import { installConda, installNode, installPackages } from "../../shared/installs.ts";
+import { installPackages } from "../../shared/installs.ts";
 import { ApiServer, installKubernetes } from "../../shared/kubernetes.ts";
 import { temporaryFolder } from "../../shared/leftovers.ts";
+import { blocksIn } from "../../shared/manual.ts";
 import { endPrograms, Program, until } from "../../shared/processes.ts";
 import { output, root } from "../../shared/programs.ts";
 import type { Row } from "./job.ts";
 
 const fileOf = (name: string): string => join(root, "docs", "deploy", name);
-const read = (name: string): string => readFileSync(fileOf(name), "utf8");
 const pathWith = (folder: string): string => `${folder}${delimiter}${process.env["PATH"]}`;
 
-const imageRow: Row = {
-  title: "Dockerfile: dockerfile-utils, the steps of the build stage",
+const lintRow: Row = {
+  title: "Dockerfiles: dockerfile-utils",
   async install() {
     const linter = join(
       await installPackages(["dockerfile-utils@0.16.3"]),
       ".bin/dockerfile-utils",
     );
-    const [stage = "", major] = /^FROM node:(\d+).*?(?=^FROM)/ms.exec(read("Dockerfile")) ?? [];
-    const PATH = pathWith(dirname(await installNode(Number(major))));
     return async () => {
-      const folder = temporaryFolder();
-      const run = (...words: string[]) => new Program(folder, words, { PATH }).output();
-      assert.equal(await run(linter, "lint", fileOf("Dockerfile")), "");
-      for (const [, step, rest = ""] of stage.matchAll(/^(COPY|RUN) (.*)/gm)) {
-        if (step === "RUN") await run("sh", "-c", rest);
-        else
-          for (const file of rest.split(" ").slice(0, -1))
-            cpSync(join(root, file), join(folder, basename(file)), { recursive: true });
-      }
-      assert.match(await run(join(folder, "dist", "rusty-boat"), "--version"), RegExp(version));
+      for (const file of ["Dockerfile", "app/Dockerfile"])
+        assert.equal(await output([linter, "lint", fileOf(file)]), "");
     };
-  },
-};
-
-const composeRow: Row = {
-  title: "Compose: docker-compose config",
-  async install() {
-    const compose = join(
-      await installConda("docker-compose", ["docker-compose"]),
-      "bin",
-      "docker-compose",
-    );
-    const files = ["compose.yaml", "compose-backup.yaml"].flatMap((name) => ["-f", fileOf(name)]);
-    return () => output([compose, ...files, "config", "--quiet"]);
   },
 };
 
@@ -77,7 +52,7 @@ async function checkUpgrade(server: ApiServer, programs: string): Promise<void> 
   await untilImages("rusty-boat:local rusty-boat:local rusty-boat:local");
   for (const pod of [2, 3]) await setReady(pod);
   await server.kubectl("set", "image", "statefulset/rusty-boat", "node=new");
-  const [, loop = ""] = /```sh\n(namespace=.*?)```/s.exec(read("README.md")) ?? [];
+  const [loop = ""] = blocksIn("deploy/README.md#Upgrading");
   const upgrade = new Program(folder, ["sh", "-c", loop], variables);
   const steps = [
     { nextReady: 1, waitsWith: "rusty-boat:local rusty-boat:local rusty-boat:local" },
@@ -118,4 +93,4 @@ const kubernetesRow: Row = {
   },
 };
 
-export const containerRows: readonly Row[] = [imageRow, composeRow, kubernetesRow];
+export const containerRows: readonly Row[] = [lintRow, kubernetesRow];

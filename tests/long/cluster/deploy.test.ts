@@ -97,9 +97,10 @@ test("the StatefulSet uses the image that the Dockerfile builds, without a regis
   expect(container.imagePullPolicy).toBe("IfNotPresent");
 });
 
-test("the image copies no build output from the host, and .dockerignore allows exactly the files that it copies", () => {
-  const copied = [...read("Dockerfile").matchAll(/^COPY (?!--from=)(.*) \S+$/gm)].flatMap(
-    ([, files]) => files!.split(" "),
+test("the images copy no executable from the host, and .dockerignore allows exactly the files that they copy", () => {
+  const dockerfiles = read("Dockerfile") + read("app/Dockerfile");
+  const copied = [...dockerfiles.matchAll(/^COPY (?!--from=)(.*) \S+$/gm)].flatMap(([, files]) =>
+    files!.split(" "),
   );
   const sent = read("../../.dockerignore").match(/(?<=^!).*/gm)!;
   expect(copied.sort()).toEqual(sent.sort());

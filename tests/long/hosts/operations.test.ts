@@ -3,10 +3,12 @@
  *
  * The machines db-1 to db-4 are folders, with the addresses 127.0.0.1 to 127.0.0.4. `ssh` and
  * `systemctl` are replaced by small scripts that run the node from its unit file and settings.
+ * `bun run verify deployment` runs most of these commands with the real programs, but takes longer.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, executable, temporaryFolder } from "../../harness/real-cluster.ts";
 
@@ -77,17 +79,8 @@ const steps = [
   "guides/troubleshooting.md#Lost majority",
 ];
 
-async function sectionOf(step: string): Promise<string> {
-  const [page = "", heading] = step.split("#");
-  const sections = (await Bun.file(join(root, "docs", page)).text()).split("\n## ");
-  const section = sections.find((text) => text.startsWith(`${heading}\n`)) ?? "";
-  expect({ step, hasCommands: section.includes("```sh\n") }).toEqual({ step, hasCommands: true });
-  return section;
-}
-
 test("every step in the operator guides runs as written", async () => {
-  const document = (await Promise.all(steps.map(sectionOf))).join("\n");
-  const blocks = [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text = ""]) => text);
+  const blocks = steps.flatMap((step) => blocksIn(step));
   const script = blocks.map(
     (block) =>
       `echo "== ${block
