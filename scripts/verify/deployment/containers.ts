@@ -108,8 +108,7 @@ const cluster: Scenario = {
       "wait for the backup, and undo the edit",
       `eventually "visit " visit
       visits=$(visit | cut -d' ' -f2)
-      docker compose stop backup
-      docker compose run --rm backup cluster backup /data/backups
+      eventually "1 unchanged" docker compose exec backup rusty-boat cluster restore /data/backups --prefix app/ --dry-run
       cp original.yaml docs/deploy/compose.yaml`,
     ),
     guide("With Compose", 1),
