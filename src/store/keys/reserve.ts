@@ -152,7 +152,7 @@ export function bookkeepingAt(level: number, keys: StoredKeys): (key: string) =>
 }
 
 /** Upper bound on the length of a job's key. Every job key that the library creates is shorter. */
-export const jobKeyBytesMax = 2 << 10;
+const jobKeyBytesMax = 2 << 10;
 
 /**
  * Classifies writes that use the "job" share of the reserve, at feature level 4 and above:
