@@ -1,7 +1,7 @@
 /**
  * `bun run verify recipes`: runs the library in the simulator with many seeds. Most seeds generate
  * a short program that is checked against a model (programs/). A few generate a concurrent run
- * (world.ts).
+ * (world.ts) or an outage in a full store (outage.ts).
  */
 import { readFileSync } from "node:fs";
 import {
@@ -13,11 +13,12 @@ import {
 } from "../../scripts/shared/command-line.ts";
 import { say } from "../../scripts/shared/programs.ts";
 import { hasRelease } from "../../scripts/shared/releases.ts";
+import { drawOutage, runOutage } from "./outage.ts";
 import { drawProgram } from "./programs/draw.ts";
 import { features, ownFeatures, Pairs } from "./programs/features.ts";
 import { type Failure, play } from "./programs/play.ts";
 import { formatProgram, type Program } from "./programs/program.ts";
-import { latestRelease, loadRelease } from "./programs/released.ts";
+import { latestRelease, loadRelease, releasedBuild } from "./programs/released.ts";
 import { kindOf, shrink } from "./programs/shrink.ts";
 import { runRecipes } from "./world.ts";
 
@@ -28,7 +29,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
   flags: {
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 1000 }),
-    only: choice(["programs", "concurrent"], "give every seed this shape"),
+    only: choice(["programs", "concurrent", "outages"], "give every seed this shape"),
     bail: toggle("stop at the first seed that fails"),
     pairs: toggle("print how often each pair of features met, not only the rarest"),
     replay: text("FILE", "run the program in this file, and print its steps and replies"),
@@ -37,6 +38,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
 
 /** One in this many seeds is a concurrent run, which takes about as long as 50 programs. */
 const seedsPerConcurrentRun = 250;
+const seedsPerOutage = 100;
 /**
  * The number of runs at which coverage is enforced: every pair of features must have been exercised
  * together, and every counted situation must have occurred.
@@ -99,7 +101,17 @@ function runConcurrently(seed: number): boolean {
   return false;
 }
 
+function runOutageOf(seed: number): boolean {
+  const plan = drawOutage(seed);
+  const failure = runOutage(plan, hasReleasedWorkers ? releasedBuild() : undefined);
+  if (failure !== null)
+    print(`seed ${seed} of --only outages: ${describe(failure)}\n${JSON.stringify(plan)}`);
+  return failure === null;
+}
+
 function runSeed(seed: number): boolean {
+  const isOutage = flags.only === undefined && seed % seedsPerOutage === 1;
+  if (flags.only === "outages" || isOutage) return runOutageOf(seed);
   if (flags.only === "concurrent") return runConcurrently(seed);
   const isConcurrent = flags.only === undefined && seed % seedsPerConcurrentRun === 0;
   return isConcurrent ? runConcurrently(seed / seedsPerConcurrentRun) : runProgram(seed);

@@ -4,10 +4,11 @@
  */
 import { expect, test } from "bun:test";
 import { lacksRelease } from "../../harness/skip.ts";
+import { drawOutage, runOutage } from "../../model/outage.ts";
 import { drawProgram } from "../../model/programs/draw.ts";
 import { features, featuresIn, ownFeatures, Pairs } from "../../model/programs/features.ts";
 import { play } from "../../model/programs/play.ts";
-import { latestRelease, loadRelease } from "../../model/programs/released.ts";
+import { latestRelease, loadRelease, releasedBuild } from "../../model/programs/released.ts";
 import { runRecipes } from "../../model/world.ts";
 
 test("random programs that cover every pair of features agree with the model", async () => {
@@ -24,6 +25,14 @@ test("random programs that cover every pair of features agree with the model", a
   for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
     if (pairs.lacksPairOf(featuresIn([drawProgram(seed, used)]))) playSeed(seed);
   expect(pairs.neverMet).toEqual([]);
+});
+
+test("an outage in a full store leaves no job running and counts no crash", async () => {
+  const released = lacksRelease(latestRelease)
+    ? undefined
+    : await loadRelease().then(releasedBuild);
+  for (const seed of [2, 3, 4, 5, 7, 10])
+    expect(runOutage(drawOutage(seed), released), `seed ${seed}`).toBeNull();
 });
 
 const seeds = [1, 2, 3, 18];

@@ -3,7 +3,7 @@
  * call dispatch, quotas, restores and liveness. The other files in this folder each model one
  * feature.
  */
-import { type Call, stepsOf, type Transact } from "./calls.ts";
+import { type Call, stepsOf, type Transact, throwsIn } from "./calls.ts";
 import { bytesOf, callKeys, expireKeys } from "./keys.ts";
 import { expirePauses } from "./pauses.ts";
 import {
@@ -57,8 +57,14 @@ export function onReply(state: State, call: Call, reply: unknown): void {
   const changed = isRefused ? structuredClone(store) : store;
   const expected = apply(changed, clock, call, Object(reply));
   const growth = growthOf(call, before, changed);
+  // The signal needs the jobs' part of the reserve, unless ending a pause frees more than that.
+  const signalsWorkers =
+    call.kind.startsWith("pause") ||
+    (call.kind === "resumeGroup" && !store.queue.pauses.has(call.group));
   const mayBeRefused =
-    growth.most > Math.max(0, room.least) || (store.isShareUsed && call.kind === "rateLimit");
+    growth.most > Math.max(0, room.least) ||
+    (room.least === -Infinity && signalsWorkers) ||
+    (store.isShareUsed && call.kind === "rateLimit");
   if (isRefused) return demand(mayBeRefused, "results", "a write is refused although it has room");
   demand(growth.least <= Math.max(0, room.most), "results", "a write exceeds the quota");
   if (reply !== unseen) demandReply(expected, reply);
@@ -272,16 +278,15 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   const duties: Duty[] = [];
   const owe = (text: string, withinMs: number | null) => void duties.push({ text, withinMs });
   const awake = [...workers].filter(([, { isPaused }]) => !isPaused);
-  // Jobs keep running when the store or a named key has reached its quota, until large results also
-  // fill the reserve.
-  const hasReserve = room.least > -30_000;
   for (const [run, { job, worker }] of runs)
     if (isLost(state, run) && !workers.get(worker)?.isPaused)
       owe(`the handler of job ${job.id} is not aborted`, reactionMs);
   for (const job of jobsIn(queue, "ending")) {
     const { id, data } = job;
     const isSnoozed = state.endings.get(job)?.snoozeMs !== undefined;
-    const fits = hasAmpleRoom(state) || (hasReserve && (isSnoozed || (!data.next && !data.writes)));
+    // However full the store is, only a handler's own writes can keep its job from ending.
+    const isDiscarded = isSnoozed || throwsIn(job.failures + 1, data);
+    const fits = hasAmpleRoom(state) || isDiscarded || (!data.next && !data.writes);
     owe(`the end of job ${id} is not stored`, fits ? reactionMs : null);
   }
   if (awake.length === 0) return duties;
@@ -289,10 +294,9 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
     const situation = situationOf(state, options, clock.real);
     if (roomOf(state, worker) <= 0 || limitReached(situation) !== null) continue;
     const [job] = readyJobs(situation);
-    if (job !== undefined) owe(`job ${job.id} does not start`, hasReserve ? reactionMs : null);
+    if (job !== undefined) owe(`job ${job.id} does not start`, reactionMs);
   }
-  for (const { id } of jobsIn(queue, "abandoned"))
-    owe(`job ${id} does not return`, hasReserve ? 2 * leaseMs : null);
+  for (const { id } of jobsIn(queue, "abandoned")) owe(`job ${id} does not return`, 2 * leaseMs);
   for (const { id, keptUntil } of jobsIn(queue, "completed"))
     if (mayHavePassed(clock, keptUntil!)) owe(`job ${id} is kept too long`, 2 * leaseMs);
   for (const [name, schedule] of store.schedules) {

@@ -168,7 +168,10 @@ class Draw {
       ],
       "one wrong clock": [() => ({ kind: "oneWrongClock", ms: this.#pick(yearMs, -hourMs, 0) })],
       restore: [backup, () => ({ kind: "restore", isNew: this.#pick(true, false) })],
-      "full store": [() => ({ kind: "fillStore" }), () => ({ kind: "freeStore" })],
+      "full store": [
+        () => ({ kind: "fillStore", ...(this.#lastNumber % 2 === 0 && { isCrowded: true }) }),
+        () => ({ kind: "freeStore" }),
+      ],
       "many rate names": [() => ({ kind: "manyRateNames" })],
       selectors: [
         () => this.#selected(),

@@ -21,6 +21,7 @@ import { Broken, type Check, demand, matches, show, Undecided } from "../model/r
 import { hasAmpleRoom, namespace, type State, unlimited } from "../model/state.ts";
 import { type Deadline, setClocks } from "../model/time.ts";
 import { isLost, revoke } from "../model/workers.ts";
+import { addGroups, ballastPrefix, useUpJobReserve } from "./ballast.ts";
 import { Crew, leaseMs } from "./crew.ts";
 import { type Feature, featuresIn } from "./features.ts";
 import { Follower, Stuck, spanning, type Waiter } from "./follower.ts";
@@ -65,6 +66,7 @@ export function play({ setup, steps }: Program): Outcome {
 
 const roomyBytes = 1e9;
 const fullBytes = 1;
+const surchargeBytes = 50_000;
 /**
  * A capacity small enough that a few long rate limit names exhaust the rate limits' share of the
  * quota.
@@ -94,6 +96,10 @@ function deadlinesFor(state: State, call: Call, meetsFault: boolean): Deadline[]
   return meetsFault ? keyDeadlines(state) : [...deadlinesOf(state), ...ageDeadlines(state, call)];
 }
 
+const endsLeases = (step: Step): boolean =>
+  ["killWorker", "pauseWorker", "restore"].includes(step.kind) ||
+  (step.kind === "downtime" && step.isLong);
+
 class Player {
   readonly #setup: Setup;
   readonly #log: unknown[];
@@ -114,6 +120,9 @@ class Player {
   #backup: { readonly target: BackupTarget; readonly model: Backup } | null = null;
   #clockErrorMs = 0;
   #capacityBytes = roomyBytes;
+  #isCrowded = false;
+  /** True once a step has happened after which a job's lease may expire. */
+  #mayHaveCrashes = false;
 
   constructor(setup: Setup, log: unknown[]) {
     const { quotaBytes } = setup;
@@ -175,6 +184,7 @@ class Player {
     this.#state.room = this.#follower.measureRoom();
     if (!this.#isPossible(step)) return;
     this.#log.push({ at: Math.round(this.#testbed.now), ...step });
+    this.#mayHaveCrashes ||= endsLeases(step);
     this.#take(step);
   }
 
@@ -215,6 +225,9 @@ class Player {
         return this.#awakeWorkers().length < state.workers.size;
       case "restore":
         return this.#backup !== null && !isFull && canRestore(state, this.#backup.model);
+      case "backup":
+        // Restoring the other queues would take too long.
+        return !this.#isCrowded;
       case "selected":
         return !this.#follower.isNear(ageDeadlines(state, step), 200);
       case "fillStore":
@@ -280,7 +293,7 @@ class Player {
       case "restore":
         return this.#restore(step.isNew);
       case "fillStore":
-        return this.#setCapacity(fullBytes);
+        return this.#fillStore(step.isCrowded === true && this.#capacityBytes === roomyBytes);
       case "freeStore":
         return this.#setCapacity(roomyBytes);
       case "manyRateNames":
@@ -432,7 +445,7 @@ class Player {
     state.workers.delete(worker);
     this.#follower.wait(600);
     const isBack = own.every(({ job }) => job.state !== "abandoned");
-    demand(isBack || !hasAmpleRoom(state), "results", "stop does not put its jobs back");
+    demand(isBack, "results", "stop does not put its jobs back");
   }
 
   #kill(worker: number): void {
@@ -526,11 +539,25 @@ class Player {
     if (this.#mirror !== null) this.#follower.wait(3000);
   }
 
+  #fillStore(isCrowded: boolean): void {
+    if (isCrowded) addGroups(this.#testbed, this.#operator);
+    this.#isCrowded = isCrowded;
+    this.#setCapacity(fullBytes);
+    if (!isCrowded) return;
+    this.#follower.storeRoom = { least: Number.NEGATIVE_INFINITY, most: 0 };
+    useUpJobReserve(this.#testbed, this.#operator);
+    this.#follower.onFaultEnded();
+  }
+
   #setCapacity(bytes: number): void {
     const follower = this.#follower;
+    if (this.#isCrowded && bytes !== fullBytes) {
+      this.#testbed.await(this.#operator.delete({ prefix: ballastPrefix }));
+      this.#isCrowded = false;
+    }
     const room = bytes === fullBytes ? { least: 0, most: 0 } : unlimited;
     this.#capacityBytes = bytes;
-    this.#testbed.setCapacity(bytes);
+    this.#testbed.setCapacity(bytes, this.#isCrowded ? surchargeBytes : undefined);
     follower.storeRoom = spanning(follower.storeRoom, room);
     this.#state.room = follower.measureRoom();
     follower.onFaultEnded();
@@ -620,6 +647,8 @@ class Player {
       others.length <= 6 &&
       others.every((key) => /\/:(clock|signal|waiting_wake|totals|crashes|limits)$/.test(key));
     demand(isEmptyQueue, "leftovers", `the store has the keys ${show(others)}`);
+    const hasCrashes = others.some((key) => key.endsWith("/:crashes"));
+    demand(!hasCrashes || this.#mayHaveCrashes, "results", "a crash is counted without a death");
     const processes = [...this.#crew.processes.values()];
     const workers = processes.flatMap(({ worker }) => worker ?? []);
     const boats = [this.#boat, ...processes.map(({ boat }) => boat)];

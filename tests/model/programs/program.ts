@@ -24,7 +24,12 @@ export type Fault =
   | { readonly kind: "lateReply" | "replyAfterRestart"; readonly call: Call }
   /** Sets a clock error of `ms` from now on, either on all machines or on one of three nodes. */
   | { readonly kind: "wrongClocks" | "oneWrongClock"; readonly ms: number }
-  | { readonly kind: "backup" | "fillStore" | "freeStore" | "manyRateNames" }
+  | { readonly kind: "backup" | "freeStore" | "manyRateNames" }
+  /**
+   * If `isCrowded` is true, the store also has a surcharge, its index exceeds the free part, and
+   * other queues have used up the jobs' part of the reserve.
+   */
+  | { readonly kind: "fillStore"; readonly isCrowded?: true }
   /**
    * Restores the backup into a new installation if `isNew` is true, and otherwise over the existing
    * store.

@@ -8,6 +8,7 @@ import { Destination, type DestinationOptions } from "../../../src/backup/destin
 import { restoreBackup } from "../../../src/backup/restore/restore.ts";
 import type { BackupTarget } from "../../../src/backup/target.ts";
 import type { Clock } from "../../../src/base/clock.ts";
+import { featureLevel } from "../../../src/base/ids.ts";
 import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import type { Boat } from "../../../src/index.ts";
@@ -108,7 +109,7 @@ export class Testbed {
   readonly machines: Machine[] = [];
   readonly servers: readonly SimServer[];
 
-  constructor({ seed, nodes, syncMs }: Setup) {
+  constructor({ seed, nodes, syncMs }: Setup, level?: number) {
     const timing = { ...defaultRaftTiming, heartbeatMs };
     this.cluster = new SimCluster({
       seed,
@@ -117,6 +118,8 @@ export class Testbed {
     });
     this.cluster.network.deliveryModel = randomDelays(this.cluster.random, { min: 1, max: 3 });
     this.servers = [...this.cluster.servers.values()];
+    if (level !== undefined)
+      for (const server of this.servers) server.changeRelease(featureLevel(level));
     this.cluster.start();
   }
 
@@ -203,9 +206,10 @@ export class Testbed {
     machine.resume();
   }
 
-  setCapacity(bytes: number): void {
+  setCapacity(bytes: number, surchargeBytes?: number): void {
+    const capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 32 << 20 };
     for (const server of this.servers)
-      server.capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 32 << 20 };
+      server.capacity = surchargeBytes === undefined ? capacity : { ...capacity, surchargeBytes };
   }
 
   backUp(): BackupTarget {
