@@ -8,14 +8,32 @@ import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 import { type Ffi, loadFfi } from "./bun-modules.ts";
 import { linuxExec } from "./libc.ts";
 
-/**
- * The JIT thresholds, as environment variables. JavaScriptCore's defaults are 500, 1000 and 64000.
- */
-export const jitEnvironment: Readonly<Record<string, string>> = {
+type Variables = Readonly<Record<string, string>>;
+
+/** The JIT thresholds. JavaScriptCore's defaults are 500, 1000 and 64000. */
+const thresholds: Variables = {
   BUN_JSC_thresholdForJITAfterWarmUp: "100",
   BUN_JSC_thresholdForOptimizeAfterWarmUp: "250",
   BUN_JSC_thresholdForFTLOptimizeAfterWarmUp: "400000",
 };
+
+/**
+ * With one core or less, the compiler takes its time from the requests, and uses about 40 % of a new
+ * node's CPU time. A second compiler thread only adds overhead there, and an earlier middle tier
+ * shortens the warm-up. Less inlining would also shorten it, but would slow down the warm node.
+ */
+const singleCoreOptions: Variables = {
+  BUN_JSC_minNumberOfWorklistThreads: "1",
+  BUN_JSC_maxNumberOfWorklistThreads: "1",
+  BUN_JSC_thresholdForOptimizeAfterWarmUp: "100",
+};
+
+/** Returns the JIT options for a process with this many cores, as environment variables. */
+export const jitEnvironmentFor = (cores: number | undefined): Variables =>
+  cores === 1 ? { ...thresholds, ...singleCoreOptions } : thresholds;
+
+/** The JIT options for this process. Bun's count of cores respects a container's CPU limit. */
+export const jitEnvironment = jitEnvironmentFor(globalThis.navigator?.hardwareConcurrency);
 
 /** The `fcntl` command F_SETFD. */
 const setDescriptorFlags = 2;

@@ -5,7 +5,7 @@
 import { beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
+import { jitEnvironment, jitEnvironmentFor } from "../../src/platform/jit-tiers.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
 import { freePorts } from "../harness/ports.ts";
 import {
@@ -74,9 +74,25 @@ test.skipIf(isSkipped)("nodes started by `cluster up` run with the JIT options",
   }
 });
 
-test("this version of Bun recognizes every JIT option", () => {
-  const env = { ...jitEnvironment, BUN_JSC_dumpOptions: "2" };
+test.skipIf(isSkipped)("a node with a single core gets the options for a single core", async () => {
+  const address = `127.0.0.1:${basePort + 6}`;
+  const [, core] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync("/proc/self/status", "utf8"));
+  const flags = [`--listen=${address}`, `--peers=1=${address}`, `--data=${temporaryFolder()}`];
+  await using node = Bun.spawn(["taskset", "-c", core, executable, "node", "--id=1", ...flags], {
+    env: { PATH: process.env["PATH"] },
+    stderr: "ignore",
+  });
+  await eventually("the node has re-executed itself", () =>
+    Object.keys(jitOptionsOf(node.pid)).length > 0 ? true : null,
+  );
+  expect(jitOptionsOf(node.pid)).toEqual(jitEnvironmentFor(1));
+  expect(jitEnvironmentFor(2)).not.toEqual(jitEnvironmentFor(1));
+});
+
+test.each([1, 2])("this version of Bun recognizes every JIT option for %d cores", (cores) => {
+  const options = jitEnvironmentFor(cores);
+  const env = { ...options, BUN_JSC_dumpOptions: "2" };
   const { stderr } = Bun.spawnSync([process.execPath, "-e", "1"], { env });
-  for (const [name, value] of Object.entries(jitEnvironment))
+  for (const [name, value] of Object.entries(options))
     expect(`${stderr}`).toContain(` ${name.slice("BUN_JSC_".length)}=${value}`);
 });
