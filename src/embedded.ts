@@ -152,6 +152,7 @@ async function prepareBackup(
     folder,
     location: resolveLocation(location),
     keepMs: backupKeepMs,
+    memoryBytes: options.memoryBytes,
     restoresIfEmpty: restoreIfEmpty,
     signal,
     log,

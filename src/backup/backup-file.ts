@@ -44,6 +44,7 @@ import { concat, emptyBytes, fromBinaryString, toBinaryString } from "../base/by
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, isUint48, noStore, type Revision, type StoreId } from "../base/ids.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
+import { applicationGarbage } from "../platform/application-garbage.ts";
 import {
   computeChecksum,
   frameBytes,
@@ -201,6 +202,7 @@ export function* encodeBackupFile(
     writeU48(times, 0, notBeforeMs);
     writeU48(times, 6, notAfterMs);
     yield encodeBlock(blockKinds.page, times, bytes);
+    applicationGarbage.onWork(bytes.length);
   }
   for (let at = 0; at < access.length; at += partBytesMax)
     yield encodeBlock(blockKinds.part, emptyBytes, access.subarray(at, at + partBytesMax));
@@ -254,6 +256,7 @@ export async function* decodeBackupFile(
         if (block.kind === "header" && block.name !== (file.name ?? block.name))
           throw damaged(`the header belongs to ${block.name}`);
         yield block;
+        applicationGarbage.onWork(length, block.kind === "page" ? block.items.length : 0);
       }
       offset += length;
       data = data.subarray(length);

@@ -121,7 +121,7 @@ export class Backup {
   /** Backs up all writes that the target does not have yet, then returns. */
   async catchUp(): Promise<void> {
     const target = this.#target;
-    const backup = await this.#open(target);
+    using backup = await this.#open(target);
     const current = await this.#context.source.currentRevision();
     await backup.saveAccess(target);
     do {
@@ -154,7 +154,7 @@ export class Backup {
    */
   async follow(): Promise<void> {
     for (let hasFollowed = false; ; hasFollowed = true) {
-      const backup = await this.#start(hasFollowed);
+      using backup = await this.#start(hasFollowed);
       this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
       const end = await this.#runLoops(backup);
       // Another process has begun to encrypt the backup, so write no more unencrypted files.

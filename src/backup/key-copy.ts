@@ -13,12 +13,14 @@ import { noRevision, type Revision } from "../base/ids.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
 import { pluralize } from "../base/plural.ts";
 import { formatInterval } from "../client/denial.ts";
+import { applicationGarbage } from "../platform/application-garbage.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
 import { keyVersion } from "../store/operations/encoding.ts";
 import { keyInterval } from "../store/operations/rights.ts";
+import { LeaseTtls } from "./lease-ttls.ts";
 import { Spool } from "./spool.ts";
 
-const pageLimits = { bytesMax: 1 << 20, keysMax: 4096 } as const;
+const pageLimits = { bytesMax: 256 << 10, keysMax: 1024 } as const;
 const lengthBytes = 4;
 
 /** The fallback TTL for a lease that ended before its real TTL could be read. */
@@ -62,7 +64,7 @@ export class UnknownTtls {
 
 export class KeyCopy implements Disposable {
   revision: Revision = noRevision;
-  readonly ttls = new Map<LeaseId, number>();
+  readonly ttls = new LeaseTtls();
   readonly #spool = new Spool();
   readonly #length = new Uint8Array(lengthBytes);
   #run = { lastKey: "", end: 0 };
@@ -116,7 +118,9 @@ export class KeyCopy implements Disposable {
       bytes += version.key.length + version.value.length;
       if (bytes < pageLimits.bytesMax && page.length < pageLimits.keysMax) continue;
       yield page;
+      const keys = page.length;
       page = [];
+      applicationGarbage.onWork(bytes, keys);
       bytes = 0;
     }
     if (page.length > 0) yield page;

@@ -16,6 +16,7 @@ import type { Client } from "../connection/client.ts";
 import { orNoNamedKeys } from "../connection/older-levels.ts";
 import { readPages } from "../connection/pages.ts";
 import { Patience } from "../connection/patience.ts";
+import { applicationGarbage } from "../platform/application-garbage.ts";
 import {
   type BackupAnswer,
   type BackupQuery,
@@ -37,9 +38,10 @@ import {
   storeLimits,
 } from "../store/operations/command.ts";
 import type { StoreIdentity } from "../store/operations/identity.ts";
-import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
+import { changePageSchema } from "../store/operations/watch-messages.ts";
 import { type SectionVisitor, visitSections } from "../store/snapshot-sections.ts";
 import { KeyCopy } from "./key-copy.ts";
+import type { LeaseTtls } from "./lease-ttls.ts";
 import { knowsEndedLeases, orNoIdentity, orNoTime, servesBackups } from "./older-levels.ts";
 import { TemporaryFileError } from "./spool.ts";
 
@@ -201,6 +203,7 @@ export class BackupSource {
       const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
       const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
       yield page.items;
+      applicationGarbage.onWork(0, page.items.length);
       after = page.items.at(-1)?.lease ?? after;
       hasMore = page.hasMore;
     }
@@ -211,7 +214,7 @@ export class BackupSource {
    * Does nothing if the caller uses a named key, because named keys are not permitted to make this
    * request.
    */
-  async #addEndedTtls(leases: readonly LeaseId[], ttls: Map<LeaseId, number>): Promise<void> {
+  async #addEndedTtls(leases: readonly LeaseId[], ttls: LeaseTtls): Promise<void> {
     const unknown = () => leases.filter((lease) => !ttls.has(lease)).slice(0, ttlQueryLeasesMax);
     if (unknown().length === 0) return;
     if (this.#serving.length === 0) this.#serving = await this.servingNodes();
@@ -230,7 +233,7 @@ export class BackupSource {
    */
   async *#list(
     first: ListOperation,
-    ttls: Map<LeaseId, number>,
+    ttls: LeaseTtls,
   ): AsyncGenerator<{ readonly revision: Revision; readonly items: readonly KeyVersion[] }> {
     const read = async (operation: ListOperation) => {
       const page = await this.read(operation, "listed");
@@ -265,7 +268,9 @@ export class BackupSource {
       for await (const { revision, items } of this.#list(first, copy.ttls)) {
         listed = revision;
         copy.revision = revision;
+        const bytesBefore = copy.bytes;
         for (const item of items) copy.add(item);
+        applicationGarbage.onWork(copy.bytes - bytesBefore, items.length);
         lacksTtl ||= items.some(
           ({ lease, expiresAt }) =>
             lease !== noLease && expiresAt === undefined && !copy.ttls.has(lease),
@@ -370,6 +375,7 @@ export class BackupSource {
       for (const part of decoder.push(answer.bytes))
         if (part.kind === "section" && !visit(part.block)) throw new FetchFailed();
       if (decoder.problem !== null) throw new FetchFailed();
+      applicationGarbage.onWork(backupChunkBytes);
       this.#options.onProgress?.({ kind: "fetching", bytes: decoder.offset, totalBytes });
     }
     if (!decoder.isComplete) throw new FetchFailed();
@@ -395,19 +401,20 @@ export class BackupSource {
    * Fetches the changes starting at revision `from`. Returns the changes as encoded pages, together
    * with the last revision in those pages. That revision may be less than the requested `to`. A
    * revision with many changes can span several pages. Returns null if the changes have been
-   * compacted.
+   * compacted. Each page is passed through `keep` as soon as it arrives.
    */
-  async changes(revisions: {
-    readonly from: Revision;
-    readonly to: Revision;
-  }): Promise<{ readonly to: Revision; readonly pages: readonly Uint8Array[] } | null> {
-    const pages: Uint8Array[] = [];
+  async changes<Page = Uint8Array>(
+    revisions: { readonly from: Revision; readonly to: Revision },
+    keep = (bytes: Uint8Array): Page => bytes as Page,
+  ): Promise<{ readonly to: Revision; readonly pages: readonly Page[] } | null> {
+    const pages: Page[] = [];
     for (let skip = 0; ; ) {
       const read = await this.#changePage({ ...revisions, skip });
       if (read === null) return null;
-      pages.push(read.bytes);
-      if (read.page.to >= revisions.from) return { to: read.page.to, pages };
-      skip += read.page.items.length;
+      pages.push(keep(read.bytes));
+      applicationGarbage.onWork(read.length, read.changes);
+      if (read.to >= revisions.from) return { to: read.to, pages };
+      skip += read.changes;
     }
   }
 
@@ -415,7 +422,7 @@ export class BackupSource {
     readonly from: Revision;
     readonly to: Revision;
     readonly skip: number;
-  }): Promise<{ readonly page: ChangePage; readonly bytes: Uint8Array } | null> {
+  }): Promise<FetchedPage | null> {
     for (const isRetry of [false, true]) {
       if (isRetry) this.#serving = await this.servingNodes();
       for (const node of this.#serving) {
@@ -424,10 +431,10 @@ export class BackupSource {
         this.throwIfAborted();
         if (answer?.kind === "gone") return null;
         if (answer?.kind !== "data") continue;
-        const page = changePageSchema.decode(answer.bytes);
+        const page = describePage(answer.bytes);
         if (page === null) continue;
         this.#serving = [node, ...this.#serving.filter((other) => other !== node)];
-        return { page, bytes: answer.bytes };
+        return page;
       }
     }
     throw new OperatorError({
@@ -511,6 +518,19 @@ export class BackupSource {
     if (denial !== null && isForData) throw deniedError(explainDenial(denial));
     return result.kind === "node-response" ? result.response : null;
   }
+}
+
+type FetchedPage = {
+  readonly bytes: Uint8Array;
+  readonly length: number;
+  readonly to: Revision;
+  readonly changes: number;
+};
+
+/** Returns null if the page is malformed. The decoded changes are not kept. */
+function describePage(bytes: Uint8Array): FetchedPage | null {
+  const page = changePageSchema.decode(bytes);
+  return page && { bytes, length: bytes.length, to: page.to, changes: page.items.length };
 }
 
 type AskedNodes = readonly Promise<Node | null>[];

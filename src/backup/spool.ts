@@ -6,16 +6,18 @@ import { randomUUID } from "node:crypto";
 import { closeSync, existsSync, openSync, unlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { emptyBytes } from "../base/bytes.ts";
+import { emptyBytes, freeBytes } from "../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { readFully } from "../platform/file-io.ts";
 
 /** Size of the in-memory buffer. A spool that stays within this size never creates a file. */
 export const spoolBufferBytes = 4 << 20;
+/** Once a spool has a file, its buffer only collects small appends, and shrinks to this size. */
+const writeBufferBytes = 256 << 10;
 const chunkBytes = 1 << 20;
 
 export class Spool implements Disposable {
-  readonly #buffer: Uint8Array;
+  #buffer: Uint8Array;
   #buffered = 0;
   #descriptor: number | null = null;
   #fileBytes = 0;
@@ -36,6 +38,10 @@ export class Spool implements Disposable {
     if (this.#buffered + bytes.length > this.#buffer.length) {
       this.#write(this.#buffer.subarray(0, this.#buffered));
       this.#buffered = 0;
+      if (this.#buffer.length > writeBufferBytes) {
+        freeBytes(this.#buffer);
+        this.#buffer = new Uint8Array(writeBufferBytes);
+      }
     }
     if (bytes.length > this.#buffer.length) return this.#write(bytes);
     this.#buffer.set(bytes, this.#buffered);
@@ -64,12 +70,19 @@ export class Spool implements Disposable {
       if (offset < loaded.from || offset + length > loaded.to) {
         const wanted = Math.max(length, aheadBytes);
         if (memory.length < wanted) memory = new Uint8Array(wanted);
-        const target = memory.subarray(0, wanted);
-        const count = withFileErrors(() => readFully(this.#descriptor!, target, offset));
+        const count = this.readFromFile(memory.subarray(0, wanted), offset);
         loaded = { from: offset, to: offset + count };
       }
       return memory.subarray(offset - loaded.from, offset - loaded.from + length);
     };
+  }
+
+  /**
+   * Fills `target` with the bytes at `offset`, and returns their count. It does not read bytes that
+   * are still in the buffer.
+   */
+  readFromFile(target: Uint8Array, offset: number): number {
+    return withFileErrors(() => readFully(this.#descriptor!, target, offset));
   }
 
   [Symbol.dispose](): void {

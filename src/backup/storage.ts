@@ -41,7 +41,7 @@ export async function* joinChunks(chunks: Chunks, bytesMin: number): AsyncGenera
     parts.push(chunk);
     length += chunk.length;
     if (length < bytesMin) continue;
-    yield concat(parts);
+    yield parts.length === 1 ? chunk : concat(parts);
     parts = [];
     length = 0;
   }

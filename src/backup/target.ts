@@ -26,6 +26,7 @@ import { missingKeyError } from "./encryption/errors.ts";
 import type { BackupKey } from "./encryption/key-file.ts";
 import { loneMarkName, loneMarkText, parseLoneMarkName } from "./lone-marks.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
+import type { S3Limits } from "./s3/requests.ts";
 import {
   type Attempts,
   type Chunks,
@@ -288,14 +289,16 @@ export async function chooseStore(
  * Creates the storage backend for a location. A folder path is made absolute, so that changing the
  * working directory does not affect it.
  */
-const storageAt = (location: string): Storage =>
+export const storageAt = (location: string, limits?: Partial<S3Limits>): Storage =>
   location.startsWith("s3://")
-    ? new BucketStorage(location, process.env)
+    ? new BucketStorage(location, process.env, limits)
     : folderStorage(resolve(location));
 
 // Folder storage
 
-const readBytes = 2 << 20;
+const readBytes = 512 << 10;
+/** Smaller blocks are joined, so that a file of many small pages needs few system calls. */
+const writeBytesMin = 256 << 10;
 const temporarySuffix = /\.[0-9a-f-]{36}\.part$/;
 
 export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array> {
@@ -345,7 +348,7 @@ export const folderStorage = (folder: string): Storage => ({
     try {
       await using file = await open(temporary, "wx", 0o600);
       inheritOwner(temporary);
-      for await (const part of joinChunks(blocks, readBytes)) await file.appendFile(part);
+      for await (const part of joinChunks(blocks, writeBytesMin)) await file.appendFile(part);
       await file.sync();
       await rename(temporary, join(folder, name));
     } catch (error) {

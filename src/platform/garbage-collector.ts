@@ -3,11 +3,10 @@
  * runtime lets the heap grow to twice its live size before collecting. That policy would double the
  * memory used by a large store. The runtime also never collects while the process is idle.
  */
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { isMainThread } from "node:worker_threads";
 import { must } from "../base/assert.ts";
 import { loadJsc } from "./bun-modules.ts";
+import { createNodeCollector } from "./node-collector.ts";
 
 export const garbageLimits = {
   /**
@@ -295,18 +294,9 @@ function collectOnBun(): number {
   return must(loadJsc(), "the runtime is Bun").heapSize();
 }
 
-/**
- * Returns a function that collects this thread's heap on Node.js. V8 exposes `gc` only in contexts
- * that are created while `--expose-gc` is set.
- */
 function collectorOnNode(): Heap["collect"] {
-  let collect = (globalThis as { gc?: () => void }).gc;
+  const collect = createNodeCollector();
   return () => {
-    if (collect === undefined) {
-      setFlagsFromString("--expose-gc");
-      collect = runInNewContext("globalThis.gc ?? (() => {})") as () => void;
-      setFlagsFromString("--no-expose-gc");
-    }
     collect();
     return 0;
   };

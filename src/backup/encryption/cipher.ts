@@ -23,7 +23,7 @@ const sliceBytes = 128 << 10;
 /** The library buffers the whole header, so a file without a header must not be read to its end. */
 const headerBytesMax = 1 << 20;
 /** Decrypted bytes are joined to this size, so that the decoder rarely has to copy a block twice. */
-const joinedBytes = 1 << 20;
+const joinedBytes = 512 << 10;
 
 export async function* encrypt(key: BackupKey, chunks: Chunks): AsyncGenerator<Uint8Array> {
   const { Encrypter, Stanza } = key.age;

@@ -4,6 +4,7 @@ import { errorCode } from "../../base/error.ts";
 import type { Attempts, Chunks, Storage, StoredFile } from "../storage.ts";
 import { findBucket } from "./bucket.ts";
 import { Credentials } from "./credentials.ts";
+import { freeWholeBuffer, GrowingBuffer } from "./growing-buffer.ts";
 import {
   BucketRequests,
   elementIn,
@@ -19,6 +20,9 @@ import type { Variables } from "./settings.ts";
  * lifecycle rule.
  */
 const abortMs = 2000;
+
+/** A range is passed on in copies of this size, so that its large buffer can be freed at once. */
+const sliceBytes = 512 << 10;
 
 const ignore = (): void => undefined;
 
@@ -66,19 +70,30 @@ export class BucketStorage implements Storage {
     for (let at = 0; at < bytes; at += partBytes) {
       const end = Math.min(bytes, at + partBytes);
       const headers = { range: `bytes=${at}-${end - 1}` };
-      yield await this.#requests.send({ method: "GET", name, headers }, attempts, (response) => {
+      const request = { method: "GET", name, headers } as const;
+      const range = await this.#requests.send(request, attempts, (response) => {
         // A server may ignore the Range header and send the whole object.
         const part = response.status === 206 ? response.body : response.body.subarray(at, end);
         if (part.length === end - at) return part;
         throw new Error(`the response has ${part.length} of ${end - at} bytes`);
       });
+      try {
+        for (let from = 0; from < range.length; from += sliceBytes)
+          yield Buffer.from(range.subarray(from, from + sliceBytes));
+      } finally {
+        freeWholeBuffer(range);
+      }
     }
   }
 
   async write(name: string, blocks: Chunks, attempts: Attempts): Promise<void> {
-    const parts = equalParts(blocks, this.#limits.partBytes);
+    const { partBytes } = this.#limits;
+    const buffer = new GrowingBuffer(partBytes);
+    const parts = equalParts(blocks, partBytes, buffer);
     // Close the source of the blocks even if the upload fails halfway.
     await this.#upload(name, parts, attempts).finally(() => parts.return(undefined));
+    // After a failure, a socket may still be reading the buffer, so it is not freed in that case.
+    freeWholeBuffer(buffer.bytes);
   }
 
   async #upload(
@@ -145,27 +160,25 @@ export class BucketStorage implements Storage {
 
 /**
  * Regroups the blocks into parts of exactly `partBytes`, except for the last part. Some servers
- * require equal part sizes.
+ * require equal part sizes. All parts share the buffer `part`, so a part is valid only until the next one
+ * is requested.
  */
 async function* equalParts(
   blocks: Chunks,
   partBytes: number,
+  part: GrowingBuffer,
 ): AsyncGenerator<Uint8Array, undefined> {
-  let pieces: Uint8Array[] = [];
-  let length: number = 0;
   for await (const block of blocks) {
     for (let at = 0; at < block.length; ) {
-      const piece = block.subarray(at, at + partBytes - length);
-      pieces.push(piece);
-      at = at + piece.length;
-      length = length + piece.length;
-      if (length < partBytes) break;
-      yield Buffer.concat(pieces);
-      pieces = [];
-      length = 0;
+      const piece = block.subarray(at, at + partBytes - part.length);
+      part.append(piece);
+      at += piece.length;
+      if (part.length < partBytes) break;
+      yield part.bytes;
+      part.length = 0;
     }
   }
-  if (length > 0) yield Buffer.concat(pieces);
+  if (part.length > 0) yield part.bytes;
 }
 
 /**

@@ -10,6 +10,7 @@ import { emptyBytes } from "../../base/bytes.ts";
 import { type Attempts, RefusedError } from "../storage.ts";
 import { type Bucket, encodeComponent } from "./bucket.ts";
 import type { Credentials, Keys } from "./credentials.ts";
+import { GrowingBuffer } from "./growing-buffer.ts";
 
 export const s3Limits = {
   partBytes: 8 << 20,
@@ -28,6 +29,15 @@ export const s3Limits = {
    */
   uploadBytesPerSecond: 512 << 10,
   silencesMax: 4,
+  /**
+   * A body of at least this size is passed to `fetch` as a stream. On Node.js, `fetch` makes three
+   * copies of a byte array, and keeps them beyond the request. Other runtimes may drop the
+   * `Content-Length` of a stream, which S3 requires.
+   */
+  streamedBytesMin:
+    process.versions.bun === undefined && process.versions["deno"] === undefined
+      ? 1 << 20
+      : Number.POSITIVE_INFINITY,
 } as const;
 
 export type S3Limits = Record<keyof typeof s3Limits, number>;
@@ -74,6 +84,20 @@ const wantsHostedBucket = ({ name }: S3Request, { code, message }: RefusedError)
 const mayWantOtherRegion = ({ code, message }: RefusedError): boolean =>
   /region|AuthorizationHeaderMalformed|SignatureDoesNotMatch/i.test(`${code} ${message}`);
 
+type Attempt = Pick<Attempts, "signal"> & {
+  /** The number of earlier attempts that timed out. */
+  readonly silences: number;
+  readonly isStreamed: boolean;
+};
+
+const streamOf = (bytes: Uint8Array): ReadableStream<Uint8Array> =>
+  new ReadableStream({
+    start(controller) {
+      controller.enqueue(bytes);
+      controller.close();
+    },
+  });
+
 class SilenceError extends Error {}
 
 export class BucketRequests {
@@ -105,22 +129,25 @@ export class BucketRequests {
     { signal, onRetry }: Attempts,
     accept: (response: S3Response) => T,
   ): Promise<T> {
-    const { attemptsMax, silencesMax, backoffMs, backoffMsMax } = this.#limits;
+    const { attemptsMax, silencesMax, backoffMs, backoffMsMax, streamedBytesMin } = this.#limits;
     let silences = 0;
     let hasNewKeys = false;
     for (let attempt = 1; ; attempt++) {
       let keys: Keys | null = null;
       const url = this.#url;
       const region = this.#region;
+      // Retries never use a stream, in case the application has wrapped `fetch` and cannot send one.
+      const isStreamed = attempt === 1 && (request.body?.length ?? 0) >= streamedBytesMin;
       try {
         signal?.throwIfAborted();
         keys = await this.#credentials.get(signal);
-        const response = await this.#exchange(request, keys, { signal, silences });
+        const response = await this.#exchange(request, keys, { signal, silences, isStreamed });
         if (response.status >= 300) throw errorIn(response);
         return accept(response);
       } catch (error) {
         signal?.throwIfAborted();
         if (error instanceof RefusedError) {
+          if (isStreamed) continue;
           const { hostedUrl, otherRegion = region } = this.bucket;
           if (hostedUrl !== null && url !== hostedUrl && wantsHostedBucket(request, error)) {
             this.#url = hostedUrl;
@@ -149,7 +176,7 @@ export class BucketRequests {
   async #exchange(
     request: S3Request,
     keys: Keys,
-    { signal, silences }: Pick<Attempts, "signal"> & { readonly silences: number },
+    { signal, silences, isStreamed }: Attempt,
   ): Promise<S3Response> {
     const { method, body } = request;
     const url = this.#urlOf(request);
@@ -170,13 +197,15 @@ export class BucketRequests {
       // Redirects are not followed, because they would need a new signature and would leak the
       // session token to another host.
       const options = { method, headers, redirect: "manual", signal: ending.signal } as const;
-      const response = await fetch(url, { ...options, body: body ?? null });
-      const chunks: Uint8Array[] = [];
+      const stream = isStreamed && body ? { body: streamOf(body), duplex: "half" as const } : null;
+      if (stream !== null) headers.set("content-length", `${body?.length}`);
+      const response = await fetch(url, { ...options, body: body ?? null, ...stream });
+      const received = new GrowingBuffer(this.#limits.partBytes);
       for await (const chunk of response.body ?? []) {
         allow(silenceMs);
-        chunks.push(chunk);
+        received.append(chunk);
       }
-      return { status: response.status, headers: response.headers, body: Buffer.concat(chunks) };
+      return { status: response.status, headers: response.headers, body: received.bytes };
     } catch (error) {
       // Node.js reports only "fetch failed" and puts the real error in `cause`.
       throw ending.signal.reason ?? (error as Error).cause ?? error;

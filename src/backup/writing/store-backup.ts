@@ -38,6 +38,7 @@ import { type BackupTarget, TargetError } from "../target.ts";
 import type { BackupEvent } from "./events.ts";
 import { KnownFiles } from "./known-files.ts";
 import { type Candidate, checkContinues, findOwnFiles, OlderStoreError } from "./ownership.ts";
+import { type HeldPage, PageBuffer } from "./page-buffer.ts";
 
 export const backupLimits = {
   /**
@@ -99,6 +100,8 @@ export type BackupContext = {
   readonly unixMs: () => number;
 };
 
+type Revisions = { readonly from: Revision; readonly to: Revision };
+
 /**
  * The changes of one or more complete revisions, waiting to be written. A large revision is split
  * into several parts.
@@ -106,7 +109,7 @@ export type BackupContext = {
 type QueuedPage = PageTimes & {
   readonly from: Revision;
   readonly to: Revision;
-  readonly parts: readonly Uint8Array[];
+  readonly parts: readonly HeldPage[];
 };
 
 /**
@@ -138,7 +141,7 @@ export class RestoreMarkError extends OperatorError {
   }
 }
 
-export class StoreBackup {
+export class StoreBackup implements Disposable {
   readonly #context: BackupContext;
   readonly #store: Pick<Candidate, "identity" | "cluster">;
   readonly #files: KnownFiles;
@@ -169,6 +172,8 @@ export class StoreBackup {
   #savedAccess: { readonly name: string; readonly access: SavedAccess } | null = null;
   /** The other stores on the target, as of the last listing. */
   #others: readonly Catalog[] = [];
+  /** Holds the contents of `#queue` and `#parts`. */
+  readonly #buffer = new PageBuffer();
   #queue: QueuedPage[] = [];
   /**
    * Tracks the small files of changes that have been written since the last merge. `pages` holds
@@ -253,6 +258,11 @@ export class StoreBackup {
     this.#others = catalogs;
   }
 
+  /** Discards the changes that have not been written. No step may run afterwards. */
+  [Symbol.dispose](): void {
+    this.#buffer[Symbol.dispose]();
+  }
+
   get catalog(): Catalog {
     return this.#files.catalog;
   }
@@ -325,7 +335,7 @@ export class StoreBackup {
   // Changes
 
   async fetch(target: BackupTarget): Promise<void> {
-    const { source, report, limits, unixMs } = this.#context;
+    const { source, limits, unixMs } = this.#context;
     if (this.queuedBytes >= limits.queueBytesMax) return;
     await this.#confirmStore();
     const askedAtMs = unixMs();
@@ -338,17 +348,33 @@ export class StoreBackup {
     await this.#confirmUnnamed(target);
     while (this.#fetched < current) {
       if (this.queuedBytes >= limits.queueBytesMax) return;
-      const from = nextRevision(this.#fetched);
-      // Revisions written during a restore are not valid restore points, so they are skipped.
-      const pages = this.#wasMarked ? [] : await this.#readPages({ from, to: current }, times);
-      await this.#confirmStore();
-      await this.#confirmUnnamed(target, { hasGap: pages.length === 0 });
-      if (pages.length === 0 && !this.#wasMarked) report({ kind: "gap", from, to: current });
-      this.#queue.push(...pages);
-      this.#fetched = pages.at(-1)?.to ?? current;
+      await this.#fetchFile(target, { from: nextRevision(this.#fetched), to: current }, times);
     }
     this.#wasMarked = false;
     this.#fetchedAtMs = askedAtMs;
+  }
+
+  /** Adds about one file of changes to the queue, or skips the revisions if they are compacted. */
+  async #fetchFile(target: BackupTarget, revisions: Revisions, times: PageTimes): Promise<void> {
+    const unqueued = new Set<HeldPage>();
+    const hold = (bytes: Uint8Array): HeldPage => {
+      const part = this.#buffer.hold(bytes);
+      unqueued.add(part);
+      return part;
+    };
+    try {
+      // Revisions written during a restore are not valid restore points, so they are skipped.
+      const pages = this.#wasMarked ? [] : await this.#readPages(revisions, times, hold);
+      await this.#confirmStore();
+      await this.#confirmUnnamed(target, { hasGap: pages.length === 0 });
+      if (pages.length === 0 && !this.#wasMarked)
+        this.#context.report({ kind: "gap", ...revisions });
+      this.#queue.push(...pages);
+      this.#fetched = pages.at(-1)?.to ?? revisions.to;
+      for (const part of partsOf(pages)) unqueued.delete(part);
+    } finally {
+      for (const part of unqueued) part.release();
+    }
   }
 
   /**
@@ -356,13 +382,14 @@ export class StoreBackup {
    * array if the revisions have been compacted.
    */
   async #readPages(
-    revisions: { readonly from: Revision; readonly to: Revision },
+    revisions: Revisions,
     times: PageTimes,
+    hold: (bytes: Uint8Array) => HeldPage,
   ): Promise<readonly QueuedPage[]> {
     const { source, limits } = this.#context;
     const pages: QueuedPage[] = [];
     for (let { from } = revisions; from <= revisions.to && sizeOf(pages) < limits.fileBytes; ) {
-      const changes = await source.changes({ ...revisions, from });
+      const changes = await source.changes({ ...revisions, from }, hold);
       if (changes === null) break;
       pages.push({ ...times, from, to: changes.to, parts: changes.pages });
       from = nextRevision(changes.to);
@@ -384,13 +411,14 @@ export class StoreBackup {
       const merges = parts.files >= partsMax || sizeOf(joined) >= fileBytes;
       const pages = merges ? joined : added;
       const { to, notAfterMs: timeMs } = must(pages.at(-1), "a file has a page");
-      const encoded = pages.flatMap((page) => page.parts.map((bytes) => ({ ...page, bytes })));
       const id = { kind: "changes", from: pages[0]!.from, to, timeMs } as const;
       const previous = merges ? parts.previous : this.#stored;
-      const written = await this.#write(target, { ...id, previous }, encoded);
+      const written = await this.#write(target, { ...id, previous }, contentsOf(pages));
       this.#files.onWritten(written);
       this.#queue = this.#queue.slice(added.length);
       this.#stored = to;
+      const unneeded = [...(continues ? [] : this.#parts.pages), ...(merges ? joined : [])];
+      for (const part of partsOf(unneeded)) part.release();
       this.#parts = { ...parts, pages: merges ? [] : joined, files: parts.files + 1 };
     }
   }
@@ -609,8 +637,16 @@ export class StoreBackup {
 const without = ({ files, access }: Catalog, removed: ReadonlySet<BackupFile>): Catalog =>
   new Catalog([...files, ...access].filter((file) => !removed.has(file)));
 
+const partsOf = (pages: readonly QueuedPage[]): readonly HeldPage[] =>
+  pages.flatMap(({ parts }) => parts);
+
 const sizeOf = (pages: readonly QueuedPage[]): number =>
-  pages.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);
+  partsOf(pages).reduce((sum, { length }) => sum + length, 0);
+
+function* contentsOf(pages: readonly QueuedPage[]): Generator<EncodedPage> {
+  for (const { notBeforeMs, notAfterMs, parts } of pages)
+    for (const part of parts) yield { notBeforeMs, notAfterMs, bytes: part.read() };
+}
 
 /**
  * Returns the pages at the front of the queue that should be written as one file. The file ends at

@@ -14,16 +14,19 @@ import {
   keyFileWarnings,
   readBackupKey,
 } from "../../backup/encryption/key-file.ts";
-import { BackupTarget, TargetError } from "../../backup/target.ts";
+import { BackupTarget, storageAt, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
+import type { BackupLimits } from "../../backup/writing/store-backup.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import { callOnAbort } from "../../library/recipes/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
+import { applicationGarbage } from "../../platform/application-garbage.ts";
 import { deferred } from "../../platform/deferred.ts";
+import { memoryLimitBytes } from "../../platform/resources.ts";
 import { noIdentity } from "../../store/operations/identity.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
@@ -52,10 +55,23 @@ const timing = {
   lastStatusMs: 200,
 } as const;
 
+/**
+ * An upload to S3 is held in memory several times, so an embedded node uses small files of changes
+ * and the smallest parts that S3 accepts. The 10,000 parts of one file then hold 48 GiB, so these
+ * sizes are only used if the store must be smaller than that.
+ */
+const smallUploads = {
+  memoryBytesMax: 32 * 2 ** 30,
+  fileBytes: 2 << 20,
+  partBytes: 5 << 20,
+} as const;
+
 export type BackupSettings = {
   readonly folder: string;
   readonly location: string;
   readonly keepMs: number | null;
+  /** The `memoryBytes` option, if it is set. */
+  readonly memoryBytes?: number | undefined;
   readonly key?: BackupKey | undefined;
   readonly restoresIfEmpty: boolean;
   readonly signal: AbortSignal | undefined;
@@ -113,6 +129,7 @@ export class NodeBackup {
   readonly #node: OwnNode;
   readonly #settings: BackupSettings;
   readonly #target: BackupTarget;
+  readonly #limits: Partial<BackupLimits>;
   readonly #checked: CheckedStores;
   readonly #stopping = new AbortController();
   readonly #abandoning = new AbortController();
@@ -136,7 +153,13 @@ export class NodeBackup {
   private constructor(node: OwnNode, settings: BackupSettings) {
     this.#node = node;
     this.#settings = settings;
-    this.#target = new BackupTarget(settings.location, undefined, { key: settings.key });
+    const { location, key, memoryBytes } = settings;
+    const { memoryBytesMax, fileBytes, partBytes } = smallUploads;
+    const isSmall =
+      location.startsWith("s3://") && (memoryBytes ?? memoryLimitBytes()) <= memoryBytesMax;
+    this.#limits = isSmall ? { fileBytes } : {};
+    const storage = storageAt(location, isSmall ? { partBytes } : {});
+    this.#target = new BackupTarget(location, storage, { key });
     this.#checked = new CheckedStores(settings);
   }
 
@@ -144,6 +167,7 @@ export class NodeBackup {
     let backup: NodeBackup | null = null;
     const abort = (): void => (backup === null ? undefined : backup.#stopping.abort());
     try {
+      applicationGarbage.start();
       const started = new NodeBackup(await OwnNode.connect(node), settings);
       backup = started;
       void node.failed.then((failure) => {
@@ -284,8 +308,9 @@ export class NodeBackup {
       this.#log(isWarning(event) ? "warn" : "info", formatEvent(event));
     };
     const { source } = new Destination("the read of the store", access);
+    const { keepMs } = this.#settings;
     this.#savedEarlier = this.#savedRevision();
-    this.#latest = new Backup({ source, target, keepMs: this.#settings.keepMs, report });
+    this.#latest = new Backup({ source, target, keepMs, report, limits: this.#limits });
     return this.#latest;
   }
 

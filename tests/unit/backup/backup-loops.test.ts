@@ -54,6 +54,7 @@ function create(plan = {}, fields = {}) {
     catalog: { fulls: [1, 2, 3].map((timeMs) => ({ timeMs })) },
     restorable: () => ({ revision: 4, timeMs: time.now() - 30 }),
     neededFiles: () => [],
+    [Symbol.dispose]() {},
     ...fields,
   };
   const results = { writeFull: { isFullDue: false }, store: { queuedBytes: 0 } };

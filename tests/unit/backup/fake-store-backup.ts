@@ -12,8 +12,8 @@ export async function open(limits = {}, id = 7) {
     currentRevision: async () => state.revision,
     clusterId: async () => 3,
     leadMs: async () => 0,
-    changes: async ({ from }) =>
-      from === state.compacted ? null : { to: from, pages: [new Uint8Array(10)] },
+    changes: async ({ from }, keep) =>
+      from === state.compacted ? null : { to: from, pages: [keep(new Uint8Array(10))] },
   };
   const target = {
     prepare() {},

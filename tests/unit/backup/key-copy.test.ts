@@ -12,8 +12,8 @@ const lengths = (lists) => lists.map(({ length }) => length);
 
 test.each([
   [0, 5, []],
-  [4097, 5, [4096, 1]],
-  [4, 512 << 10, [2, 2]],
+  [1025, 5, [1024, 1]],
+  [4, 128 << 10, [2, 2]],
 ])("%d keys of %d bytes each are split into pages of %j keys", (count, bytes, expected) => {
   using copy = new KeyCopy();
   for (let at = 0; at < count; at++) copy.add(version(`${10_000 + at}`, bytes - 5));

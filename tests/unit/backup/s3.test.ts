@@ -112,6 +112,30 @@ test("uploads use checksums and parts of equal size, and a listing includes all 
   expect(parts.map(({ bytes }) => bytes)).toEqual([10, 10, 5, 10, 10]);
 });
 
+test("a file with large parts is read back intact, in chunks that stay valid", async () => {
+  using s3 = startS3();
+  const storage = storageOf(s3.variables, { partBytes: 600_000 });
+  const bytes = new Uint8Array(1_500_000).map((_, at) => at % 251);
+  await storage.write("large", [bytes.subarray(0, 10), bytes.subarray(10)], {});
+  const chunks = await Array.fromAsync(storage.read({ name: "large", bytes: bytes.length }, {}));
+  expect(Buffer.concat(chunks).equals(bytes)).toBe(true);
+});
+
+test.each([
+  ["accepts streams", [], [true, false]],
+  ["refuses a stream", [() => s3Error(411, "MissingContentLength")], [true, false, false]],
+  ["fails once", [() => s3Error(500, "Other")], [true, false, false]],
+])("only the first attempt streams a large body, if the server %s", async (_, faults, expected) => {
+  using s3 = startS3();
+  using sent = spyOn(globalThis, "fetch");
+  s3.faults.put = faults;
+  const storage = storageOf(s3.variables, { streamedBytesMin: 9 });
+  for (const length of [9, 8]) await storage.write(`${length}`, [bytesOf(length)], {});
+  expect(sent.mock.calls.map(([, { body }]) => body instanceof ReadableStream)).toEqual(expected);
+  expect(sent.mock.calls[0][1].headers.get("content-length")).toBe("9");
+  expect([...s3.objects.get(`${prefix}9`)]).toEqual([...bytesOf(9)]);
+});
+
 const kinds: readonly Kind[] = ["list", "get", "put", "start", "part", "complete", "delete"];
 const lostResponse: Fault = (serve) => serve() && s3Error(502, "BadGateway");
 

@@ -53,7 +53,7 @@ async function open(files, { id = 7, keepMs = null, ...limits } = {}) {
     currentRevision: mock(async () => state.revision),
     clusterId: async () => 3,
     leadMs: async () => 2000,
-    changes: mock(async ({ from }) => ({ to: from, pages: [new Uint8Array(10)] })),
+    changes: mock(async ({ from }, keep) => ({ to: from, pages: [keep(new Uint8Array(10))] })),
     read: async () => ({ items: [] }),
     throwIfAborted: () => stopping.signal.throwIfAborted(),
     async copy() {
