@@ -3,14 +3,19 @@
  * store is filled to that quota. Where possible, each node runs in a memory cgroup of that size,
  * and the run fails if a node is killed. This process generates the load. For embedded nodes, the
  * private memory of an idle application is added to the limit, and its resident memory is
- * subtracted from the peak. Linux only.
+ * subtracted from the peak. Embedded nodes also run with an encrypted backup. Linux only.
  */
 import { randomBytes } from "node:crypto";
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { must } from "../../../src/base/assert.ts";
 import { BoatError, connect } from "../../../src/index.ts";
-import { createApplication, findRuntimes, packLibrary } from "../../shared/application.ts";
+import {
+  createApplication,
+  findRuntimes,
+  packLibrary,
+  type Runtime,
+} from "../../shared/application.ts";
 import { temporaryFolder } from "../../shared/cluster.ts";
 import { executable, output, say, stopAtExit } from "../../shared/programs.ts";
 import { number } from "../table.ts";
@@ -24,6 +29,9 @@ const ids = [1, 2, 3] as const;
 const watchCount = 200_000;
 /** Minimum time for which a follower is paused. It is longer than a leader waits for a follower. */
 const pauseMsMin = 3000;
+/** What a backup to a folder adds to `memoryBytes`, according to docs/guides/embedding.md. */
+const folderBackupBytes = 35 * mib;
+const backupFolder = "backup";
 
 /**
  * The fraction of the data that is replaced in one phase. It is more than the history holds. Half
@@ -36,6 +44,8 @@ type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "da
 type Site = {
   readonly name: string;
   readonly limitBytes: number;
+  /** The memory that the manual allows for the node's backup. Undefined if there is no backup. */
+  readonly backupBytes?: number;
   /** Returns a node's command line, and the baseline memory of the same process without a node. */
   readonly prepare: () => Promise<Program>;
 };
@@ -73,22 +83,31 @@ const programs = {
 async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
   const memoryBytes = memoryMib * mib;
   let application: string | undefined;
-  return (await findRuntimes()).map(({ name, path }) => ({
-    name: `memoryBytes of ${memoryMib} MiB on ${name}`,
+  const site = ({ name, path }: Runtime, hasBackup: boolean): Site => ({
+    name: `memoryBytes of ${memoryMib} MiB on ${name}${hasBackup ? " with a backup" : ""}`,
     limitBytes: memoryBytes,
+    ...(hasBackup && { backupBytes: folderBackupBytes }),
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
       const [bare, node] = [join(application, "bare.mjs"), join(application, "node.mjs")];
       const status = await output([path, bare]);
       const bytesOf = (field: string): number =>
         1024 * Number(new RegExp(`^${field}:\\s*(\\d+)`, "m").exec(status)?.[1]);
+      const backupKeyFile = join(temporaryFolder(), "key");
+      if (hasBackup) await output([executable, "cluster", "backup-key", backupKeyFile]);
+      const optionsOf = (member: Member): object => ({
+        ...{ ...member, insecure: true, memoryBytes },
+        ...(hasBackup && { backup: join(dirname(member.data), backupFolder), backupKeyFile }),
+      });
       return {
-        words: (member) => [path, node, JSON.stringify({ ...member, insecure: true, memoryBytes })],
+        words: (member) => [path, node, JSON.stringify(optionsOf(member))],
         bareBytes: bytesOf("VmRSS"),
         barePrivateBytes: bytesOf("RssAnon"),
       };
     },
-  }));
+  });
+  const runtimes = await findRuntimes();
+  return [false, true].flatMap((hasBackup) => runtimes.map((one) => site(one, hasBackup)));
 }
 
 type Choice = {
@@ -157,9 +176,9 @@ class Run {
       this.#removeCgroups();
     });
     try {
-      const { limitBytes, barePrivateBytes } = this.#program;
+      const { barePrivateBytes } = this.#program;
       for (const id of ids)
-        this.#cgroups.set(id, createCgroup(`node${id}`, limitBytes + barePrivateBytes));
+        this.#cgroups.set(id, createCgroup(`node${id}`, this.#allowedBytes + barePrivateBytes));
       if (this.#cgroups.get(1) === null) say("  without cgroups, which need root and cgroup v1");
       for (const id of ids) this.#start(id);
       await using boat = await connect({ nodes: this.#addresses, ...callOptions });
@@ -173,12 +192,16 @@ class Run {
       this.#removeCgroups();
       rmSync(this.#folder, { recursive: true, force: true });
     }
-    const excessBytes = this.#peakBytes - this.#program.limitBytes;
+    const excessBytes = this.#peakBytes - this.#allowedBytes;
     if (excessBytes > 0) {
       say(`  the peak is ${sized(excessBytes)} above the limit`);
       this.#rows.push(row("PEAK ABOVE THE LIMIT", sized(excessBytes)));
     }
     return this.#rows;
+  }
+
+  get #allowedBytes(): number {
+    return this.#program.limitBytes + (this.#program.backupBytes ?? 0);
   }
 
   #removeCgroups(): void {
@@ -192,6 +215,8 @@ class Run {
     say(`  ${count} fit`);
     this.#rows.push(row("keys or jobs that fit", count));
     await this.#peak("while data is replaced", () => this.#replace(boat));
+    if (this.#program.backupBytes !== undefined)
+      await this.#peak("during a full copy of the backup", () => this.#forceFullCopy());
     let status = await boat.status();
     for (; status.leader === null; status = await boat.status()) await Bun.sleep(300);
     const follower = (status.leader % ids.length) + 1;
@@ -242,7 +267,7 @@ class Run {
 
   /** Waits until the cluster enforces a quota, and records its size. */
   async #readQuota(): Promise<void> {
-    const status = [executable, "cluster", "status", "--json", "--nodes"];
+    const status = [executable, "cluster", "status", "--json", "--timeout", "20s", "--nodes"];
     for (; ; await Bun.sleep(200)) {
       const { space } = JSON.parse(await output([...status, this.#addresses.join(",")]));
       if (space?.isEnforced !== true) continue;
@@ -302,6 +327,18 @@ class Run {
 
   async #withWriters(write: () => Promise<void>): Promise<void> {
     await Promise.all(Array.from({ length: this.#shape.writers }, write));
+  }
+
+  /** Removes the backup's full copies, and waits until the leader has written a new one. */
+  async #forceFullCopy(): Promise<void> {
+    const folder = join(this.#folder, backupFolder);
+    const fullCopies = (): string[] =>
+      readdirSync(folder).filter((name) => name.endsWith(".full.age"));
+    for (const name of fullCopies()) rmSync(join(folder, name));
+    for (const endAt = performance.now() + callOptions.timeoutMs; fullCopies().length === 0; ) {
+      if (performance.now() > endAt) throw new Error("the backup has not written a full copy");
+      await Bun.sleep(300);
+    }
   }
 
   /** Waits until every node has applied all entries that the leader has applied so far. */
