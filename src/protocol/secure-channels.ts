@@ -484,12 +484,14 @@ export class SecureChannels {
 
   /**
    * Handles a datagram that fails authentication. If the two sides may have lost track of each
-   * other's keys, both treat the channel as unknown, so that one of them starts a new handshake.
+   * other's keys, the sender is told that the channel is unknown, so that it starts a new handshake.
+   * A server cannot start a handshake with a client, so a client also starts one itself.
    */
   #onWrongTag(channel: Channel, source: Address): DropReason {
     if (!channel.cipher.mayBeOutOfStep(this.#now)) return "wrong-tag";
     const dropped = this.#answerUnknown(source, channel.id);
-    if (dropped === "unknown-channel") this.#onUnknownChannel(channel.id);
+    if (dropped === "unknown-channel" && this.#options.me.node === 0)
+      this.#onUnknownChannel(channel.id);
     return dropped;
   }
 

@@ -38,6 +38,8 @@ export class ChannelCipher {
   #previousReceiveKey: CipherKey | null = null;
   #previousKeyExpiresAt: Millis = distantPast;
   #receivedAt: Millis;
+  /** The number of datagrams that have failed authentication since the last one that passed. */
+  #wrongTagCount = 0;
 
   constructor(
     handshake: HandshakeKind,
@@ -78,14 +80,18 @@ export class ChannelCipher {
       if (this.handshake === "legacy") return null;
       this.#nextReceiveKey ??= rekey(key);
       body = decrypt(this.#nextReceiveKey, nonce, sealed);
-      if (body === null)
-        return this.#previousReceiveKey && decrypt(this.#previousReceiveKey, nonce, sealed);
+      if (body === null) {
+        const late = this.#previousReceiveKey && decrypt(this.#previousReceiveKey, nonce, sealed);
+        if (late === null) this.#wrongTagCount += 1;
+        return late;
+      }
       this.#replaceReceiveKey(key);
       this.#previousReceiveKey = key;
       this.#previousKeyExpiresAt = addMs(now, channelLimits.previousKeyMs);
     }
     this.#isReceiveKeyUsed = true;
     this.#receivedAt = now;
+    this.#wrongTagCount = 0;
     return body;
   }
 
@@ -93,9 +99,14 @@ export class ChannelCipher {
    * Returns true if a datagram that fails authentication might be genuine, and encrypted with a key
    * that we cannot find. This happens if we missed all datagrams under one of the sender's keys, or
    * if the sender's clock stood still while we erased its key. Both imply a long silence.
+   *
+   * A process that was frozen does not see that silence, because it first reads the old datagrams
+   * in its socket, or because its own clock stood still. It only sees that all later datagrams fail.
    */
   mayBeOutOfStep(now: Millis): boolean {
-    return this.handshake === "noise" && now - this.#receivedAt >= channelLimits.rekeyMs / 2;
+    const { rekeyMs, wrongTagsMax } = channelLimits;
+    if (this.handshake === "legacy") return false;
+    return now - this.#receivedAt >= rekeyMs / 2 || this.#wrongTagCount >= wrongTagsMax;
   }
 
   /** Replaces and discards the keys whose time is up. */

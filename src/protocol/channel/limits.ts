@@ -79,6 +79,11 @@ export const channelLimits = {
   /** How long a replaced key is kept for datagrams that are still on their way. */
   previousKeyMs: 10_000,
   /**
+   * If this many datagrams in a row fail authentication, the sender probably uses a key that the
+   * receiver cannot find, and a new handshake begins.
+   */
+  wrongTagsMax: 3,
+  /**
    * Maximum number of datagrams that a channel can carry in one direction. Datagram numbers must
    * never repeat, so a new channel is needed after that.
    */

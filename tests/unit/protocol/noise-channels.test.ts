@@ -456,14 +456,30 @@ describe("the keys of a channel", () => {
     ]);
   });
 
+  test("are replaced by a new handshake if a frozen receiver first reads an old datagram", () => {
+    const { wire, one, two, beat } = twoServers();
+    beat(1);
+    one.send(addressOf(2), 2, "heartbeat", 2);
+    const [old] = wire.sent.splice(0);
+    for (let interval = 0; interval < 2; interval++) {
+      // The sender's clock advances, and the receiver's clock stands still.
+      one.channel.send(wire.now + (interval + 1) * rekeyMs, []);
+      beat(3, () => true);
+    }
+    two.receive(old);
+    for (const content of [4, 5, 6, 7]) beat(content);
+    expect([two.contents, handshakeCount(wire)]).toEqual([[1, 2, 7], 2]);
+  });
+
   test("are kept if a corrupted datagram arrives on a busy channel", () => {
     const { wire, two, beat } = twoServers();
     beat(1);
-    beat(2, ({ bytes }) => {
+    const corrupt = ({ bytes }) => {
       bytes[20] ^= 1;
       return false;
-    });
-    beat(3);
-    expect([two.contents, two.dropped, handshakeCount(wire)]).toEqual([[1, 3], ["wrong-tag"], 1]);
+    };
+    for (const content of [2, 2, 3, 2, 2, 4]) beat(content, content === 2 ? corrupt : undefined);
+    expect([two.contents, handshakeCount(wire)]).toEqual([[1, 3, 4], 1]);
+    expect(two.dropped).toEqual(Array(4).fill("wrong-tag"));
   });
 });
