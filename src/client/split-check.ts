@@ -22,6 +22,8 @@ export const splitCheckRequestId = idLimits.uint48Max;
 const timing = {
   /** A check ends once no further node has responded for this long. */
   silentMs: 250,
+  /** On a slow link the check waits longer, up to this limit, so that handshakes can finish. */
+  silentMsMax: 2000,
   resendMs: 100,
   /** How long the result of a check is used before the check is repeated. */
   validMs: 1000,
@@ -29,7 +31,8 @@ const timing = {
 
 type RunningCheck = {
   readonly startedAt: Millis;
-  endsAt: Millis;
+  /** When the last node responded, or `startedAt` if none has. */
+  heardAt: Millis;
   /**
    * The nodes that are missing from the member list, or null if the check must hear from all nodes
    * because it has seen two stores.
@@ -49,6 +52,9 @@ export class SplitCheck {
   #running: RunningCheck | null = null;
   #hasMemberList = false;
   #endedAt: Millis = distantPast;
+  #firstTurnAt: Millis | null = null;
+  /** The shortest estimate of how long a request takes if it begins with a handshake. */
+  #firstRequestMs = 0;
 
   constructor(nodes: Nodes, transport: Pick<ClientTransport, "sendNodeQuery" | "requestMembers">) {
     this.#nodes = nodes;
@@ -65,6 +71,7 @@ export class SplitCheck {
   onMemberList(store: number | undefined, now: Millis): void {
     if (this.#hasMemberList) return;
     this.#hasMemberList = true;
+    this.#firstRequestMs = now - (this.#firstTurnAt ?? now);
     const outsiders = this.#nodes.all.filter(({ isFormer }) => isFormer);
     if (outsiders.length > 0) this.#start(now, { outsiders, store });
   }
@@ -74,15 +81,21 @@ export class SplitCheck {
     if (check === null || check.statuses.has(node)) return;
     const status = parseNodeStatus(text);
     check.statuses.set(node, status);
-    check.endsAt = addMs(now, timing.silentMs);
+    check.heardAt = now;
+    // The first estimate is too high if the client started before its cluster did.
+    this.#firstRequestMs = Math.min(this.#firstRequestMs, 3 * (now - check.startedAt));
     if (status !== null && status.identity?.id !== check.store) check.outsiders = null;
+  }
+
+  get #silentMs(): number {
+    return Math.min(Math.max(timing.silentMs, 1.5 * this.#firstRequestMs), timing.silentMsMax);
   }
 
   /** Returns true if the client must not switch to a different store yet. */
   delaysSwitch(pending: PendingRequest, now: Millis): boolean {
     if (this.#nodes.all.length < 2) return false;
     if (this.#isOutdated(now)) this.#start(now);
-    return this.stores.length > 0 || this.#canWait(pending);
+    return this.stores.length > 0 || this.#canWait(pending, now);
   }
 
   /** Returns true if the request must not be sent or completed yet. */
@@ -90,12 +103,16 @@ export class SplitCheck {
     if (this.#running === null && this.stores.length === 0) return false;
     if (pending.spec.kind !== "command" && pending.spec.kind !== "read") return false;
     if (this.#isOutdated(now)) this.#start(now);
-    return this.stores.length > 0 || this.#canWait(pending);
+    return this.stores.length > 0 || this.#canWait(pending, now);
   }
 
   /** A check that has found nothing so far must not cause a request to time out. */
-  #canWait({ deadline }: PendingRequest): boolean {
-    return this.#running !== null && deadline >= addMs(this.#running.endsAt, timing.silentMs);
+  #canWait({ deadline }: PendingRequest, now: Millis): boolean {
+    if (this.#running === null) return false;
+    const { heardAt } = this.#running;
+    // A request that cannot wait for distant nodes may still have time to wait for close ones.
+    const ms = now < addMs(heardAt, timing.silentMs) ? timing.silentMs : this.#silentMs;
+    return deadline >= addMs(heardAt, 2 * ms);
   }
 
   #isOutdated(now: Millis): boolean {
@@ -105,7 +122,7 @@ export class SplitCheck {
   #start(now: Millis, first?: Pick<RunningCheck, "outsiders" | "store">): void {
     this.#running ??= {
       startedAt: now,
-      endsAt: addMs(now, timing.silentMs),
+      heardAt: now,
       outsiders: first?.outsiders ?? null,
       store: first?.store,
       askedAt: new Map(),
@@ -116,13 +133,14 @@ export class SplitCheck {
 
   /** Sends the status requests that are due, and ends the check once it has a result. */
   advance(now: Millis): void {
+    this.#firstTurnAt ??= now;
     const check = this.#running;
     if (check === null) return;
     const isPending = (node: Node): boolean =>
       !check.statuses.has(node) && node.refusedAt < check.startedAt && node.otherCluster === null;
     const pending = (check.outsiders ?? this.#nodes.all).filter(isPending);
     const stores = findSplit([...check.statuses.values()].filter((status) => status !== null));
-    if (stores.length > 0 || pending.length === 0 || now >= check.endsAt) {
+    if (stores.length > 0 || pending.length === 0 || now >= addMs(check.heardAt, this.#silentMs)) {
       this.stores = stores;
       this.#running = null;
       this.#endedAt = now;
@@ -138,6 +156,6 @@ export class SplitCheck {
   /** Returns the time at which a held request must be looked at again. */
   resumeAt(now: Millis): Millis {
     if (this.#running === null) return addMs(this.#endedAt, timing.validMs);
-    return minTime(this.#running.endsAt, addMs(now, timing.resendMs));
+    return minTime(addMs(this.#running.heardAt, this.#silentMs), addMs(now, timing.resendMs));
   }
 }

@@ -18,6 +18,7 @@ import { systemClock } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ClientMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
+import { roundTrips, timeoutFor } from "./link-activity.ts";
 import { lookupMsMin, NodeClient } from "./node-client.ts";
 
 const nodesMax = 64;
@@ -39,6 +40,8 @@ type ClusterObserverOptions = {
   readonly keys: RoleKeys;
   /** How long to wait for a response before reporting a node as silent. */
   readonly timeoutMs: number;
+  /** The total time allowed for a request. See `NodeClient.ask`. */
+  readonly limitMs?: number | undefined;
   /**
    * How long to wait for a node's host name to be resolved. Defaults to `timeoutMs`. The lookup
    * continues after that, and a later poll uses its result.
@@ -96,10 +99,11 @@ export class ClusterObserver {
    * latest messages. `learned` lists members that this process knows about from other sources.
    */
   async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
-    const { followsMembers = true, gateways = [] } = this.#options;
-    if (this.#nodes.size === 0 && gateways.length > 0)
-      for (const node of (await askGateways(gateways, this.#options.timeoutMs)).nodes)
-        this.#add(node);
+    const { followsMembers = true, gateways = [], timeoutMs, limitMs } = this.#options;
+    if (this.#nodes.size === 0 && gateways.length > 0) {
+      const greetingMs = limitMs ?? timeoutFor(roundTrips.gateway, timeoutMs);
+      for (const node of (await askGateways(gateways, greetingMs)).nodes) this.#add(node);
+    }
     const asked = new Set<ObservedNode>();
     for (;;) {
       const nodes = [...this.#nodes.values()].filter((node) => !asked.has(node));
@@ -214,7 +218,7 @@ class ObservedNode {
   }
 
   async #request(): Promise<Partial<FeedMessage>> {
-    const { timeoutMs, wantsEvents = false } = this.#options;
+    const { timeoutMs, limitMs, wantsEvents = false } = this.#options;
     if (this.#client === null) {
       this.#opening ??= this.#open();
       await this.#opening;
@@ -224,7 +228,7 @@ class ObservedNode {
     const isProbe = wantsEvents && this.#probesLeft > 0;
     const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;
     const sentAt = wallClock();
-    const response = await this.#client.ask({ kind: "activity", ...wanted }, timeoutMs);
+    const response = await this.#client.ask({ kind: "activity", ...wanted }, timeoutMs, limitMs);
     if (response?.kind !== "activity") {
       const { reachability } = this.#client;
       // No process is listening at the address.

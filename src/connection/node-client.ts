@@ -37,6 +37,7 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
+import { LinkActivity, roundTrips, timeoutFor } from "./link-activity.ts";
 import { Patience } from "./patience.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
@@ -61,8 +62,10 @@ export class NodeClient {
   refusal: string | null = null;
   readonly #client: Client;
   readonly #address: Address;
+  readonly #link: LinkActivity;
 
-  private constructor(client: Client, address: Address) {
+  private constructor(client: Client, address: Address, link: LinkActivity) {
+    this.#link = link;
     this.#client = client;
     this.#address = address;
   }
@@ -79,16 +82,32 @@ export class NodeClient {
     const address = isRelayed ? node : await resolveAddress(node, limitMs);
     if (address === null) return null;
     const nodes = [{ id: null, address }];
-    return new NodeClient(await Client.open({ ...access, nodes, datagramBytesMax }), address);
+    const link = new LinkActivity(access.machine ?? realMachine);
+    const client = await Client.open({ ...access, machine: link.machine, nodes, datagramBytesMax });
+    return new NodeClient(client, address, link);
   }
 
   /**
    * Sends a query and returns the response. Returns null if the node does not respond, in which
-   * case `reachability` says why.
+   * case `reachability` says why. Only one query may be pending at a time.
+   *
+   * `timeoutMs` applies to each round trip, and `limitMs` to the whole request, which may include a
+   * handshake.
    */
-  async ask(query: NodeQuery, timeoutMs: number): Promise<NodeResponse | null> {
-    const deadline = addMs(this.#client.now, timeoutMs);
+  async ask(
+    query: NodeQuery,
+    timeoutMs: number,
+    limitMs = Number.POSITIVE_INFINITY,
+  ): Promise<NodeResponse | null> {
+    const totalMs = Math.min(limitMs, timeoutFor(roundTrips.request, timeoutMs));
+    const deadline = addMs(this.#client.now, totalMs);
+    const cancel = this.#link.afterSilence(timeoutMs, {
+      onSilence: () => this.#client.timeOutAll(),
+      // A node with another secret answers every hello, but the handshake gets no further.
+      isProgress: () => this.reachability.kind !== "other-secret",
+    });
     const result = await this.#client.submitToNode({ address: this.#address, deadline, query });
+    cancel();
     const denial = denialIn(result);
     this.refusal = denial && explainDenial(denial);
     return result.kind === "node-response" ? result.response : null;
@@ -108,6 +127,7 @@ export class NodeClient {
 type StatusQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly Address[];
   readonly timeoutMs: number;
+  readonly limitMs?: number | undefined;
   readonly lookupMs?: number | undefined;
 };
 
@@ -139,14 +159,14 @@ export class StatusPoller {
 
   async #ask(
     address: Address,
-    { keys, machine, timeoutMs, lookupMs }: StatusQuery,
+    { keys, machine, timeoutMs, limitMs, lookupMs }: StatusQuery,
   ): Promise<StatusResult> {
     const name = formatAddress(address);
     const kept = this.#clients.get(name);
     this.#clients.delete(name);
     const node = kept ?? (await NodeClient.open(address, { cluster: 0, keys, machine }, lookupMs));
     if (node === null) return { kind: "unresolved" };
-    const response = await node.ask({ kind: "status" }, timeoutMs);
+    const response = await node.ask({ kind: "status" }, timeoutMs, limitMs);
     const { reachability } = node;
     if (response?.kind === "status" && !this.#clients.has(name)) this.#clients.set(name, node);
     else node.close();
@@ -167,6 +187,8 @@ type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly gateways?: readonly string[];
   /** The expected cluster ID, or 0 to accept any cluster. */
   readonly clusterId: number;
+  /** The total time allowed for the request to one node. See `NodeClient.ask`. */
+  readonly limitMs?: number | undefined;
   /** How long to wait for a node's host name to be resolved. By default, there is no limit. */
   readonly lookupMs?: number | undefined;
 };
@@ -186,11 +208,13 @@ export async function queryCluster(
   timeoutMs: number,
   query: QueryStatus = queryStatus,
 ): Promise<ClusterStatus> {
-  const { clusterId, keys, nodes, machine, lookupMs } = await withNodes(cluster, timeoutMs);
+  const { limitMs } = cluster;
+  const greetingMs = Math.min(limitMs ?? Infinity, timeoutFor(roundTrips.gateway, timeoutMs));
+  const { clusterId, keys, nodes, machine, lookupMs } = await withNodes(cluster, greetingMs);
   let reports: readonly NodeStatusReport[] = [];
   for (let targets = nodes; targets.length > 0; targets = unaskedMembers(reports)) {
     const addresses = targets.map((node) => node.address);
-    const results = await query({ nodes: addresses, keys, timeoutMs, lookupMs, machine });
+    const results = await query({ nodes: addresses, keys, timeoutMs, limitMs, lookupMs, machine });
     const added = targets.map((node, at) => {
       const report = toNodeStatusReport(node, results[at], clusterId);
       if (results[at]?.kind === "silent") return { ...report, isSilent: true };
@@ -223,10 +247,13 @@ export async function queryPatiently(
   patience: Patience,
   isSufficient: (status: ClusterStatus) => boolean,
 ): Promise<ClusterStatus> {
-  const cluster = await withNodes(given, Math.max(patience.remainingMs, patience.attemptMs));
+  const cluster = await withNodes(given, patience.limitMs);
   let best: ClusterStatus | null = null;
   for (;;) {
-    const status = await queryCluster(cluster, patience.attemptMs);
+    const status = await queryCluster(
+      { ...cluster, limitMs: patience.limitMs },
+      patience.attemptMs,
+    );
     if (isSufficient(status) || !status.nodes.some(isSilent)) return status;
     // Keep the attempt with the most responses rather than the latest attempt, which the deadline
     // may have cut short.
@@ -404,7 +431,11 @@ async function sendOnce(
     { cluster: clusterId, keys, machine },
     patience.remainingMs,
   );
-  const response = await node?.ask({ kind: "admin", command }, patience.attemptMs);
+  const response = await node?.ask(
+    { kind: "admin", command },
+    patience.attemptMs,
+    patience.limitMs,
+  );
   if (response === null && node?.reachability.kind === "silent") patience.onSilence();
   node?.close();
   return response?.kind === "admin" ? response.outcome : null;

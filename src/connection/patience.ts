@@ -53,6 +53,11 @@ export class Patience {
     return Math.ceil(Math.min(this.#link.attemptMs, Math.max(this.remainingMs, shortestMs)));
   }
 
+  /** The total time for the next attempt, which it may use while the node keeps responding. */
+  get limitMs(): number {
+    return Math.ceil(Math.max(this.attemptMs, this.remainingMs));
+  }
+
   onSilence(): void {
     this.#link.attemptMs *= 2;
   }

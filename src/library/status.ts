@@ -60,7 +60,7 @@ export async function queryStatus(
 ): Promise<ClusterStatus> {
   const { cluster: clusterId, keys, machine } = target;
   const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
-  const query = { nodes, clusterId, keys, machine, lookupMs: timeoutMs };
+  const query = { nodes, clusterId, keys, machine, lookupMs: timeoutMs, limitMs: timeoutMs };
   const [status, backup] = await Promise.all([
     queryCluster(query, timeoutMs),
     backupStatus?.(timeoutMs),

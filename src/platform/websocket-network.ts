@@ -199,6 +199,8 @@ export async function readGreeting(
 
 export class WebSocketNetwork implements Network {
   readonly address: Address = { host: "websocket", port: 0 };
+  /** When the first connection opened, or null if none has opened yet. */
+  firstOpenedAt: Millis | null = null;
   /**
    * The URLs in the order in which they are tried: first each gateway's most likely URL, then the
    * alternatives.
@@ -247,6 +249,7 @@ export class WebSocketNetwork implements Network {
     this.#expectInput();
     return new Link(url, this.#runtime, {
       onOpen: () => {
+        this.firstOpenedAt ??= this.#runtime.clock.now();
         this.#failsAt = null;
         this.#unansweredSends = Math.min(1, this.#earlyFrames.length);
         for (const frame of this.#earlyFrames.splice(0)) this.#link.send(frame);

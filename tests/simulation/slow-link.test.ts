@@ -1,32 +1,12 @@
 /**
  * Checks that on a slow or dead link to the cluster, a library call waits exactly as long as its
- * caller allows.
+ * caller allows, and that the short timeouts of the operator's commands apply to each round trip.
  */
 import { expect, spyOn, test } from "bun:test";
-import { SimCluster } from "../../src/simulator/cluster.ts";
-import { testCluster } from "../../src/testing.ts";
-
-/** Starts a cluster in which only the clients' links are slow. */
-async function clusterBehindLink(roundTripMs: number) {
-  using start = spyOn(SimCluster.prototype, "start");
-  const cluster = await testCluster();
-  const link = { roundTripMs };
-  const { network } = start.mock.contexts[0];
-  const isClient = ({ from, to }) => `${from} ${to}`.includes("127.0.1.");
-  network.deliveryModel = {
-    planDeliveries: (sent) => [
-      { bytes: sent.bytes, isDuplicate: false, delayMs: isClient(sent) ? link.roundTripMs / 2 : 1 },
-    ],
-  };
-  return Object.assign(cluster, { link });
-}
-
-/** Returns the simulated time that the call takes to settle. */
-async function durationOf(cluster, call: Promise<unknown>): Promise<number> {
-  const startedAt = cluster.now;
-  await call.catch(() => undefined);
-  return cluster.now - startedAt;
-}
+import { Client } from "../../src/connection/client.ts";
+import { ClusterObserver } from "../../src/connection/cluster-observer.ts";
+import { queryCluster } from "../../src/connection/node-client.ts";
+import { clusterBehindLink, durationOf } from "../harness/linked-cluster.ts";
 
 test.each([450, 700, 3000])(
   "a watch works with a round-trip time of %d ms",
@@ -75,3 +55,39 @@ test.each([
   cluster.link.roundTripMs = 1e7;
   expect(await durationOf(cluster, call(boat, { timeoutMs: 300 }))).toBeWithin(300, 400);
 });
+
+test.each(["status", "health"])(
+  "%s ends at its timeout even while a handshake makes progress",
+  async (call) => {
+    await using cluster = await clusterBehindLink(250);
+    const boat = await cluster.connect();
+    expect(await durationOf(cluster, boat[call]({ timeoutMs: 300 }))).toBeWithin(300, 310);
+  },
+);
+
+/** Returns what a command needs to reach the cluster from a new process. */
+async function commandTarget(cluster) {
+  using open = spyOn(Client, "open");
+  await cluster.connect();
+  const [{ nodes, cluster: clusterId, keys, machine }] = open.mock.lastCall;
+  return { nodes: nodes.map((node) => ({ ...node, pid: null })), clusterId, keys, machine };
+}
+
+test.each([2, 180, 480])(
+  "with a timeout of 500 ms, status and doctor find the running nodes over a round trip of %d ms",
+  async (roundTripMs) => {
+    await using cluster = await clusterBehindLink(roundTripMs);
+    const target = await commandTarget(cluster);
+    const dead = ((await cluster.leader()) % 3) + 1;
+    cluster.kill(dead);
+    const expected = [1, 2, 3].map((id) => id !== dead);
+    const querying = target.machine.wait(queryCluster(target, 500));
+    // The dead node costs one timeout, however long the others take.
+    expect(await durationOf(cluster, querying)).toBeCloseTo(Math.max(500, 3 * roundTripMs), -1);
+    expect((await querying).nodes.map(({ status }) => status !== null)).toEqual(expected);
+    const observer = new ClusterObserver({ ...target, timeoutMs: 500 });
+    const messages = await target.machine.wait(observer.observe());
+    observer.close();
+    expect(messages.map(({ activity }) => activity !== null)).toEqual(expected);
+  },
+);

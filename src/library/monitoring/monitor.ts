@@ -87,6 +87,7 @@ export class Monitor {
       keys,
       machine: machine ?? this.#calls.machine,
       timeoutMs,
+      limitMs: timeoutMs,
     });
     try {
       return await observer.observe();

@@ -33,6 +33,18 @@ test.each([[[1, 2, 3]], [[1, 2]], [[1, 3]]])(
   },
 );
 
+test.each([180, 300])("a client finds the split over a round trip of %d ms", (roundTripMs) => {
+  const grown = split();
+  const isClient = ({ from, to }) => `${from} ${to}`.includes(":300");
+  grown.cluster.network.deliveryModel = {
+    planDeliveries: (sent) => [{ ...sent, delayMs: isClient(sent) ? roundTripMs / 2 : 1 }],
+  };
+  for (let count = 0; count < 6; count++) {
+    const outcome = grown.get(grown.client([1, 2, 3]), { timeoutMs: 5000 });
+    expect(["old", "split"]).toContain(outcome);
+  }
+});
+
 test("a client whose leader comes back empty fails, names both stores, and continues once that node stops", () => {
   const grown = new GrownCluster();
   const client = grown.client([1, 2, 3]);

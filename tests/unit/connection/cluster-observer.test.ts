@@ -127,7 +127,7 @@ test("gateways are queried only while no nodes are known", async () => {
   expect(await observing({}, []).observe()).toEqual([]);
   const { observe } = observing({}, [], { gateways: ["g"] });
   expect([await observe(), await observe()]).toEqual([["1@1 stopped"], ["1@1 stopped"]]);
-  expect(ask.mock.calls).toEqual([[["g"], 70]]);
+  expect(ask.mock.calls).toEqual([[["g"], 4 * 70]]);
 });
 
 const last = 2 ** 48 - 1;

@@ -16,6 +16,7 @@ import {
   StatusPoller,
 } from "../../../src/connection/node-client.ts";
 import * as hosts from "../../../src/platform/resolve-host.ts";
+import { systemClock } from "../../../src/platform/system.ts";
 import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
@@ -37,11 +38,12 @@ function playNode(result, reachability?) {
   return { events, open, submitToNode };
 }
 
+const relay = { clock: systemClock };
 const keysOf = (...named) => ({ of: (role) => (role === "named" ? named : []) });
 const query = {
   nodes: [address(1)],
   keys: keysOf({ keyInfo: { name: "app" } }),
-  machine: {},
+  machine: relay,
   timeoutMs: 70,
 };
 const answered = { kind: "node-response", response: { kind: "status", text: "t" } };
@@ -62,7 +64,7 @@ test.each([
   stub(denials, "explainDenial", (denial) => `it is ${denial}`);
   const { events, submitToNode } = playNode(result, reachability);
   expect(await queryStatus(query)).toEqual([expected]);
-  expect(submitToNode.mock.calls).toMatchObject([[{ address: address(1), deadline: 75 }]]);
+  expect(submitToNode.mock.calls).toMatchObject([[{ address: address(1), deadline: 5 + 8 * 70 }]]);
   expect(events).toEqual(["open", "time out", "close"]);
 });
 
@@ -140,7 +142,7 @@ test("an upgrade is retried every 50 ms while no node is known or can be resolve
   expect([await time.finish(result), time.now()]).toEqual([{ kind: "done" }, 100]);
   expect(open.mock.calls).toMatchObject([[{ cluster: 7, nodes: [node(null, 2)] }]]);
   expect(submitToNode.mock.calls).toEqual([
-    [{ address: address(2), deadline: 305, query: { kind: "admin", command: action } }],
+    [{ address: address(2), deadline: 905, query: { kind: "admin", command: action } }],
   ]);
 });
 
@@ -159,7 +161,7 @@ test("a leadership transfer resends its expected term until the leader starts th
   const result = runAdminRequest({
     action: { kind: "transfer" },
     nodes: () => [address(1)],
-    machine: {},
+    machine: relay,
     timeoutMs: 1000,
   });
   expect([await time.finish(result), time.now()]).toEqual([refused, 100]);

@@ -4,6 +4,7 @@
  */
 import { Client } from "../../../connection/client.ts";
 import { Connection } from "../../../connection/connection.ts";
+import { roundTrips, timeoutFor } from "../../../connection/link-activity.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
 import {
@@ -24,7 +25,10 @@ export async function readSuspects(target: Target, timeoutMs: number): Promise<S
     client = await Client.open(await endpointOf(target));
     const connection = new Connection(client);
     const read: Requests["read"] & Requests["send"] = async (operation: Operation) => {
-      const outcome = await connection.send({ operation }, timeoutMs);
+      const outcome = await connection.send(
+        { operation },
+        timeoutFor(roundTrips.request, timeoutMs),
+      );
       if (outcome.kind === "failed") throw new Error(outcome.failure.reason);
       return outcome;
     };

@@ -62,7 +62,7 @@ import { columnsOf, formatColumns, unlimited, wrapLine } from "../../output/layo
 import type { Colors, CommandResult } from "../../output/output.ts";
 import { clientOf } from "../client/context.ts";
 
-export const timeoutArg = option("Maximum time to wait for each node", duration, {
+export const timeoutArg = option("Maximum time to wait for each reply from a node", duration, {
   default: "500ms",
 });
 
