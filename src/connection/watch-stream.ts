@@ -49,6 +49,11 @@ export class WatchStream {
   /** The `next` field of the most recently delivered update. */
   #deliveredNext: Revision;
   /**
+   * The last revision that the consumer must process to make up for an interruption, among the
+   * events of the update that it is processing. 0 if there is no such revision.
+   */
+  #lastMissed = 0;
+  /**
    * One callback for each pending promise. The callback resolves its promise if the result is
    * ready.
    */
@@ -85,6 +90,14 @@ export class WatchStream {
   }
 
   /**
+   * Returns whether a consumer that has processed the events up to `revision` has seen every change
+   * that was made while the watch was last disconnected.
+   */
+  hasCaughtUp(revision: number): boolean {
+    return revision >= this.#lastMissed && this.#watch.firstUntaken > this.#watch.catchUpTo;
+  }
+
+  /**
    * Returns the first revision that the consumer may still need to process, skipping any revisions
    * known to contain no events. For `next`, pass the `next` field of the last update that the
    * consumer processed.
@@ -107,11 +120,15 @@ export class WatchStream {
    * resolves with a "silence" interruption instead.
    */
   next(silentMs: number): Promise<WatchUpdate> {
+    this.#lastMissed = 0;
     return this.#waitFor(silentMs, () => {
-      const { next } = this.#watch;
+      const { next, catchUpTo } = this.#watch;
       if (next === this.#deliveredNext) return null;
       this.#deliveredNext = next;
-      return { kind: "events", events: this.#host.drainEvents(), next };
+      const events = this.#host.drainEvents();
+      if (catchUpTo > 0)
+        this.#lastMissed = events.findLast(({ revision }) => revision <= catchUpTo)?.revision ?? 0;
+      return { kind: "events", events, next };
     });
   }
 

@@ -57,6 +57,7 @@ import {
   refundRateLimit,
   resetRateLimit,
 } from "./recipes/rate-limit.ts";
+import { Reconnection } from "./recipes/reconnection.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
 import type { Tx } from "./recipes/tx.ts";
 import { warn } from "./recipes/warnings.ts";
@@ -123,6 +124,7 @@ export class Boat {
         inOneStore,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
+        whenReconnected: new Reconnection(calls.connection, machine.clock).after,
         onTimeSkipped: machine.onTimeSkipped ?? (() => () => undefined),
         clock: machine.clock,
         random: machine.random(),

@@ -96,6 +96,8 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
    * not lost.
    */
   readonly connected: boolean;
+  /** @internal See `WatchStream.hasCaughtUp`. */
+  hasCaughtUp(revision: number): boolean;
   /**
    * Yields the changes grouped by revision, so that a transaction is never split. Use either
    * `batches()` or the watch's own iterator, but not both.
@@ -144,6 +146,7 @@ export class Watches {
     return Object.defineProperties(stoppable(reader.changes(), reader), {
       ready: { get: () => reader.ready() },
       connected: { get: () => reader.isConnected },
+      hasCaughtUp: { value: reader.hasCaughtUp },
       batches: { value: () => stoppable(reader.batches(), reader) },
     }) as Watch;
   }
@@ -254,6 +257,9 @@ class WatchReader {
     this.#open().catch(() => undefined);
     return this.#stream?.isConnected ?? false;
   }
+
+  readonly hasCaughtUp = (revision: number): boolean =>
+    this.#stream?.hasCaughtUp(revision) ?? false;
 
   /** Resolves once a node is serving the watch. Also resolves if the watch ends first. */
   ready(): Promise<void> {

@@ -39,7 +39,8 @@ import {
 import type { WatchEnd, WatchEvents, WatchPart } from "../../store/operations/watch-messages.ts";
 import type { Node, Nodes } from "../nodes.ts";
 import { clientTiming } from "../timing.ts";
-import type { ClientTransport } from "../transport.ts";
+import type { ClientTransport, ServerMessage } from "../transport.ts";
+import { Freshness } from "./freshness.ts";
 import {
   type Progress,
   type Watch,
@@ -53,6 +54,8 @@ export type SubscriptionHost = {
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly counters: { duplicates: number; gaps: number; nodeSwitches: number };
+  /** Returns an ID for a status request that no other request of this client uses. */
+  readonly newRequestId: () => number;
   /** Called when a watch has an update for its consumer. */
   readonly onUpdate: (watch: Watch) => void;
   /**
@@ -61,6 +64,8 @@ export type SubscriptionHost = {
    */
   readonly onEvicted: (watch: Watch) => void;
 };
+
+type NodeResponseMessage = Extract<ServerMessage, { kind: "node-response" }>;
 
 type Connection = {
   readonly node: Node;
@@ -98,6 +103,7 @@ export class Subscription implements Progress {
   filterBytes = 0;
   readonly #host: SubscriptionHost;
   readonly #prefix: string;
+  readonly #freshness: Freshness;
   readonly #index = new FilterIndex<Watch>();
   readonly #reportingProgress: Set<Watch>;
   /** Batches that arrived out of order and are waiting for an earlier batch. */
@@ -151,11 +157,15 @@ export class Subscription implements Progress {
     this.id = id;
     this.watches = new Set(watches);
     this.next = watches.map(({ next }) => next).reduce((a, b) => minRevision(a, b));
+    let catchUpTo = 0;
     for (const watch of watches) {
+      const isInterrupted = watch.isAccepted && !watch.isConnected(now);
+      catchUpTo = Math.max(catchUpTo, isInterrupted ? Number.POSITIVE_INFINITY : watch.catchUpTo);
       this.#index.add(watch.filter, watch);
       this.filterBytes += watch.filterBytes;
       watch.sources.add(this);
     }
+    this.#freshness = new Freshness({ catchUpTo, newRequestId: host.newRequestId }, now);
     const prefix = commonPrefixOf(watches.map(({ filter }) => toShortFilter(filter)));
     this.#prefix = prefix;
     this.#needsFilters = watches.every(({ filter }) => filter.isExact || filter.prefix !== prefix);
@@ -167,6 +177,14 @@ export class Subscription implements Progress {
 
   get node(): Node {
     return this.#connection.node;
+  }
+
+  get connectedAt(): Millis {
+    return this.#freshness.connectedAt;
+  }
+
+  get catchUpTo(): number {
+    return this.#freshness.catchUpTo;
   }
 
   /**
@@ -229,11 +247,19 @@ export class Subscription implements Progress {
     if (node !== this.node) return;
     this.#connection.lastResponseAt = now;
     this.servedAt = now;
+    this.#onUpToDate(null, now);
+  }
+
+  #onUpToDate(current: Revision | null, now: Millis): void {
     this.upToDateAt = now;
+    this.#freshness.onServed(current, now);
   }
 
   /** Called when a node's status arrives, with its member list and supported feature level. */
-  onStatus(node: Node, now: Millis): void {
+  onStatus(node: Node, { id, status }: NodeResponseMessage, now: Millis): void {
+    this.#freshness.onRun(now);
+    if (node === this.node && this.#freshness.onStatus(id, (status?.revision ?? 0) as Revision))
+      this.askForProgress(now);
     if (node === this.node && this.#areFiltersDue()) this.#nextRequestAt = now;
     this.#endIfRefusedByAll();
   }
@@ -253,6 +279,7 @@ export class Subscription implements Progress {
 
   /** Switches to another node if the current one has timed out. */
   tick(now: Millis): void {
+    this.#freshness.onRun(now);
     if (now >= this.#connectionDeadline()) this.#noteProgress();
     if (now < this.#connectionDeadline()) return;
     const { node, lastResponseAt } = this.#connection;
@@ -295,6 +322,8 @@ export class Subscription implements Progress {
     if (now < this.#sendAt) return;
     const { nodes, transport } = this.#host;
     const { node, lastResponseAt } = this.#connection;
+    const statusId = this.#freshness.takeRequest(now);
+    if (statusId !== null) transport.sendNodeQuery(node, statusId, { kind: "status" });
     const receiveWindow = this.#room();
     this.#advertisedWindow = receiveWindow;
     const request = { id: this.id, next: this.next, receiveWindow, prefix: this.#prefix };
@@ -308,7 +337,8 @@ export class Subscription implements Progress {
     if (this.#needsFilters && node.supportedLevel === null) transport.requestMembers(node);
     if (!this.#hasNewEvents) nodes.onRequestSent(node, now);
     this.#hasNewEvents = false;
-    const delayMs = lastResponseAt === null ? this.#retryMs(now) : watchTiming.keepAliveMs;
+    const isUrgent = lastResponseAt === null || this.#freshness.isResuming(now);
+    const delayMs = isUrgent ? this.#retryMs(now) : watchTiming.keepAliveMs;
     this.#nextRequestAt = addMs(now, delayMs);
   }
 
@@ -459,7 +489,8 @@ export class Subscription implements Progress {
     if (!isBehind) this.#missingSince = null;
     if (this.#refusal?.first === null) this.#refusal = null;
     this.servedAt = now;
-    if (connection.laggingSince === null || to >= this.next) this.upToDateAt = now;
+    if (connection.laggingSince === null) this.#onUpToDate(current, now);
+    else if (to >= this.next) this.#onUpToDate(null, now);
     return true;
   }
 
@@ -474,7 +505,7 @@ export class Subscription implements Progress {
       if (watch.next > next && this.next <= next) this.#evict(watch);
       else {
         watch.isAccepted = true;
-        this.upToDateAt = now;
+        this.#onUpToDate(null, now);
         this.#host.onUpdate(watch);
       }
     }
@@ -549,6 +580,7 @@ export class Subscription implements Progress {
     const untried = tried === undefined ? undefined : nodes.all.find((node) => !tried.has(node));
     counters.nodeSwitches += 1;
     this.isCurrent = false;
+    this.#freshness.onNodeChanged();
     this.#hasNewEvents = false;
     // Rejections arrive immediately. To avoid a busy loop, wait before each attempt once every node
     // has been tried.

@@ -125,6 +125,13 @@ export type Progress = {
    */
   readonly servedAt: Millis;
   readonly upToDateAt: Millis;
+  /** Like `upToDateAt`, but ignores responses that may have waited in the socket during a freeze. */
+  readonly connectedAt: Millis;
+  /**
+   * The store's revision at the end of the last interruption, or 0 if there has been none. It is
+   * infinite until an up-to-date node has reported that revision.
+   */
+  readonly catchUpTo: number;
 };
 
 export class Watch {
@@ -154,7 +161,13 @@ export class Watch {
     this.options = options;
     this.filter = { prefix: options.prefix, isExact: options.isExact ?? false };
     this.#createdAt = now;
-    this.#earlier = { next: options.from, servedAt: distantPast, upToDateAt: distantPast };
+    this.#earlier = {
+      next: options.from,
+      servedAt: distantPast,
+      upToDateAt: distantPast,
+      connectedAt: distantPast,
+      catchUpTo: 0,
+    };
   }
 
   /** The first revision whose changes have not arrived yet. */
@@ -172,7 +185,20 @@ export class Watch {
 
   /** Returns whether an up-to-date node is serving this watch. */
   isConnected(now: Millis): boolean {
-    return this.ended === null && now - this.#latest("upToDateAt") < watchTiming.silentMs;
+    return this.ended === null && now - this.#latest("connectedAt") < watchTiming.silentMs;
+  }
+
+  /** See `Progress.catchUpTo`. */
+  get catchUpTo(): number {
+    if (this.sources.size === 0) return this.#earlier.catchUpTo;
+    let revision = Number.POSITIVE_INFINITY;
+    for (const { catchUpTo } of this.sources) revision = Math.min(revision, catchUpTo);
+    return revision;
+  }
+
+  /** The first revision whose changes the consumer has not taken yet. */
+  get firstUntaken(): Revision {
+    return this.#events[0]?.revision ?? this.next;
   }
 
   /** The approximate size of this watch's filter when it is encoded in a message. */
@@ -208,11 +234,13 @@ export class Watch {
       next: this.next,
       servedAt: this.#latest("servedAt"),
       upToDateAt: this.#latest("upToDateAt"),
+      connectedAt: this.#latest("connectedAt"),
+      catchUpTo: this.catchUpTo,
     };
     this.sources.delete(source);
   }
 
-  #latest(field: "servedAt" | "upToDateAt"): Millis {
+  #latest(field: "servedAt" | "upToDateAt" | "connectedAt"): Millis {
     let time = this.#earlier[field];
     for (const source of this.sources) if (source[field] > time) time = source[field];
     return time;

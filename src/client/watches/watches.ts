@@ -11,6 +11,7 @@ import type { Random } from "../../base/random.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
 import type { StoreTracker } from "../known-store.ts";
 import type { LeaderFinder, Node, Nodes } from "../nodes.ts";
+import { splitCheckRequestId } from "../split-check.ts";
 import type { ClientTransport, ServerMessage } from "../transport.ts";
 import { Subscription, type SubscriptionHost } from "./subscription.ts";
 import { type OtherStore, Watch, type WatchOptions, watchTiming } from "./watch.ts";
@@ -74,12 +75,15 @@ export class Watches {
   #subscribeAt: Millis = distantPast;
   /** The node that sent the most recent batch of events. */
   #lastNode: Node | null = null;
+  /** The IDs of status requests count down from here, far above the IDs of attempts. */
+  #requestId: number = splitCheckRequestId;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
     this.#host = {
       ...options,
       counters: this.counters,
+      newRequestId: () => --this.#requestId,
       onUpdate: (watch) => this.#updated.add(watch),
       onEvicted: (watch) => {
         if (watch.sources.size === 0) this.#waiting.add(watch);
@@ -144,7 +148,8 @@ export class Watches {
     else if (message.kind === "chunk")
       for (const subscription of this.#subscriptions.values()) subscription.onChunk(node, now);
     else if (message.kind === "node-response")
-      for (const subscription of this.#subscriptions.values()) subscription.onStatus(node, now);
+      for (const subscription of this.#subscriptions.values())
+        subscription.onStatus(node, message, now);
   }
 
   /**

@@ -34,6 +34,8 @@ export type Host = {
   readonly inOneStore: (pin: StorePin) => Host;
   /** See `Client.onStoreReplaced`. */
   readonly onStoreReplaced: (listener: () => void) => () => void;
+  /** See `Reconnection.after`. */
+  readonly whenReconnected: (error: unknown, backoffMs: number) => Promise<void> | undefined;
   /** See `ClientMachine.onTimeSkipped`. */
   readonly onTimeSkipped: (listener: () => void) => () => void;
   /** The namespace prefix, or an empty string outside a namespace. */
@@ -103,7 +105,7 @@ export async function sleep(
   {
     signal,
     until,
-  }: { readonly signal?: AbortSignal | undefined; readonly until?: Promise<unknown> },
+  }: { readonly signal?: AbortSignal | undefined; readonly until?: Promise<unknown> | undefined },
 ): Promise<boolean> {
   const cancels: (() => void)[] = [];
   const hasSettled = await new Promise<boolean>((resolve) => {

@@ -98,12 +98,14 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * True while the mirror is receiving changes from an up-to-date node. While this property is
-   * false, the mirror still matches the store as of `revision`. The mirror catches up automatically
-   * once it reconnects.
+   * True while the mirror is receiving changes from an up-to-date node. After a lost connection or
+   * a freeze of the process, it stays false until the mirror has caught up, which happens
+   * automatically. Until then, the mirror still matches the store as of `revision`.
    */
   get isCurrent(): boolean {
-    return !this.#closed.signal.aborted && this.#watch?.connected === true;
+    const watch = this.#watch;
+    if (this.#closed.signal.aborted || watch === null) return false;
+    return watch.connected && watch.hasCaughtUp(this.#revision);
   }
 
   /**
@@ -212,8 +214,10 @@ export class Mirror<T = unknown> {
           const text = `the mirror of ${quote(this.#prefix)} keeps failing to follow the store and may be out of date: ${this.#error?.message}`;
           warn("mirror-failing", text);
         }
-        if (retries.isPersistent || !wasFollowing || !needsNewList(error))
-          await sleep(this.#host, delayMs, { signal });
+        if (retries.isPersistent || !wasFollowing || !needsNewList(error)) {
+          const until = this.#host.whenReconnected(error, delayMs);
+          await sleep(this.#host, delayMs, { signal, until });
+        }
       }
     }
   }

@@ -2,6 +2,7 @@
  * Asks the store to retain its history for `keptHistoryMs`, and retries until that succeeds. The
  * request needs a leader and feature level 2.
  */
+import { etcdError } from "../errors.ts";
 import type { EtcdStore } from "../store.ts";
 
 /**
@@ -31,10 +32,12 @@ export class HistoryKeeper {
   }
 
   #ask(pauseMs: number): void {
-    this.#store.request({ kind: "keep-history", durationMs: keptHistoryMs }).catch(() => {
+    this.#store.request({ kind: "keep-history", durationMs: keptHistoryMs }).catch((error) => {
       if (this.#isClosed) return;
       clearTimeout(this.#timer);
-      this.#timer = setTimeout(() => this.#ask(Math.min(2 * pauseMs, retryMs.max)), pauseMs);
+      // Without a leader, the request itself has waited. The next one succeeds once there is one.
+      const ms = error?.message === etcdError("noLeader").message ? retryMs.min : pauseMs;
+      this.#timer = setTimeout(() => this.#ask(Math.min(2 * pauseMs, retryMs.max)), ms);
     });
   }
 

@@ -10,7 +10,11 @@ const settled = () => new Promise((resolve) => setImmediate(resolve));
  * Returns a fake host whose list calls return the items of `lists` in order. The test fails its
  * watches and fires its timers by hand.
  */
-function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.resolve()) {
+function mirrorHost(
+  lists: (Error | Record<string, string>)[],
+  ready = Promise.resolve(),
+  reconnected?,
+) {
   const [timers, watches] = [[], []];
   const boat = {
     async list() {
@@ -27,7 +31,7 @@ function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.r
       const next = Promise.withResolvers();
       watches.push(next);
       const batches = () => ({ [Symbol.asyncIterator]: () => ({ next: () => next.promise }) });
-      return { ready, connected: true, batches };
+      return { ready, connected: true, hasCaughtUp: () => true, batches };
     },
   };
   const scheduleAt = (at: number, fire: () => void) => {
@@ -38,6 +42,7 @@ function mirrorHost(lists: (Error | Record<string, string>)[], ready = Promise.r
     closed: new AbortController().signal,
     clock: { now: () => 0, scheduleAt },
     startTimeoutMs: () => 70,
+    whenReconnected: () => reconnected,
     inOneStore: () => ({ boat }),
   };
   return { host, timers, watches };
@@ -63,6 +68,18 @@ test("a mirror reloads immediately after a gap in its watch, and backs off from 
   mirror.close();
   expect(await after(() => watches[3].reject(denied))).toEqual([null, false, []]);
   expect(updates).toEqual([["put b"]]);
+});
+
+test("a mirror's backoff ends when the connection is back", async () => {
+  const { promise, resolve } = Promise.withResolvers();
+  const { host, watches } = mirrorHost([{ a: "1" }, { a: "2" }], undefined, promise);
+  await using mirror = await Mirror.open(host, {});
+  watches[0].reject(failure("unreachable"));
+  await settled();
+  expect(mirror.isCurrent).toBe(false);
+  resolve();
+  await settled();
+  expect(mirror.isCurrent).toBe(true);
 });
 
 test("a mirror opens despite a gap in its watch, but fails to open if the watch is denied", async () => {

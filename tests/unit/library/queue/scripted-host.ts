@@ -142,6 +142,7 @@ function createScript() {
     wait: (promise) => promise,
     inOneStore: () => host,
     onStoreReplaced: addTo(replacedListeners),
+    whenReconnected: () => undefined,
     onTimeSkipped: addTo(skipListeners),
     supports: (feature) =>
       ["time-of-day", "ranked-jobs", "queue-limits", "job-selectors"].includes(feature),

@@ -78,9 +78,10 @@ export class DueJobs {
   }
 
   /**
-   * Makes the worker request jobs even though no key has changed. This is needed in two cases:
+   * Makes the worker request jobs even though no key has changed. This is needed in three cases:
    *
    * - The wall-clock time has jumped.
+   * - The connection is back after a failed request.
    * - The worker can accept another suspect job, meaning a job that may have crashed earlier
    *   workers.
    */
@@ -113,7 +114,8 @@ export class DueJobs {
       const delayMs = this.#retries.onFailure();
       if (!hasCode(error, "compacted") || this.#retries.isPersistent) {
         onError(error);
-        await sleep(this.#host, delayMs, { signal });
+        const until = this.#host.whenReconnected(error, delayMs);
+        await sleep(this.#host, delayMs, { signal, until });
       }
     }
     // The watch has ended. The worker starts a new one the next time a reply shows that the queue

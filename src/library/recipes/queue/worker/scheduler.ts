@@ -68,6 +68,7 @@ export class Scheduler {
       } catch (error) {
         onError(error);
         waitMs = retries.onFailure();
+        void this.#host.whenReconnected(error, waitMs)?.then(() => this.wake());
       }
       this.#dueAt = Math.min(this.#dueAt, clock.now() + waitMs);
     }

@@ -36,6 +36,7 @@ export async function followSignals(
     start = {}
   ) {
     let delayMs = retryMs;
+    let until: Promise<void> | undefined;
     try {
       const watch = host.root.watch({ prefix: keys.signal, ...start, signal, atLeader: true });
       if (start.after === undefined)
@@ -49,9 +50,10 @@ export async function followSignals(
       }
     } catch (error) {
       delayMs = retries.onFailure();
+      until = host.whenReconnected(error, delayMs);
       if (retries.isPersistent && !signal.aborted) onError(error);
     }
-    await sleep(host, delayMs, { signal });
+    await sleep(host, delayMs, { signal, until });
   }
 }
 

@@ -114,6 +114,7 @@ export class Upkeep {
         reports.onError(error);
         retryMs ??= retries.onFailure();
         this.#scheduleCheck(retryMs);
+        void this.#host.whenReconnected(error, retryMs)?.then(() => this.wake());
       };
       await Promise.all(tasks.map((task) => task.catch(onError)));
       if (retryMs === undefined) retries.onSuccess();

@@ -465,7 +465,7 @@ export class Worker {
     let backoffMs: number | undefined;
     const onError = (error: unknown): void => {
       runner.reports.onError(error);
-      backoffMs = this.#takeRetries.onFailure();
+      backoffMs = this.#backOff(error);
     };
     const reply = await takeAtAnyLevel(
       { host, keys: this.#keys, count, ttlMs, rate, suspects },
@@ -515,9 +515,16 @@ export class Worker {
     this.#lastStart = this.#lastStart.then(() => sent);
   }
 
+  /** Returns the delay before the next request for jobs. The end of an outage cuts it short. */
+  #backOff(error: unknown): number {
+    const delayMs = this.#takeRetries.onFailure();
+    void this.#host.whenReconnected(error, delayMs)?.then(() => this.#due.wake());
+    return delayMs;
+  }
+
   #onTakeFailed(error: unknown): WorkerEvent<HeldJob> {
     this.#runner.reports.onError(error);
-    this.#due.dueAt = this.#host.clock.now() + this.#takeRetries.onFailure();
+    this.#due.dueAt = this.#host.clock.now() + this.#backOff(error);
     return { kind: "take-failed" };
   }
 

@@ -1,0 +1,132 @@
+/**
+ * Freezes nodes and clients. A process that resumes first reads the old datagrams in its socket,
+ * and must not mistake them for news.
+ */
+import { expect, test } from "bun:test";
+import { clusterBehindLink, durationOf } from "../harness/linked-cluster.ts";
+
+// Keys change every 120 s. A freeze that starts at 100 s misses no key, one key, or several.
+test.each([
+  ["follower", 30],
+  ["follower", 170],
+  ["follower", 260],
+  ["leader", 170],
+])("a %s that was frozen for %d s takes part again at once", async (role, seconds) => {
+  await using cluster = await clusterBehindLink(2);
+  const boat = await cluster.connect();
+  await cluster.advance("100s");
+  const leader = await cluster.leader();
+  const frozen = role === "leader" ? leader : (leader % 3) + 1;
+  const resume = cluster.freeze(frozen, 20);
+  await cluster.advance(seconds * 1000);
+  resume();
+  await cluster.advance("3s");
+  const current = await cluster.leader();
+  cluster.kill([1, 2, 3].find((id) => id !== frozen && id !== current));
+  expect(await durationOf(cluster, boat.put("k", "v", { timeoutMs: 120_000 }))).toBeLessThan(2000);
+});
+
+/** Opens a mirror of `config/`, and a second client that writes. */
+async function mirrored(roundTripMs: number) {
+  const cluster = await clusterBehindLink(roundTripMs);
+  const boat = await cluster.connect();
+  const writer = await cluster.connect();
+  await writer.put("config/a", "0");
+  const mirror = await boat.mirror({ prefix: "config/" });
+  await cluster.advance("2s");
+  /** Waits until the mirror claims to be current, and returns its value at that moment. */
+  async function valueWhenCurrent(withinMs: number) {
+    const deadline = cluster.now + withinMs;
+    while (!mirror.isCurrent && cluster.now < deadline) await cluster.advance(0.5);
+    return mirror.isCurrent ? mirror.get("config/a").text() : "not current";
+  }
+  return { cluster, boat, writer, mirror, valueWhenCurrent };
+}
+
+test.each(
+  [2, 180].flatMap((roundTripMs) =>
+    [2, 8, 20].flatMap((seconds) => [1, 1000].map((size) => [seconds, size, roundTripMs])),
+  ),
+)(
+  "after a freeze of %d s, a mirror is current only with the latest value (socket of %d, round trip of %d ms)",
+  async (seconds, socketSize, roundTripMs) => {
+    const { cluster, boat, writer, valueWhenCurrent } = await mirrored(roundTripMs);
+    await using _ = cluster;
+    // The second freeze shows that the first one leaves nothing behind.
+    for (const value of ["first", "second"]) {
+      const resume = cluster.freeze(boat, socketSize);
+      await writer.put("config/a", "old");
+      await cluster.advance(seconds * 1000);
+      await writer.put("config/a", value);
+      await writer.put("elsewhere", value);
+      await cluster.advance("300ms");
+      resume();
+      expect(await valueWhenCurrent(300 + 10 * roundTripMs)).toBe(value);
+    }
+  },
+);
+
+test("a watch that is cut off during a freeze does not become connected by reading old batches", async () => {
+  await using cluster = await clusterBehindLink(2);
+  const boat = await cluster.connect();
+  const watch = boat.watch({ key: "a" });
+  await watch.ready;
+  const resume = cluster.freeze(boat, 10);
+  await (await cluster.connect()).put("a", "1");
+  await cluster.advance("5s");
+  cluster.link.roundTripMs = 1e7;
+  resume();
+  expect((await watch.next()).value.text()).toBe("1");
+  expect(watch.connected).toBe(false);
+  cluster.link.roundTripMs = 2;
+  await cluster.advance("2s");
+  expect(watch.connected).toBe(true);
+});
+
+test("after a partition, a mirror is current only once it has applied its whole backlog", async () => {
+  const { cluster, boat, writer, mirror, valueWhenCurrent } = await mirrored(2);
+  await using _ = cluster;
+  cluster.partition([boat], [1, 2, 3]);
+  for (let at = 0; at < 20; at++) await writer.put(`config/${at}`, "x".repeat(50_000));
+  await writer.put("config/a", "new");
+  await cluster.advance("3s");
+  const seen = [];
+  mirror.onChange(() => seen.push(mirror.isCurrent));
+  cluster.heal();
+  expect(await valueWhenCurrent(2000)).toBe("new");
+  expect(seen).toEqual([...Array(20).fill(false), true]);
+});
+
+test("a mirror stays current under load, and through a pause that is shorter than its timeout", async () => {
+  const { cluster, boat, writer, mirror } = await mirrored(2);
+  await using _ = cluster;
+  const seen = new Set();
+  mirror.onChange(() => seen.add(mirror.isCurrent));
+  for (let round = 0; round < 30; round++) {
+    // Each new watch leads to a merge of subscriptions.
+    if (round % 10 === 0) await boat.watch({ key: `other/${round}` }).ready;
+    const resume = round === 15 ? cluster.freeze(boat, 1000) : null;
+    await Promise.all(["a", "b", "c"].map((key) => writer.put(`config/${key}`, `${round}`)));
+    await cluster.advance(resume === null ? 100 : 700);
+    resume?.();
+    seen.add(mirror.isCurrent);
+  }
+  expect([...seen]).toEqual([true]);
+});
+
+test.each([8, 170])(
+  "a lock holder that was frozen for %d s knows that it has lost the lock",
+  async (seconds) => {
+    await using cluster = await clusterBehindLink(180);
+    const boat = await cluster.connect();
+    const lock = await boat.lock("a", { ttlMs: 3000 });
+    // The reply to the first renewal arrives during the freeze.
+    await cluster.advance(900);
+    const resume = cluster.freeze(boat, 10);
+    await cluster.advance(seconds * 1000);
+    await (await cluster.connect()).lock("a");
+    resume();
+    await cluster.advance(1);
+    expect(lock.signal.aborted).toBe(true);
+  },
+);
