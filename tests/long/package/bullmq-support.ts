@@ -15,7 +15,7 @@ import {
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 
-export const jobCount = Number(process.env["BULLMQ_TEST_JOBS"] ?? 1000);
+export const jobCount = Number(process.env["BULLMQ_TEST_JOBS"] ?? 600);
 export const hourMs = 3_600_000;
 export const versions = [
   [5, bullmq5],

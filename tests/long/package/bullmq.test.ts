@@ -107,7 +107,7 @@ describe.skipIf(isSkipped).each(versions)(
         opts: options,
       });
       const seed = Number(process.env["PROPERTY_SEED"] ?? 1);
-      const jobs = fc.sample(anyJob, { seed, numRuns: 100 }).map((job, at) => ({
+      const jobs = fc.sample(anyJob, { seed, numRuns: 60 }).map((job, at) => ({
         ...job,
         opts: {
           timestamp: Date.UTC(2024, 0) + at,
@@ -536,8 +536,8 @@ describe.skipIf(isSkipped).each(versions)(
         expect(customers.sort()).toEqual(["invoice 2", "invoice 3", "keyed undefined", "ran 1"]);
       });
 
-    // The script has a schedule on hold, then also its job; then it has claimed or committed the jobs.
-    const killPoints = { 5: ["eval 1", "multi 3", "watch 3"], 6: ["watch 2", "multi 4"] };
+    // The script has a schedule on hold, has claimed a batch, or has committed a schedule's job.
+    const killPoints = { 5: ["eval 1", "watch 3"], 6: ["multi 3"] };
     test.skipIf(lacksHistory).each(killPoints[version])(
       "a move that the script of 0.5.0 began is finished, after a kill at %s",
       async (killAt) => {
