@@ -21,6 +21,8 @@ describe("a write is a move", () => {
   const stored = new Map(
     Object.entries({
       [runningKey(label)]: job,
+      [runningKey()]: job,
+      [keys.limits]: "{}",
       [`${keys.id}a`]: "",
       [`${keys.id}b`]: "",
       [note]: "c".repeat(200),
@@ -33,6 +35,8 @@ describe("a write is a move", () => {
 
   test.each([
     ["a retry", true, [ends, retries, [`${keys.id}a`, pointer()]]],
+    ["a key that grows by a byte", true, [[runningKey(), null], retries]],
+    ["a change to the limits", false, [ends, retries, [keys.limits, ""]]],
     ["higher counters", true, [ends, [laterKey(), counted]]],
     ["a linked trace", true, [ends, [laterKey(), { ...job, trace: { id: 1, isLinked: true } }]]],
     ["a failure", true, [ends, [`${keys.failed}a`, { ...job, failedAt: 1e12 }]]],
@@ -59,7 +63,7 @@ describe("a write is a move", () => {
     [
       "a second job",
       false,
-      [ends, [laterKey(), { id: "a", group: "g" }], [runningKey(), { id: "a", group: "g" }]],
+      [ends, [laterKey(), { id: "a", group: "g" }], [runningKey("x"), { id: "a", group: "g" }]],
     ],
     ["a job with a TTL", false, [ends, [laterKey(), job, 7]]],
     ["a pointer to another group", false, [ends, retries, [`${keys.id}a`, pointer("h")]]],
@@ -164,6 +168,22 @@ describe("in a full store", () => {
       expect(replayed.lockBytes).toBeWithin(reserveBytes / 2 - 2000, reserveBytes / 2 + 2000);
     },
   );
+
+  test("the locks' part is measured anew when the store fills up again", () => {
+    const bench = fullStore(7);
+    for (const at of ids.keys()) if (at < 10) bench.write(fail(at));
+    for (const id of ids.slice(0, 10)) bench.write({ kind: "delete", key: keys.failed + id });
+    bench.write(put("more", 4000));
+    for (const at of ids.keys()) if (at >= 10) bench.write(fail(at));
+    expect(takeLocks(bench)).toBeWithin(reserveBytes / 2 - 2000, reserveBytes / 2 + 2000);
+  });
+
+  test("locks get their part if the reserve was used up before the level was raised", () => {
+    const bench = fullStore(6);
+    takeLocks(bench);
+    bench.machine.setLevel(7);
+    expect(takeLocks(bench, "b")).toBeWithin(reserveBytes / 2 - 2000, reserveBytes / 2 + 2000);
+  });
 
   test("the locks get their part only once", () => {
     const bench = fullStore(7);
