@@ -41,6 +41,7 @@ export const nodeEventCodes = {
 export type NodeEventCode =
   | keyof typeof nodeEventCodes
   | "level-raised"
+  | "level-refused"
   | "disk-has-room"
   | WarningCode;
 

@@ -35,6 +35,8 @@ export type RestoreMark = {
   readonly at: string | null;
   readonly overwrites: boolean;
   readonly relation: Relation;
+  /** Set if the restore may exceed the quota. The store reads this field, which must be last. */
+  readonly suspendsQuota?: true | undefined;
 };
 
 /**
@@ -50,7 +52,8 @@ export function shortenForMark(text: string): string {
 
 const textBytesMax = 400;
 
-export const formatRestoreMark = (mark: RestoreMark): string => JSON.stringify(mark);
+export const formatRestoreMark = ({ suspendsQuota, ...rest }: RestoreMark): string =>
+  JSON.stringify({ ...rest, suspendsQuota });
 
 /**
  * Parses a restore mark. Returns null if the text is not in the expected format, which means that

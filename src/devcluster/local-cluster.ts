@@ -52,6 +52,8 @@ export type ClusterEvent =
    * event.
    */
   | { readonly kind: "page"; readonly page: string }
+  /** The cluster stays at `level`, because the latest level would nearly fill the store. */
+  | { readonly kind: "level-held-back"; readonly level: number }
   /** The etcd gateway has started. */
   | { readonly kind: "etcd"; readonly address: string };
 
@@ -96,6 +98,8 @@ const failedNodeLogLines = 5;
 
 export class LocalCluster {
   readonly #options: LocalClusterOptions;
+  /** Whether the last status said that the store has no space for the latest feature level. */
+  #lacksSpace = false;
   readonly #supervisor: Supervisor;
   readonly #token = randomBytes(24).toString("base64url");
   readonly #startedAt = performance.now();
@@ -331,7 +335,11 @@ export class LocalCluster {
   async #raiseLevel(): Promise<void> {
     const { nodes, quorum } = this.#status;
     const status = clusterLevel(nodes.flatMap((node) => node.status ?? []));
-    if (quorum !== "yes" || status === null || status.possible === status.level) return;
+    if (quorum !== "yes" || status === null) return;
+    const { level, lacksSpace } = status;
+    if (lacksSpace && !this.#lacksSpace) this.#options.onEvent({ kind: "level-held-back", level });
+    this.#lacksSpace = lacksSpace;
+    if (status.possible === level) return;
     const { plan, keys } = this.#options;
     // If this fails, the next poll tries again.
     await runAdminRequest({

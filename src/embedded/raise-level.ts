@@ -6,8 +6,7 @@
  * node may be running an earlier release. If the level were raised, that process would be unable to
  * take over the node. The level is therefore only raised while no such process is connected.
  *
- * A new level can also count more toward the quota. If that would nearly fill the store, it stays
- * at its level, so that updating the package does not make the application's writes fail.
+ * The node refuses a raise that would nearly fill the store (replica/level-keeper.ts).
  */
 import type { FeatureLevel } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
@@ -38,7 +37,7 @@ const timing = {
 } as const;
 
 type Parts = {
-  readonly node: Pick<Admission, "raiseLevel" | "fillsUpAtLatestLevel">;
+  readonly node: Pick<Admission, "raiseLevel">;
   readonly guests: Pick<Guests, "releases">;
   readonly log: Logger;
   readonly folder: string;
@@ -71,16 +70,13 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
   const isCurrent = (): boolean => guests.releases === "current";
 
   async function raise(): Promise<void> {
-    const noRoom = `${stays}: the store would be nearly full at the new level, which also counts queues and job groups. Increase \`memoryBytes\`, or restart once the store is smaller`;
-    if (await node.fillsUpAtLatestLevel()) return log.warn(noRoom);
     await waitForGuests();
-    // The store may have grown during the wait.
-    if (await node.fillsUpAtLatestLevel()) return log.warn(noRoom);
-    log.warn(
-      (await node.raiseLevel())
-        ? `raised the feature level of ${folder} from ${level} to ${latestLevel}: earlier releases can no longer open it`
-        : `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`,
-    );
+    const messages = {
+      raised: `raised the feature level of ${folder} from ${level} to ${latestLevel}: earlier releases can no longer open it`,
+      "no-space": `${stays}: the store would be nearly full at the new level, which also counts queues and job groups. Increase \`memoryBytes\`, or restart once the store is smaller`,
+      "timed-out": `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`,
+    };
+    log.warn(messages[await node.raiseLevel()]);
   }
 
   raise().then(decided.resolve, decided.reject);

@@ -98,10 +98,7 @@ async function runNode(
   }
   if (level !== null) noteEarlierRelease(config.dataFolder, level);
   if (isAlone && level !== null && level < latestLevel) {
-    const current = {
-      raiseLevel: () => node.run.admission.raiseLevel(),
-      fillsUpAtLatestLevel: () => node.run.admission.fillsUpAtLatestLevel(),
-    };
+    const current = { raiseLevel: () => node.run.admission.raiseLevel() };
     const raised = raiseLevel({ node: current, guests, log, folder: config.dataFolder, level });
     // If this process is taking over the node from another process, do not wait for the feature
     // level to be raised. Client calls are already waiting for the node.

@@ -73,7 +73,7 @@ const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
  * When the node of a single-member cluster raises the feature level, it waits up to `waitMs` for
  * the new level to take effect.
  */
-const levelTiming = { waitMs: 10_000, pollMs: 10 } as const;
+const levelTiming = { waitMs: 30_000, pollMs: 10 } as const;
 
 /**
  * The environment that a node runs in: the executable (process-host.ts), or a thread in an
@@ -93,19 +93,16 @@ export type NodeHost = {
   readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<NodeClaim>;
 };
 
+type RaiseOutcome = "raised" | "no-space" | "timed-out";
+
 /** Information about the cluster, available once the node is a member. */
 export type Admission = {
   readonly cluster: number;
   readonly members: readonly NodeId[];
   /** The feature level found in the journal at startup, or null if the log was empty. */
   readonly level: FeatureLevel | null;
-  /**
-   * Raises the feature level to the latest one if this node is the only member. Resolves with false
-   * if that does not succeed in time.
-   */
-  readonly raiseLevel: () => Promise<boolean>;
-  /** Resolves with true if the store would be short of space at the latest feature level. */
-  readonly fillsUpAtLatestLevel: () => Promise<boolean>;
+  /** Raises the feature level to the latest one if this node is the only member. */
+  readonly raiseLevel: () => Promise<RaiseOutcome>;
   /** Returns the store's current size, as counted against the quota. */
   readonly storeBytes: () => number;
 };
@@ -348,10 +345,6 @@ async function serve(
       members: memberIds(replica.state.membership.current),
       level: start.isLogEmpty ? null : replica.levelInLog(),
       raiseLevel: () => raiseLevel(driver, replica, signal),
-      async fillsUpAtLatestLevel() {
-        await awaitReplay(replica, signal);
-        return definition.fillsUpAt?.(replica.applier.machine, latestLevel) ?? false;
-      },
       storeBytes: () => replica.applier.machine.pacing?.memoryBytes() ?? 0,
     });
   updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
@@ -506,26 +499,19 @@ async function takeLastSnapshot(driver: ReplicaDriver, { snapshots }: Replica): 
     await sleep(lastSnapshotTiming.pollMs);
 }
 
-/** Waits until the only member of a cluster has applied the entries that are now in its log. */
-async function awaitReplay({ state, applier }: Replica, signal: AbortSignal): Promise<void> {
-  const deadline = systemClock.now() + levelTiming.waitMs;
-  const { lastIndex } = state.log;
-  const isReplayed = (): boolean => applier.applied >= lastIndex && !applier.isLoading;
-  while (!isReplayed() && systemClock.now() < deadline && !signal.aborted)
-    await sleep(levelTiming.pollMs);
-}
-
 async function raiseLevel(
   driver: ReplicaDriver,
   replica: Replica,
   signal: AbortSignal,
-): Promise<boolean> {
+): Promise<RaiseOutcome> {
   const deadline = systemClock.now() + levelTiming.waitMs;
-  while (replica.applier.level < latestLevel && systemClock.now() < deadline && !signal.aborted) {
+  while (replica.applier.level < latestLevel) {
+    if (replica.isRaiseRefused) return "no-space";
+    if (systemClock.now() >= deadline || signal.aborted) return "timed-out";
     driver.push({ kind: "raise-level" });
     await sleep(levelTiming.pollMs);
   }
-  return replica.applier.level === latestLevel;
+  return "raised";
 }
 
 /**

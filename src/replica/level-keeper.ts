@@ -11,7 +11,7 @@
  * - A new cluster starts at the highest level that all of its initial members support.
  * - An operator requests a higher level. Every member must have confirmed support within the last
  *   election timeout, because an older response could be from a process that has since been
- *   downgraded.
+ *   downgraded. The new level's charges must also leave the store enough space.
  */
 
 import type { Address } from "../base/address.ts";
@@ -64,6 +64,8 @@ type LevelKeeperOptions = {
   readonly applier: Pick<Applier, "applied" | "level">;
   readonly transport: ReplicaTransport;
   readonly supportedLevel: FeatureLevel;
+  /** Returns true if the applied state would be short of space at `level`. */
+  readonly fillsUpAt: (level: FeatureLevel) => boolean;
 };
 
 export class LevelKeeper {
@@ -203,11 +205,23 @@ export class LevelKeeper {
     const coming = this.#levelAtEndOfLog();
     if (coming === null) return { kind: "pending", reason: "no-commit-in-term" };
     if (level <= coming) return { kind: "pending", reason: "started" };
+    if (this.#options.fillsUpAt(level)) return this.#refuseForSpace(level);
     const levels = this.#otherMembers().map((id) => this.#confirmedLevel(now, id));
     if (levels.some((supported) => supported !== null && supported < level)) return releaseTooOld;
     if (levels.includes(null)) return { kind: "pending", reason: "level-not-confirmed" };
     this.#propose(now, level);
     return { kind: "pending", reason: "started" };
+  }
+
+  /**
+   * Clients of earlier releases could not decode a new reason, so the refusal carries the one that
+   * they know. The real reason is in the log, and in the status, where current clients read it.
+   */
+  #refuseForSpace(level: FeatureLevel): AdminOutcome {
+    const { state } = this.#options;
+    const text = `n${state.settings.me} cannot raise the feature level to ${level}: the store would be nearly full`;
+    reportEvent(state, "level-refused", text);
+    return releaseTooOld;
   }
 
   /**

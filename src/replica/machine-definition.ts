@@ -46,8 +46,11 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    * Called on every replica turn.
    */
   responseTrailer?(machine: Machine): Uint8Array | null;
-  /** Returns true if raising the feature level to `level` would leave the state short of space. */
-  fillsUpAt?(machine: Machine, level: FeatureLevel): boolean;
+  /** Returns true if raising the feature level would leave the state short of space. */
+  fillsUpAt?(
+    machine: Machine,
+    raise: { readonly level: FeatureLevel; readonly isAlone: boolean },
+  ): boolean;
   /** Returns the fields to add to the node's status. */
   describe?(machine: Machine): readonly Sexp[];
   /**

@@ -292,6 +292,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly legacyPeers: LegacyPeers;
   readonly #limitMonitor: LimitMonitor;
   readonly #settings: ReplicaSettings;
+  /** Whether the last "raise-level" input was refused, because the state lacks the space. */
+  isRaiseRefused = false;
   readonly #definition: MachineDefinition<Machine>;
   readonly #journal: Journal;
   readonly #transport: ReplicaTransport;
@@ -402,6 +404,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       applier,
       transport,
       supportedLevel,
+      fillsUpAt: (level) => {
+        const isAlone = this.#otherMembers().length === 0;
+        return definition.fillsUpAt?.(applier.machine, { level, isAlone }) ?? false;
+      },
     });
     this.#levels = levels;
     this.#gate = new AccessGate({
@@ -589,6 +595,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       pinnedUntil: (file) =>
         millis(Math.max(this.repairServer.pinnedUntil(file), this.backupServer.pinnedUntil(file))),
     });
+  }
+
+  #raiseOwnLevel(): void {
+    if (this.#otherMembers().length > 0) return;
+    const upgrade = { kind: "upgrade", level: this.#supportedLevel } as const;
+    this.isRaiseRefused = this.adminHandler.handle(this.#now, upgrade).kind === "refused";
   }
 
   #hasSpaceForSnapshot(): boolean {
@@ -831,9 +843,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "hand-over":
         return this.#plannedStop.startHandOver(this.#now);
       case "raise-level":
-        if (this.#otherMembers().length === 0)
-          this.adminHandler.handle(this.#now, { kind: "upgrade", level: this.#supportedLevel });
-        return;
+        return this.#raiseOwnLevel();
       case "rejected":
         return this.#rejection.onRejection(input.by, this.#settings.incarnation);
       case "prepare-stop":

@@ -12,14 +12,16 @@
 import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
 import { removeSessions, type Sessions } from "../machine/sessions.ts";
 import type { Keyspace } from "./keys/keyspace.ts";
+import { resumeQuota } from "./keys/quota.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { removeLease } from "./leases/leases.ts";
 import type { Reply } from "./operations/command.ts";
-import type {
-  IdentityOperation,
-  IdentityReply,
-  StoreIdCommand,
-  StoreIdentity,
+import {
+  type IdentityOperation,
+  type IdentityReply,
+  type StoreIdCommand,
+  type StoreIdentity,
+  suspendsQuota,
 } from "./operations/identity.ts";
 import type { JumpOperation } from "./operations/jump.ts";
 
@@ -28,6 +30,7 @@ type Store = Keyspace & { readonly sessions: Sessions<Reply>; identity: StoreIde
 export function setIdentity(store: Store, identity: StoreIdentity): void {
   store.identity = identity;
   store.sessions.idOffset = identity.id;
+  store.isRestoringBeyondQuota = suspendsQuota(identity.restoreMark);
 }
 
 export function applyStoreId(
@@ -60,6 +63,7 @@ export function applyRestoreStep(
     const reason = isMarkedByOther ? "other-restore" : "not-empty";
     return { kind: "restore-refused", reason, identity };
   }
+  if (operation.kind === "restore-end") resumeQuota(store);
   const restoreMark = operation.kind === "restore-begin" ? operation.mark : null;
   const restored = operation.kind === "restore-end" && isSame ? operation.parent : undefined;
   if (restored !== undefined)

@@ -137,7 +137,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     readChanges: ({ store }, query, features) => readChangePage(store, query, features),
     summarize,
     responseTrailer: (machine) => machine.tag,
-    fillsUpAt: ({ store }, level) => fillsUpAt(store, level, capacity),
+    fillsUpAt: ({ store }, raise) => fillsUpAt(store, raise, capacity),
     describe: (machine) => machine.describe(),
     createLimitMeter: () => {
       const uses = new StoreUses();

@@ -3,32 +3,22 @@
  * is in memory.
  */
 import { afterEach, expect, test } from "bun:test";
-import { Backup } from "../../src/backup/backup.ts";
 import { Batches, BatchWriter } from "../../src/backup/batch-writer.ts";
-import { Destination } from "../../src/backup/destination.ts";
 import { loadBackup } from "../../src/backup/load.ts";
 import { readAheadLimits } from "../../src/backup/read-ahead.ts";
-import {
-  abandonRestore,
-  type RestoreOptions,
-  restoreBackup,
-} from "../../src/backup/restore/restore.ts";
-import { AccessReader } from "../../src/backup/saved-access.ts";
+import { abandonRestore, type RestoreOptions } from "../../src/backup/restore/restore.ts";
 import { lastSuccessor } from "../../src/backup/stores.ts";
-import { BackupTarget } from "../../src/backup/target.ts";
-import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
+import type { BackupTarget } from "../../src/backup/target.ts";
+import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { OperatorError } from "../../src/base/error.ts";
 import { revision } from "../../src/base/ids.ts";
+import { clusterLevel, formatLevelNote } from "../../src/client/status/cluster-level.ts";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
-import { machineOf } from "../../src/connection/client.ts";
-import { Connection } from "../../src/connection/connection.ts";
-import { storeOf } from "../../src/simulator/server.ts";
+import { latestLevel } from "../../src/machine/feature-level.ts";
 import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
-import { keysOfLease } from "../../src/store/leases/leases.ts";
-import { listAllKeys, type Operation, putOperation } from "../../src/store/operations/command.ts";
+import { listAllKeys, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
-import type { UserChange } from "../../src/store/operations/user-commands.ts";
-import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
+import { createSite as createRestoreSite, memoryTarget } from "../harness/restore-site.ts";
 import { jobs, putOf } from "../unit/store/job-keys.ts";
 
 const cleanups: (() => unknown)[] = [];
@@ -38,82 +28,10 @@ afterEach(async () => {
 
 const day = 86_400_000;
 
-function memoryTarget(location = "memory") {
-  const files = new Map<string, Uint8Array>();
-  const reads = { pending: 0, most: 0 };
-  const target = new BackupTarget(location, {
-    prepare: async () => undefined,
-    list: async () => [...files].map(([name, { length }]) => ({ name, bytes: length })),
-    async *read({ name }) {
-      reads.most = Math.max(reads.most, ++reads.pending);
-      await Promise.resolve();
-      reads.pending -= 1;
-      yield files.get(name)!;
-    },
-    write: async (name, blocks) => void files.set(name, concat([...blocks])),
-    remove: async (name) => void files.delete(name),
-  });
-  return { target, files, reads };
-}
-
-let seed = 0;
-
 async function createSite(level?: number) {
-  const { cluster, servers, boat, client, target } = await simulatedEtcd(1, level, ++seed);
-  cleanups.push(() => cluster.close());
-  const wait = <T>(work: Promise<T>): Promise<T> => machineOf(target).wait(work);
-  const options = {
-    connection: new Connection(client),
-    nodes: client,
-    unixMs: () => cluster.timeOfDay,
-  };
-  const destination = new Destination("the test", options);
-  const send = (operation: Operation) => wait(destination.send(operation));
-  const store = () => storeOf(servers[0]!.replica!);
-  await send({ kind: "noop" });
-  const restore = (from: BackupTarget, more: Partial<RestoreOptions> = {}) =>
-    wait(restoreBackup({ ...options, target: from, batchKeysMax: 4, ...more }));
-  return {
-    ...{ cluster, boat, wait, send, store, destination, restore, options, server: servers[0]! },
-    put: (
-      key: string,
-      value: string,
-      expiry: Parameters<typeof putOperation>[2]["expiry"] = null,
-    ) => send(putOperation(key, encodeUtf8(value), { expiry })),
-    users: async (...changes: UserChange[]) => {
-      for (const change of changes)
-        await send({ kind: "access", change: { kind: "users", change } });
-    },
-    access: () => wait(new AccessReader((operation) => destination.send(operation)).read()),
-    backUp: (to: BackupTarget) =>
-      wait(
-        new Backup({
-          source: destination.source,
-          target: to,
-          keepMs: null,
-          report: () => undefined,
-          clock: client.clock,
-        }).catchUp(),
-      ),
-    /** Starts a restore and interrupts it as soon as `isDue` returns true. */
-    async interrupt(from: BackupTarget, isDue: () => boolean, more: Partial<RestoreOptions> = {}) {
-      const throwIfAborted = () => {
-        if (isDue()) throw new Error("interrupted");
-      };
-      await expect(
-        await restore(from, { ...more, throwIfAborted }).catch(({ message }) => message),
-      ).toBe("interrupted");
-    },
-    /** Lists each key with its value, its TTL and the first key of its lease. */
-    content: () =>
-      [...store().keys]
-        .map(([key, { value, lease: id }]) => {
-          const { leases } = store();
-          const lease = leases.byId.get(id) ?? leases.ttls.get(id);
-          return `${key}=${decodeUtf8(value)}${lease ? ` ${lease.ttlMs} ${[...keysOfLease(leases, id)].sort()[0]}` : ""}`;
-        })
-        .sort(),
-  };
+  const site = await createRestoreSite(level);
+  cleanups.push(() => site.cluster.close());
+  return site;
 }
 
 type Site = Awaited<ReturnType<typeof createSite>>;
@@ -500,7 +418,7 @@ test("abandoning a restore lets clients use the keys restored so far", async () 
   expect((await (await site.cluster.connect()).get("k100"))?.text()).toBe("v0");
 });
 
-test("a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
+test("at level 6, a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
   const { old, target } = await savedSite();
   // At level 6, the 20 keys also stop paying for their copies in the leases, and a TTL counts as
   // 40 bytes more.
@@ -513,7 +431,7 @@ test("a restore that exceeds the quota writes nothing, and one that just fits su
     [needed, "k", "store-full"],
     [needed + 1000, "k", undefined],
   ] as const) {
-    const site = await createSite();
+    const site = await createSite(6);
     await site.put("k-replaced", "x".repeat(2000));
     await site.put("other", "1");
     const capacity = { memoryBytes: quota, diskBytes: 1 << 30, historyBytes: 1 << 20 };
@@ -530,8 +448,8 @@ test("a restore that exceeds the quota writes nothing, and one that just fits su
   }
 });
 
-test("a restore that only fits without some data of completed jobs succeeds, with a warning", async () => {
-  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+test("at level 6, a restore that only fits without some data of completed jobs succeeds, with a warning", async () => {
+  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
   for (let at = 10; at < 30; at++) {
     const job = { id: `${at}`, failures: 0, end: { finishedAt: at }, data: "d".repeat(1000) };
     await old.put(`queue/q/:id/${at}`, JSON.stringify(job));
@@ -572,10 +490,11 @@ async function restoreWithin(site: Site, from: BackupTarget, quota, options = {}
 }
 
 const doesNotFit = "the restore does not fit into the quota";
+const inOwnQueue = (at, _, group, rank) => jobs.grouped(at, `q${at}`, group, rank);
 const undroppable = [jobs.grouped, jobs.groupedDelayed, jobs.failed, jobs.paused, jobs.ranked];
 
-test("the quota check counts the queues' index to the byte, also for a prefix next to other queues", async () => {
-  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+test("at level 6, the quota check counts the queues' index to the byte, also for a prefix next to other queues", async () => {
+  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
   for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
   await old.backUp(target);
   const bytes = usedBytes(old.store());
@@ -609,8 +528,8 @@ test("the quota check counts on the data of completed jobs that the restore does
   expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
 });
 
-test("the quota check leaves space for the data of the last batch, which cannot drop its own data", async () => {
-  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+test("at level 6, the quota check leaves space for the data of the last batch, which cannot drop its own data", async () => {
+  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
   await addJobs(old, "a", [jobs.completed], 300);
   await old.backUp(target);
   const bytes = usedBytes(old.store()) - (old.store().queues.droppable.bytes * 2) / 3;
@@ -802,4 +721,46 @@ test("without an operator key, a backup omits the users and a restore cannot pro
       expect.stringContaining(text),
     ),
   );
+});
+
+test.each([
+  ["was using its reserve", jobs.plain, usedBytes],
+  ["did not count its queues", inOwnQueue, (store) => storedBytes(store) + savedBytes(store)],
+])(
+  "a backup of a store that %s restores whole, but a larger one does not",
+  async (_, job, size) => {
+    const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+    await addJobs(old, "a", [job]);
+    await old.backUp(target);
+    // The limit is the quota, a sixteenth of it for jobs that have grown, and the reserve.
+    const memoryBytes = Math.ceil(((size(old.store()) - (256 << 10)) * 16) / 17);
+    expect(await restoreWithin(site, target, { memoryBytes: memoryBytes - 1 })).toBe(doesNotFit);
+    expect(await restoreWithin(site, target, { memoryBytes }, { prefix: "queue/" })).toBe(
+      doesNotFit,
+    );
+    await site.interrupt(target, () => site.store().keys.size > 0, { batchKeysMax: 100 });
+    const { warnings } = await site.restore(target, { batchKeysMax: 100 });
+    expect(warnings).toEqual([expect.stringContaining("exceeds its quota")]);
+    expect(site.content()).toEqual(old.content());
+    expect((await site.put("more", "x")).kind).toBe("store-full");
+  },
+);
+
+test("a leader refuses a level that would fill the store, and the status says why", async () => {
+  const site = await createSite(5);
+  await addJobs(site, "a", [inOwnQueue]);
+  const bytes = usedBytes(site.store());
+  site.server.kill();
+  site.server.changeRelease(latestLevel);
+  site.server.start();
+  const upgradeWithin = async (memoryBytes) => {
+    site.server.capacity = { memoryBytes, diskBytes: 1 << 30, historyBytes: 1 << 20 };
+    await site.cluster.advance("3s");
+    const { replica } = site.server;
+    const note = formatLevelNote(clusterLevel([parseNodeStatus(replica.describe())]));
+    const upgrade = { kind: "upgrade", level: latestLevel };
+    return [replica.adminHandler.handle(site.options.nodes.clock.now(), upgrade).kind, note];
+  };
+  expect(await upgradeWithin(bytes)).toEqual(["refused", expect.stringContaining("nearly full")]);
+  expect(await upgradeWithin(9 * bytes)).toEqual(["pending", expect.stringContaining("to raise")]);
 });

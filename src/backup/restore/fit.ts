@@ -4,21 +4,19 @@
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
 import type { SpaceBreakdown } from "../../client/status/node-status.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
-import {
-  chargedIndexBytes,
-  droppableCharge,
-  IndexGrowth,
-} from "../../store/operations/index-charges.ts";
+import { droppableCharge, IndexGrowth } from "../../store/operations/index-charges.ts";
 import { droppableBytesOf } from "../../store/operations/job-record.ts";
+import { reserveBytesOf } from "../../store/operations/limits.ts";
 import { queueNameOf } from "../../store/operations/queue-keys.ts";
 import { queueRulesAt } from "../../store/operations/queue-rules.ts";
 import {
   attachedKeyBytes,
   bytesOf,
   emptyTotals,
+  extraBytesOf,
+  type SizeRules,
   savingsOf,
   sizeRulesAt,
-  surchargeFor,
 } from "../../store/operations/size-rules.ts";
 import { Batches, batchBytesMax } from "../batch-writer.ts";
 
@@ -40,6 +38,7 @@ export class Size {
   indexBytes = 0;
   /** The part of `indexBytes` that is freed when all that data is dropped. */
   droppableIndexBytes = 0;
+  readonly rules: SizeRules;
   readonly leases = new Set<LeaseId>();
   readonly #totals = emptyTotals();
   readonly #options: SizeOptions;
@@ -51,17 +50,18 @@ export class Size {
 
   constructor(options: SizeOptions) {
     this.#options = options;
+    this.rules = sizeRulesAt(options.level);
     this.#batches = new Batches(options.batchKeysMax);
   }
 
   /** The size without the index. */
   get bytes(): number {
-    return bytesOf(this.#totals, sizeRulesAt(this.#options.level));
+    return bytesOf(this.#totals, this.rules);
   }
 
-  /** The amount from which a quota's surcharge is calculated. */
+  /** How much less the keys count than at the first level. */
   get savedBytes(): number {
-    return savingsOf(this.#totals, sizeRulesAt(this.#options.level));
+    return savingsOf(this.#totals, this.rules);
   }
 
   /**
@@ -75,7 +75,6 @@ export class Size {
   add(items: readonly KeyVersion[]): void {
     const { level, becomesTtl } = this.#options;
     const totals = this.#totals;
-    const { chargesIndex } = sizeRulesAt(level);
     const { dropsData } = queueRulesAt(level);
     for (const item of items) {
       const { key, lease, expiresAt } = item;
@@ -91,7 +90,7 @@ export class Size {
         totals.leases = this.leases.size;
         totals.attachedBytes += attachedKeyBytes(key.length);
       }
-      if (chargesIndex) this.#addToIndex(key, value);
+      if (this.rules.chargesIndex) this.#addToIndex(key, value);
       if (dropsData === "on-demand") this.#addDroppable(key, value);
       this.#peakBytes = Math.max(this.#peakBytes, this.bytes - this.#droppableBytesBeforeBatch);
     }
@@ -101,7 +100,7 @@ export class Size {
     const name = queueNameOf(key);
     if (name === undefined) return;
     if (this.#queue?.name !== name)
-      this.#queue = { name, index: new IndexGrowth(sizeRulesAt(this.#options.level).indexCharges) };
+      this.#queue = { name, index: new IndexGrowth(this.rules.indexCharges) };
     this.indexBytes += this.#queue.index.add({ name, key, value }, undefined);
   }
 
@@ -131,13 +130,11 @@ export function predictFit(
     droppableBytes: 0,
     droppableIndexBytes: 0,
   };
-  const charged = (bytes: number): number => chargedIndexBytes(bytes, space.quota);
-  const { savedBytes = 0 } = current;
-  const surcharge = surchargeFor(
-    Math.max(0, savedBytes - replaced.savedBytes) + saved.savedBytes,
-    space.quota,
-  );
-  const keptBytes = Math.max(0, current.storedBytes - replaced.bytes) + surcharge;
+  const extra = (indexBytes: number, savedBytes: number): number =>
+    extraBytesOf({ indexBytes, savedBytes }, saved.rules, space.quota);
+  const { savedBytes: currentSavedBytes = 0 } = current;
+  const savedBytes = Math.max(0, currentSavedBytes - replaced.savedBytes) + saved.savedBytes;
+  const keptBytes = Math.max(0, current.storedBytes - replaced.bytes);
   const kept = (part: "indexBytes" | "droppableBytes" | "droppableIndexBytes"): number =>
     Math.max(0, current[part] - replaced[part]);
   const indexBytes = kept("indexBytes") + saved.indexBytes;
@@ -148,10 +145,31 @@ export function predictFit(
     kept("droppableIndexBytes") + saved.droppableIndexBytes - batchBytesMax,
   );
   return {
-    currentBytes:
-      current.storedBytes + charged(current.indexBytes) + surchargeFor(savedBytes, space.quota),
-    neededBytes: keptBytes + saved.bytes + charged(indexBytes),
+    currentBytes: current.storedBytes + extra(current.indexBytes, currentSavedBytes),
+    neededBytes: keptBytes + saved.bytes + extra(indexBytes, savedBytes),
     neededBytesMin:
-      keptBytes - kept("droppableBytes") + saved.bytesMin + charged(indexBytes - freedIndexBytes),
+      keptBytes -
+      kept("droppableBytes") +
+      saved.bytesMin +
+      extra(indexBytes - freedIndexBytes, savedBytes),
   };
+}
+
+/**
+ * Jobs that are retried or fail in a full store grow by a few counters, which no quota refuses. This
+ * is their size, as a share of the quota, in a store that holds nothing but small jobs.
+ */
+const movedJobsShare = 1 / 16;
+
+/**
+ * Returns true if nodes with these settings can have held the keys of `saved`, although they exceed
+ * the quota: because the store was using its reserve, or because it was at a level that does not
+ * count the queues' index. `Fit.neededBytes` must be that of a restore of all keys.
+ */
+export function couldHaveHeld(space: ClusterSpace, saved: Size, { neededBytes }: Fit): boolean {
+  const { quota, quotaBytes, earlierQuotaBytes } = space;
+  const limitAbove = (bytes: number): number =>
+    bytes + reserveBytesOf(quota.memoryBytes) + movedJobsShare * bytes;
+  const earlierBytes = saved.bytes + saved.savedBytes;
+  return neededBytes <= limitAbove(quotaBytes) || earlierBytes <= limitAbove(earlierQuotaBytes);
 }

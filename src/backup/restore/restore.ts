@@ -49,7 +49,7 @@ import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
 import { awaitQuota, fallbackSpace } from "./fallback-space.ts";
-import { type Fit, predictFit, Size } from "./fit.ts";
+import { couldHaveHeld, type Fit, predictFit, Size } from "./fit.ts";
 
 export type RestoreProgress = {
   readonly stage: "read" | "compared" | "restored";
@@ -192,7 +192,7 @@ class Restore {
       onlyAdds,
       cluster: relation === "own" ? loaded.cluster : null,
     };
-    await this.#checkFit(work);
+    const suspendsQuota = await this.#checkFit(work);
     await this.#warn(...(access?.warnings ?? []));
     if (dryRun !== undefined) {
       const origin = { revision: copy.revision, isOwn: async () => relation === "own" };
@@ -204,10 +204,10 @@ class Restore {
       }
       await this.#warn(...(live?.warnings ?? []), ...writer.expiry.warnings);
     } else {
-      const mark =
-        isResumed && onlyAdds
-          ? restoreMark!
-          : this.#newMark(loaded, { onlyAdds, relation: access?.relation ?? relation });
+      const how = { onlyAdds, relation: access?.relation ?? relation, suspendsQuota };
+      const continuedMark = (): string =>
+        suspendsQuota ? formatRestoreMark({ ...resumed!, suspendsQuota }) : restoreMark!;
+      const mark = isResumed && onlyAdds ? continuedMark() : this.#newMark(loaded, how);
       await this.#write(work, { mark, access });
     }
     const { timeMs } = loaded;
@@ -288,7 +288,11 @@ class Restore {
 
   #newMark(
     { store, copy }: Loaded,
-    how: { readonly onlyAdds: boolean; readonly relation: Relation },
+    how: {
+      readonly onlyAdds: boolean;
+      readonly relation: Relation;
+      readonly suspendsQuota: boolean;
+    },
   ): string {
     const target = shortenForMark(this.#options.target.location);
     const { revision } = copy;
@@ -299,6 +303,7 @@ class Restore {
       at: this.#momentText(),
       overwrites: !how.onlyAdds,
       relation: how.relation,
+      suspendsQuota: how.suspendsQuota || undefined,
     });
   }
 
@@ -328,10 +333,11 @@ class Restore {
   }
 
   /**
-   * Throws if the restored store would exceed the quota. Also warns about TTLs that are missing
-   * from the backup.
+   * Throws if the restored store would exceed the quota, unless nodes with the same settings can have
+   * held it. Returns true if the quota must be suspended for that reason. Also warns about TTLs that
+   * are missing from the backup.
    */
-  async #checkFit(work: Work): Promise<void> {
+  async #checkFit(work: Work): Promise<boolean> {
     const { copy } = work.loaded;
     const statuses = await this.#destination.source.statuses();
     const level = Math.max(firstLevel, ...statuses.map((status) => status.level));
@@ -344,41 +350,55 @@ class Restore {
     }
     await this.#warn(...unknownTtls.warnings);
     const space = clusterSpace(statuses);
-    if (space === null) return;
+    if (space === null) return false;
     // Listing the store's keys is only necessary if the saved keys do not fit next to them.
     const replaced = new Size({ level, becomesTtl: () => false });
-    if (predictFit(space, { saved, replaced }).neededBytes <= space.quotaBytes) return;
-    const { currentBytes, neededBytes, neededBytesMin } = await this.#predict(work, space, level);
+    if (predictFit(space, { saved, replaced }).neededBytes <= space.quotaBytes) return false;
+    const { fit, remaining } = await this.#predict(work, space, level);
+    const { currentBytes, neededBytes, neededBytesMin } = fit;
+    if (neededBytes <= space.quotaBytes) return false;
+    const maySuspend = this.#prefix === "" && remaining.rules.restoresBeyondQuota;
+    if (maySuspend && couldHaveHeld(space, remaining, fit)) {
+      await this.#warn(
+        `the restored store takes ${formatBytes(neededBytes)}, which exceeds its quota of ${formatBytes(space.quotaBytes)}; writes that add data can fail until jobs finish, keys are deleted or the nodes get more ${space.resource}`,
+      );
+      return true;
+    }
     // A store that is over its quota still accepts writes that do not increase its size.
-    if (neededBytes <= Math.max(space.quotaBytes, currentBytes)) return;
+    if (neededBytes <= currentBytes) return false;
     if (neededBytesMin <= space.quotaBytes) {
       const size = formatBytes(neededBytes - space.quotaBytes);
-      return this.#warn(
+      await this.#warn(
         `to fit into the quota, the oldest completed jobs lose about ${size} of their data`,
       );
+      return false;
     }
     const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
     const fallback = this.#prefix === "" ? fallbackSpace(statuses) : null;
-    const fit = fallback && (await this.#predict(work, fallback, level));
-    if (
-      fallback !== null &&
-      fit !== null &&
-      enforcesQuota(statuses) &&
-      fit.neededBytesMin <= fallback.quotaBytes
-    ) {
-      const quotaBytes = Math.min(fit.neededBytes, fallback.quotaBytes);
-      this.#fallback = { quotaBytes, refusal: doesNotFitError(space, reason) };
-      return this.#warn(
-        `${reason}; the restore needs a larger quota, with which the nodes can run out of memory, so raise the memory limit of their containers`,
-      );
+    if (fallback !== null && enforcesQuota(statuses)) {
+      const { fit: larger } = await this.#predict(work, fallback, level);
+      const isHeld = maySuspend && couldHaveHeld(fallback, remaining, larger);
+      if (isHeld || larger.neededBytesMin <= fallback.quotaBytes) {
+        const quotaBytes = Math.min(larger.neededBytes, fallback.quotaBytes);
+        this.#fallback = { quotaBytes, refusal: doesNotFitError(space, reason) };
+        await this.#warn(
+          `${reason}; the restore needs a larger quota, with which the nodes can run out of memory, so raise the memory limit of their containers`,
+        );
+        return isHeld && larger.neededBytes > fallback.quotaBytes;
+      }
     }
-    if (this.#options.dryRun !== undefined || !enforcesQuota(statuses))
-      return this.#warn(`the restore does not fit: ${reason}`);
-    throw doesNotFitError(space, reason);
+    if (this.#options.dryRun === undefined && enforcesQuota(statuses))
+      throw doesNotFitError(space, reason);
+    await this.#warn(`the restore does not fit: ${reason}`);
+    return false;
   }
 
   /** Predicts the store's size, allowing for the keys that are replaced or have expired. */
-  async #predict(work: Work, space: ClusterSpace, level: number): Promise<Fit> {
+  async #predict(
+    work: Work,
+    space: ClusterSpace,
+    level: number,
+  ): Promise<{ readonly fit: Fit; readonly remaining: Size }> {
     const replaced = new Size({ level, becomesTtl: () => false });
     for await (const { items } of this.#listCurrent(work)) replaced.add(items);
     const isAlive = (lease: LeaseId): boolean =>
@@ -392,7 +412,7 @@ class Restore {
       const remaining = await withoutExpired(added, work, false);
       saved.add(remaining.map(({ version }) => version));
     }
-    return predictFit(space, { saved, replaced });
+    return { fit: predictFit(space, { saved, replaced }), remaining: saved };
   }
 
   #batchKeysMax(writer: BatchWriter): number {

@@ -20,7 +20,14 @@ export type ClusterLevel = {
   readonly older: readonly Pick<NodeStatus, "id" | "release" | "supportedLevel">[];
   /** The members that did not respond. Empty if the cluster is already at `latest`. */
   readonly silent: readonly number[];
+  /** True if all members support a higher level, but it would nearly fill the store. */
+  readonly lacksSpace: boolean;
 };
+
+export const noSpaceReason =
+  "the new level also counts queues and job groups toward the quota, so the store would be nearly full";
+export const noSpaceRemedy =
+  "delete keys or jobs, or raise --memory-max (`memoryBytes` if embedded) on every node";
 
 /**
  * Computes the cluster's feature level from the statuses of the nodes that responded. Returns null
@@ -35,10 +42,12 @@ export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | nu
   const level = featureLevel(Math.max(...members.map((member) => member.level)));
   const latest = featureLevel(Math.max(latestLevel, ...supported));
   const silent = ids.filter((id) => level < latest && members.every((member) => member.id !== id));
-  const possible =
+  const supportedByAll =
     silent.length > 0 ? level : featureLevel(Math.max(level, Math.min(...supported)));
+  const lacksSpace = mostUpToDate(members)?.space?.fillsUpAt === supportedByAll;
+  const possible = lacksSpace ? level : supportedByAll;
   const older = members.filter(({ supportedLevel }) => supportedLevel < latest);
-  return { level, latest, possible, older, silent };
+  return { level, latest, possible, older, silent, lacksSpace };
 }
 
 /** Returns the IDs of the members that prevent the cluster from being raised to `latest`. */
@@ -68,6 +77,8 @@ export function formatLevelNote(status: ClusterLevel): string | null {
   const tooOld = status.older.filter(({ supportedLevel }) => supportedLevel < level);
   if (tooOld.length > 0)
     return `The feature level is ${level}, but ${formatHeldBack({ older: tooOld, silent: [] })}, which does not support it.`;
+  if (status.lacksSpace)
+    return `The feature level is ${level}. Level ${latest} is held back: ${noSpaceReason}. To make space, ${noSpaceRemedy}.`;
   if (possible > level)
     return `The feature level is ${level}. All members support level ${possible}; run \`cluster upgrade\` to raise it.`;
   if (level === latest) return null;

@@ -18,6 +18,8 @@ import type { NodeStatus, SpaceBreakdown } from "./node-status.ts";
 export type ClusterSpace = {
   readonly usedBytes: number;
   readonly quotaBytes: number;
+  /** The quota that the members would have below feature level 6. At most `quotaBytes`. */
+  readonly earlierQuotaBytes: number;
   readonly resource: Resource;
   /**
    * The members whose memory or disk capacity determines the quota. Empty if those members did not
@@ -58,7 +60,7 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   const { voters, outgoing, learners } = newest.members;
   const members = reporting.flatMap(({ id, space }) =>
     space !== null && [...voters, ...outgoing, ...learners].includes(id)
-      ? [{ id, ...space.capacity }]
+      ? [{ id, ...space.capacity, earlierBytes: space.earlierCapacityBytes ?? Infinity }]
       : [],
   );
   const [smallest] = members.toSorted((a, b) => quotaBytesOf(a) - quotaBytesOf(b));
@@ -78,6 +80,7 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
     quota,
     usedBytes,
     quotaBytes,
+    earlierQuotaBytes: Math.min(quotaBytes, ...members.map((member) => member.earlierBytes)),
     resource,
     limitedBy: limiting.map(({ id }) => id),
     isEnforced: newest.space.quota !== null,

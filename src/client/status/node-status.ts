@@ -148,6 +148,10 @@ export type NodeSpace = {
   readonly droppedJobs?: number;
   /** Absent below feature level 6, and if the store has no queues. */
   readonly breakdown?: SpaceBreakdown;
+  /** The largest store that the node's memory holds below feature level 6, if that is less. */
+  readonly earlierCapacityBytes?: number;
+  /** The latest feature level, if this node would refuse it because it nearly fills the store. */
+  readonly fillsUpAt?: number;
 };
 
 /** The parts of the store's size. Unlike `usedBytes`, they include all data that can be dropped. */
@@ -289,6 +293,8 @@ function spaceOf(status: Sexp): NodeSpace | null {
   const droppedJobs = getIntegerField(space, "dropped-job-data");
   const dropped = droppedJobs === null ? {} : { droppedJobs };
   const breakdown = breakdownOf(getListField(space, "breakdown"));
+  const earlierCapacityBytes = getIntegerField(space, "earlier-capacity");
+  const fillsUpAt = getIntegerField(space, "fills-up-at");
   const fallback = roomOf("fallback-capacity", status);
   return {
     usedBytes,
@@ -297,6 +303,8 @@ function spaceOf(status: Sexp): NodeSpace | null {
     ...(fallback && { fallback }),
     ...dropped,
     ...(breakdown && { breakdown }),
+    ...(earlierCapacityBytes !== null && { earlierCapacityBytes }),
+    ...(fillsUpAt !== null && { fillsUpAt }),
   };
 }
 

@@ -10,6 +10,7 @@
  */
 import { addMs, type FeatureLevel, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
+import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
 import {
   type Capacity,
   diskBytesOfMajority,
@@ -19,6 +20,7 @@ import {
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
+import { fillsUpAt } from "../keys/level-room.ts";
 import { type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
 import { sizeRulesAt } from "../operations/size-rules.ts";
@@ -44,6 +46,15 @@ export function capacityFact(
   ownCapacity: (level: FeatureLevel) => Capacity | null,
 ): Fact<Extract<Announcement, { kind: "capacity" }>> {
   const dropLog = new DropLog(host);
+  /** Describes what a restore and `cluster upgrade` need to know about the space at other levels. */
+  function describeOtherLevels(store: SizedKeys, capacity: Capacity): readonly Sexp[] {
+    const earlierBytes = ownCapacity(firstLevel)?.memoryBytes ?? capacity.memoryBytes;
+    const raise = { level: latestLevel, isAlone: host.members().length === 1 };
+    return [
+      ...(earlierBytes < capacity.memoryBytes ? [tagged("earlier-capacity", earlierBytes)] : []),
+      ...(fillsUpAt(store, raise, ownCapacity) ? [tagged("fills-up-at", latestLevel)] : []),
+    ];
+  }
   const capacityFor = (store: Store): Capacity | null => {
     const capacity = ownCapacity(store.level);
     return capacity !== null && store.keys.isNearlyExhausted ? asFull(capacity, store) : capacity;
@@ -108,7 +119,12 @@ export function capacityFact(
       const { jobs } = store.queues.droppable.dropped;
       const dropped = jobs === 0 ? [] : [tagged("dropped-job-data", jobs)];
       const own = describeCapacity("capacity", capacity);
-      return [tagged("space", used, ...quota, own, ...dropped, ...describeBreakdown(store))];
+      const parts = [
+        ...dropped,
+        ...describeBreakdown(store),
+        ...describeOtherLevels(store, capacity),
+      ];
+      return [tagged("space", used, ...quota, own, ...parts)];
     },
   };
 }

@@ -47,6 +47,7 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
     reserveBase: null,
     lockReserveBase: null,
     keyQuota: null,
+    isRestoringBeyondQuota: false,
     slices: new Slices(),
     queues: new QueueTable(keys),
   };

@@ -10,7 +10,7 @@ import type { FeatureLevel } from "../../base/ids.ts";
 import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";
 import type { Leases } from "../leases/leases.ts";
 import { type LeaseId, noLease, type Reply } from "../operations/command.ts";
-import { chargedIndexBytes, freeIndexBytes, indexChargeMax } from "../operations/index-charges.ts";
+import { freeIndexBytes, indexChargeMax } from "../operations/index-charges.ts";
 import { rateLimitShares, reserveBytesOf } from "../operations/limits.ts";
 import { queuesPrefix } from "../operations/queue-keys.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
@@ -19,6 +19,7 @@ import {
   attachedKeyBytes,
   bytesOf,
   emptyTotals,
+  extraBytesOf,
   freeAuthors,
   itemBytes,
   itemsBytesOf,
@@ -78,6 +79,8 @@ export type SizedKeys = {
    * command.
    */
   keyQuota: KeyQuota | null;
+  /** Whether the restore mark asks to suspend the store's quota. It is derived from the mark. */
+  isRestoringBeyondQuota: boolean;
 };
 
 const totalsOf = ({ keys, keyLengths, leases, authors }: SizedKeys): SizeTotals => ({
@@ -95,28 +98,28 @@ export const storedBytes = (store: SizedKeys): number =>
   bytesOf(totalsOf(store), sizeRulesAt(store.level));
 
 /** Returns the number of bytes that count toward the store's quota. */
-export const usedBytes = (store: SizedKeys): number =>
-  storedBytes(store) + indexCharge(store) + surcharge(store);
+export const usedBytes = (store: SizedKeys): number => storedBytes(store) + extraBytes(store);
 
 /** Returns how much less the store's keys count than they would at the first level. */
 export const savedBytes = (store: SizedKeys): number =>
   savingsOf(totalsOf(store), sizeRulesAt(store.level));
 
-/** Returns the surcharge for small keys, after their savings have grown by `growthBytes`. */
-export function surcharge(store: SizedKeys, growthBytes = 0): number {
-  const { quota } = store;
-  if (quota?.surchargeBytes === undefined) return 0;
-  return surchargeFor(savedBytes(store) + growthBytes, quota);
-}
+/** Returns the memory that a store of small keys needs in addition (machine/quota.ts). */
+export const surcharge = (store: SizedKeys): number =>
+  store.quota?.surchargeBytes === undefined ? 0 : surchargeFor(savedBytes(store), store.quota);
 
 /**
- * Returns the part of the queues' memory that counts toward the store's quota, after that memory
- * has grown by `growthBytes`. It never counts toward the quota of a named key.
+ * Returns what the store's quota counts for the queues' index and the surcharge, after the index and
+ * the keys' savings have grown by the given amounts. Neither counts toward a named key's quota.
  */
-export function indexCharge({ queues, quota, level }: SizedKeys, growthBytes = 0): number {
-  const indexBytes = queues.indexBytesBy(sizeRulesAt(level).indexCharges) + growthBytes;
-  if (indexBytes <= freeIndexBytes || !sizeRulesAt(level).chargesIndex) return 0;
-  return chargedIndexBytes(indexBytes, quota);
+export function extraBytes(store: SizedKeys, indexGrowthBytes = 0, savingsGrowthBytes = 0): number {
+  const { queues, quota } = store;
+  const rules = sizeRulesAt(store.level);
+  const indexBytes = queues.indexBytesBy(rules.indexCharges) + indexGrowthBytes;
+  const hasSurcharge = quota?.surchargeBytes !== undefined;
+  if (indexBytes <= freeIndexBytes && !hasSurcharge) return 0;
+  const saved = hasSurcharge ? savedBytes(store) + savingsGrowthBytes : 0;
+  return extraBytesOf({ indexBytes, savedBytes: saved }, rules, quota);
 }
 
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
@@ -145,6 +148,21 @@ export function changeCharges(
   const growthBytes = usedBytes(store) - before;
   if (growthBytes <= 0 || reserveBase === null || quota === null) return;
   store.reserveBase = Math.max(reserveBase, quotaBytesOf(quota)) + growthBytes;
+}
+
+const isQuotaSuspended = (store: SizedKeys): boolean =>
+  store.isRestoringBeyondQuota && sizeRulesAt(store.level).restoresBeyondQuota;
+
+/**
+ * Places the reserve at the end of a restore that has suspended the quota. What the backed-up store
+ * had used of its reserve is used here too, or the store could grow by another reserve with each
+ * restore. As in `changeCharges`, the reserve moves up by what only the newer charges count.
+ */
+export function resumeQuota(store: SizedKeys): void {
+  if (!isQuotaSuspended(store) || store.quota === null) return;
+  const newChargesBytes = Math.max(0, extraBytes(store) - savedBytes(store));
+  store.reserveBase = quotaBytesOf(store.quota) + newChargesBytes;
+  store.lockReserveBase = null;
 }
 
 /** The number of bytes by which a write exceeds a quota, and the reply that refuses the write. */
@@ -219,7 +237,7 @@ function overrunOfStore(store: SizedKeys, growthBytes: number): Overrun | null {
   if (quota === null || growthBytes <= 0) return null;
   const quotaBytes = quotaBytesOf(quota);
   const bytes = usedBytes(store) + growthBytes - quotaBytes;
-  if (bytes <= 0) return null;
+  if (bytes <= 0 || isQuotaSuspended(store)) return null;
   return { bytes, reply: { kind: "store-full", resource: scarceResource(quota), quotaBytes } };
 }
 
@@ -312,7 +330,7 @@ function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
     if (key.startsWith(queuesPrefix)) indexBytes += indexChargeMax(key.length);
   }
   const storeBytes =
-    indexBytes === 0 ? bytes : bytes + indexCharge(store, indexBytes) - indexCharge(store);
+    indexBytes === 0 ? bytes : bytes + extraBytes(store, indexBytes) - extraBytes(store);
   return overrunOfKey(store, bytes) === null && overrunOfStore(store, storeBytes) === null;
 }
 
@@ -357,11 +375,10 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
   const keyGrowthBytes = itemsBytesOf(added, rules);
   const growthBytes = bytesOf(added, rules);
   const keyFull = overrunOfKey(store, keyGrowthBytes);
-  const indexGrowthBytes = rules.chargesIndex
-    ? indexCharge(store, store.queues.indexGrowth(writes)) - indexCharge(store)
-    : 0;
-  const surchargeBytes = surcharge(store, savingsOf(added, rules)) - surcharge(store);
-  const fullWithIndex = overrunOfStore(store, growthBytes + indexGrowthBytes + surchargeBytes);
+  const indexGrowthBytes = rules.chargesIndex ? store.queues.indexGrowth(writes) : 0;
+  const extraGrowthBytes =
+    extraBytes(store, indexGrowthBytes, savingsOf(added, rules)) - extraBytes(store);
+  const fullWithIndex = overrunOfStore(store, growthBytes + extraGrowthBytes);
   if (keyFull === null && fullWithIndex === null) return null;
   const use = reserveUseOf(writes, Math.max(growthBytes, keyGrowthBytes), {
     level: store.level,
@@ -386,7 +403,7 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
   return {
     ofKey,
     ofStore,
-    growthBytes: Math.max(growthBytes + indexGrowthBytes + surchargeBytes, keyGrowthBytes),
+    growthBytes: Math.max(growthBytes + extraGrowthBytes, keyGrowthBytes),
     writtenKeys,
   };
 }

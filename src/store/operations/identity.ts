@@ -121,6 +121,14 @@ export const restoreMarkBytesMax = 1024;
 export const isValidMark = (mark: string): boolean =>
   mark !== "" && mark.isWellFormed() && encodeUtf8(mark).length <= restoreMarkBytesMax;
 
+/**
+ * Returns true if a restore mark's last field is `suspendsQuota`. At feature level 7 and above, the
+ * store's quota then refuses no write until the mark is removed. A restore sets that field only
+ * after it has checked the size of its backup (backup/restore/fit.ts).
+ */
+export const suspendsQuota = (mark: string | null): boolean =>
+  mark?.endsWith('"suspendsQuota":true}') === true;
+
 export const storeIdSchema = integer(storeIdRange.min, storeIdRange.max);
 export const markSchema = text.where(isValidMark);
 export const successorSchema = struct({ id: storeIdSchema, parent: uint, revision });

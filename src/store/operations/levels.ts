@@ -20,7 +20,8 @@
  *    (index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
  *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
  *    "queue-query", and waking workers when a group's pause expires. The quota's surcharge.
- * 7. No new operations. Only rules change.
+ * 7. No new operations. Lower charges for groups, a surcharge that yields to them, and restores
+ *    beyond the quota (size-rules.ts). No quota refuses moving a job (queues/job-moves.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

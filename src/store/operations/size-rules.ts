@@ -7,7 +7,12 @@
  * rules of a released level must therefore never change.
  */
 import type { StateCapacity } from "../../machine/quota.ts";
-import { type IndexCharges, seventhLevelCharges, sixthLevelCharges } from "./index-charges.ts";
+import {
+  chargedIndexBytes,
+  type IndexCharges,
+  seventhLevelCharges,
+  sixthLevelCharges,
+} from "./index-charges.ts";
 
 export type SizeRules = {
   /** The charge for each key, on top of its contents. */
@@ -24,6 +29,10 @@ export type SizeRules = {
   readonly chargesIndex: boolean;
   /** The charges for that memory. Where it does not count, they only estimate it. */
   readonly indexCharges: IndexCharges;
+  /** Whether the index uses up the keys' savings before the surcharge does (see `extraBytesOf`). */
+  readonly surchargeYields: boolean;
+  /** Whether a restore can suspend the quota until it ends (`suspendsQuota` in identity.ts). */
+  readonly restoresBeyondQuota: boolean;
   /**
    * Whether there is a reserve, which is extra space above the quota for locks, leases and running
    * jobs (keys/reserve.ts). If so, the keys of rate limits may use only a share of the quota.
@@ -43,6 +52,8 @@ const firstLevelRules: SizeRules = {
   authorBytes: 0,
   chargesIndex: false,
   indexCharges: seventhLevelCharges,
+  surchargeYields: false,
+  restoresBeyondQuota: false,
   hasReserve: false,
   limitsTombstones: false,
   hasLargerQuota: false,
@@ -67,7 +78,12 @@ const sixthLevelRules: SizeRules = {
   hasLargerQuota: true,
 };
 
-const seventhLevelRules: SizeRules = { ...sixthLevelRules, indexCharges: seventhLevelCharges };
+const seventhLevelRules: SizeRules = {
+  ...sixthLevelRules,
+  indexCharges: seventhLevelCharges,
+  surchargeYields: true,
+  restoresBeyondQuota: true,
+};
 
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly SizeRules[] = [
@@ -155,3 +171,18 @@ export const savingsOf = (totals: SizeTotals, rules: SizeRules): number =>
  */
 export const surchargeFor = (savedBytes: number, quota: StateCapacity | null): number =>
   Math.min(savedBytes, quota?.surchargeBytes ?? 0);
+
+/**
+ * Returns what a store counts on top of `bytesOf`: the charged part of its queues' index, and its
+ * surcharge. If the surcharge yields, the store counts more than at the first level only if its
+ * index takes more than its keys save.
+ */
+export function extraBytesOf(
+  { indexBytes, savedBytes }: Readonly<Record<"indexBytes" | "savedBytes", number>>,
+  rules: SizeRules,
+  quota: StateCapacity | null,
+): number {
+  const charged = rules.chargesIndex ? chargedIndexBytes(indexBytes, quota) : 0;
+  const remaining = rules.surchargeYields ? Math.max(0, savedBytes - charged) : savedBytes;
+  return charged + surchargeFor(remaining, quota);
+}

@@ -6,7 +6,7 @@
  */
 import type { Revision } from "../../base/ids.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
-import { indexCharge, type Overrun, type Shortage, type StoreFull } from "../keys/quota.ts";
+import { extraBytes, type Overrun, type Shortage, type StoreFull } from "../keys/quota.ts";
 import { droppableCharge } from "../operations/index-charges.ts";
 import { droppableBytesOf } from "../operations/job-record.ts";
 import { reserveBytesOf } from "../operations/limits.ts";
@@ -62,7 +62,7 @@ export function planDrops(store: Keyspace, shortage: Shortage | null): Drops | S
   /** Chooses jobs until an overrun is made up for. Returns false if too much is still missing. */
   const choose = (oldest: Iterable<string>, overrun: Overrun, quotaBytes: number): boolean => {
     const freedBytes = (): number =>
-      dataBytes + (overrun === ofStore ? indexCharge(store) - indexCharge(store, -indexBytes) : 0);
+      dataBytes + (overrun === ofStore ? extraBytes(store) - extraBytes(store, -indexBytes) : 0);
     for (const key of oldest) {
       if (freedBytes() >= overrun.bytes || rewritableBytes <= 0) break;
       if (written.has(key) || chosen.has(key)) continue;

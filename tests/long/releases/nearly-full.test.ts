@@ -7,7 +7,13 @@ import { acceptCopiedData, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { expectApplicationData } from "../../harness/application-data.ts";
 import { memoryBytes, readMetric, unpackNearlyFull } from "../../harness/nearly-full-data.ts";
-import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  runProgram,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
 import { lacksRelease } from "../../harness/skip.ts";
 
 const data = temporaryFolder();
@@ -63,25 +69,31 @@ test("a nearly full store keeps every record after the upgrade, until a write ne
 });
 
 test.skipIf(lacksRelease("ea85b51c"))(
-  "a store whose groups would fill it at the new level keeps its level until it has more memory",
+  "a store whose small queues would fill it at the new level keeps its level until it has more memory",
   async () => {
+    await buildExecutable();
     const lines = [];
     const log = ({ message }) =>
       /(stays at|raised the) feature level/.test(message) && lines.push(message);
     const options = { data: groupsData, memoryBytes: 128 << 20, timeoutMs: 60_000, log };
-    const jobs = Array.from({ length: 36_000 }, (_, at) => ({ data: at, group: `user-${at}` }));
     const old = await import(join((await buildRelease("ea85b51c")).library!, "embedded.js"));
     {
       await using boat = await old.open(options);
-      await boat.queue("q").addMany(jobs);
+      for (let first = 0; first < 20_000; first += 500)
+        await boat.transact((tx) => {
+          for (let at = first; at < first + 500; at++)
+            tx.add(boat.queue(`user-${at}`), at, { group: "mail" });
+        });
     }
     {
       await using boat = await open(options);
       expect(lines).toEqual([expect.stringMatching(/stays at feature level 5 .* nearly full/)]);
       await boat.queue("q").add(0, { group: "one more" });
+      const upgrade = await runProgram(executable, ["cluster", "upgrade", "--data", groupsData]);
+      expect(upgrade).toMatchObject({ exit: 1, stderr: expect.stringContaining("nearly full") });
     }
     await using boat = await open({ ...options, memoryBytes: 256 << 20 });
     expect(lines.at(-1)).toContain(`from 5 to ${latestLevel}`);
-    expect(await boat.queue("q").counts()).toMatchObject({ waiting: jobs.length + 1 });
+    expect(await boat.queue("user-7").counts()).toMatchObject({ waiting: 1 });
   },
 );

@@ -15,41 +15,24 @@ const raised = `raised the feature level of /d from 2 to ${latestLevel}: earlier
 const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`;
 
 test.each([
-  ["current", 0, true, [`1500 ${raised}`]],
-  ["current", 0, false, [`1500 ${refused}`]],
-  ["unknown", 1990, true, [`2000 ${raised}`]],
-  ["unknown", 4700, true, [`4000 ${heldBack}`, `5000 ${raised}`]],
-  ["earlier", 700, true, [`0 ${heldBack}`, `1000 ${raised}`]],
+  ["current", 0, "raised", [`1500 ${raised}`]],
+  ["current", 0, "timed-out", [`1500 ${refused}`]],
+  ["current", 0, "no-space", [expect.stringContaining(`${stays}: the store would be nearly full`)]],
+  ["unknown", 1990, "raised", [`2000 ${raised}`]],
+  ["unknown", 4700, "raised", [`4000 ${heldBack}`, `5000 ${raised}`]],
+  ["earlier", 700, "raised", [`0 ${heldBack}`, `1000 ${raised}`]],
 ])(
-  "the level is raised only after a client whose release is %s leaves at %d ms, and only if the node agrees (%p)",
-  async (releases, ms, agrees, expected) => {
+  "the level is raised only after a client whose release is %s leaves at %d ms, and only if the node agrees (%s)",
+  async (releases, ms, outcome, expected) => {
     const time = stubTime();
     const guests = { releases };
     setTimeout(() => Object.assign(guests, { releases: "current" }), ms);
     const lines = [];
     const log = { warn: (line) => lines.push(`${time.now()} ${line}`) };
-    const node = { raiseLevel: async () => agrees, fillsUpAtLatestLevel: async () => false };
+    const node = { raiseLevel: async () => outcome };
     await time.finish(raiseLevel({ node, guests, log, folder: "/d", level: 2 }));
     expect(lines).toEqual(expected.slice(0, 1));
     await time.advance(2000);
     expect(lines).toEqual(expected);
   },
 );
-
-test.each([
-  [0, 0],
-  [1000, 1500],
-])("a store that has no room from %d ms on keeps its level", async (fullAt, warnedAt) => {
-  const time = stubTime();
-  const lines = [];
-  const log = { warn: (line) => lines.push(`${time.now()} ${line}`) };
-  const node = {
-    raiseLevel: async () => true,
-    fillsUpAtLatestLevel: async () => time.now() >= fullAt,
-  };
-  const guests = { releases: "current" };
-  await time.finish(raiseLevel({ node, guests, log, folder: "/d", level: 2 }));
-  expect(lines).toEqual([
-    expect.stringMatching(new RegExp(`^${warnedAt} ${stays}: the store would be nearly full`)),
-  ]);
-});

@@ -15,7 +15,11 @@ import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
 import { levelOfCommand } from "../../../src/store/operations/levels.ts";
-import { itemBytesBy, sizeRulesAt } from "../../../src/store/operations/size-rules.ts";
+import {
+  extraBytesOf,
+  itemBytesBy,
+  sizeRulesAt,
+} from "../../../src/store/operations/size-rules.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
@@ -266,4 +270,36 @@ test("a restore counts the charged part of the index toward the store's current 
   };
   const fit = predictFit({ quota, breakdown }, { saved: empty, replaced: empty });
   expect(fit.currentBytes).toBe(7 + (2 << 20));
+});
+
+test.each([
+  [6, 300, 500, 800],
+  [7, 300, 500, 500],
+  [7, 700, 500, 700],
+  [7, 300, 5000, 1300],
+])(
+  "at level %d, a charged index of %d bytes and savings of %d bytes count as %d bytes",
+  (level, chargedBytes, savedBytes, bytes) => {
+    const parts = { indexBytes: (1 << 20) + chargedBytes, savedBytes };
+    expect(extraBytesOf(parts, sizeRulesAt(level), surcharged(1e6, 1000).quota)).toBe(bytes);
+  },
+);
+
+test.each([
+  [6, '{"suspendsQuota":true}', "store-full"],
+  [7, "{}", "store-full"],
+  [7, '{"suspendsQuota":true}', "written"],
+])("at level %d with the restore mark %s, a put beyond the quota is %s", (level, mark, kind) => {
+  const bench = new SessionStore(featureLevel(level));
+  setQuota(bench, 1000);
+  bench.write({ kind: "restore-begin", mark, successor: null });
+  bench.restart();
+  expect(bench.write(put("large", 200_000)).kind).toBe(kind);
+  bench.write({ kind: "restore-end", mark });
+  expect(bench.write(put("next", 2000)).kind).toBe("store-full");
+  // The restored keys have used up the jobs' part of the reserve, but locks still have theirs.
+  const control = bench.write(put("queue/q/:limit/1", 2000)).kind;
+  expect(control).toBe(kind === "written" ? "store-full" : "written");
+  const lock = put("lock/a/1", 9, { expiry: { kind: "ttl", ttlMs: 5000 } });
+  expect(bench.write(lock).kind).toBe("written");
 });

@@ -1,12 +1,14 @@
 /** Tests the prediction of whether a store has room at a higher feature level. */
 import { expect, test } from "bun:test";
-import { fillsUpAt } from "../../../src/store/keys/level-room.ts";
+import { fillsUpAt as predict } from "../../../src/store/keys/level-room.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
 import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { Queue, times } from "./queue-store.ts";
 
+const fillsUpAt = (store, level, capacityAt, isAlone = true) =>
+  predict(store, { level, isAlone }, capacityAt);
 const quotaOf = (bytes) => () => ({ memoryBytes: bytes, diskBytes: bytes, historyBytes: 1 << 20 });
 
 /** Returns a store with many jobs, each in its own group unless it is plain. */
@@ -42,12 +44,39 @@ test("a full store that would have no less room at the new level does not fill u
 });
 
 test("the data of completed jobs and its index do not count, because a write can drop them", () => {
-  const raised = storeWith(jobs.completed, 6);
+  // Long names make the store count more at the new level.
+  const completed = (at, queue, group) => jobs.completed(at, queue, group.padEnd(250));
+  const raised = storeWith(completed, 6);
   const { droppable, droppableIndexBytes, indexBytes } = raised.queues;
   const keptIndexBytes = Math.max(0, indexBytes - droppableIndexBytes - freeIndexBytes);
   const bytes = storedBytes(raised) - droppable.bytes + keptIndexBytes;
-  const store = storeWith(jobs.completed);
+  const store = storeWith(completed);
   const fillsUp = (share) =>
     fillsUpAt(store, 6, (level) => quotaOf(level < 6 ? 1e9 : bytes / share)());
   expect([fillsUp(0.81), fillsUp(0.79)]).toEqual([true, false]);
+});
+
+const inOwnQueue = (at, _, group, rank) => jobs.grouped(at, `q${at}`, group, rank);
+
+test.each([
+  [5, true],
+  [6, false],
+])("a full store of small queues at level %d fills up at level 7: %p", (level, expected) => {
+  const store = storeWith(inOwnQueue, level);
+  expect(fillsUpAt(store, 7, quotaOf(usedBytes(store)))).toBe(expected);
+});
+
+test("a store that counts less does not fill up, even if its quota is smaller at the new level", () => {
+  const store = storeWith(jobs.plain);
+  expect(fillsUpAt(store, 7, (level) => quotaOf(level < 7 ? 1e9 : 1)())).toBe(false);
+});
+
+test("a leader with much memory predicts with the quota that a smaller member sets", () => {
+  const store = storeWith(inOwnQueue);
+  store.quota = quotaOf(usedBytes(store))();
+  const outcomes = [false, true].map((isAlone) => fillsUpAt(store, 7, quotaOf(1e9), isAlone));
+  expect(outcomes).toEqual([true, false]);
+  // If the members have the same memory, their quota grows with the leader's.
+  const growing = (level) => (level < 7 ? store.quota : quotaOf(1e9)());
+  expect(fillsUpAt(store, 7, growing, false)).toBe(false);
 });

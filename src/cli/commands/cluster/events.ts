@@ -2,8 +2,10 @@
  * Prints the events of `cluster up`, one per line. Scripts wait for the line that starts with
  * `ready`.
  */
+
 import { unreachable } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
+import { noSpaceReason, noSpaceRemedy } from "../../../client/status/cluster-level.ts";
 import type { ClusterReady } from "../../../devcluster/control.ts";
 import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
 import { describeExit } from "../../../platform/child-process.ts";
@@ -73,6 +75,8 @@ export function formatEvent(event: DisplayedEvent): string {
       return event.page;
     case "etcd":
       return `etcd's API on ${event.address}`;
+    case "level-held-back":
+      return `the cluster stays at feature level ${event.level}: ${noSpaceReason}; ${noSpaceRemedy}`;
     case "leader-lost":
       return `the cluster has no leader (term ${event.term})`;
     case "started":

@@ -4,7 +4,12 @@
  */
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { type ClusterLevel, formatHeldBack } from "../../../client/status/cluster-level.ts";
+import {
+  type ClusterLevel,
+  formatHeldBack,
+  noSpaceReason,
+  noSpaceRemedy,
+} from "../../../client/status/cluster-level.ts";
 import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { queryPatiently } from "../../../connection/node-client.ts";
 import { resolveTarget } from "../../args/target.ts";
@@ -30,6 +35,7 @@ export const upgradeCommand = command({
     throwWithoutQuorum(status, target);
     const before = must(levelOf(status), "a leader is a member");
     const { level: from, possible: level, latest } = before;
+    if (before.lacksSpace) throw noSpaceError(before);
     if (level === from && level < latest) throw heldBackError(before);
     call.patience.restart();
     if (level > from) await requestChange(call, { kind: "upgrade", level });
@@ -65,6 +71,16 @@ const heldBackError = (status: ClusterLevel): OperatorError =>
       "start each of these nodes with the new executable, or remove it from the cluster",
       { command: "cluster status" },
     ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was changed",
+  });
+
+const noSpaceError = (status: ClusterLevel): OperatorError =>
+  new OperatorError({
+    code: "level-held-back",
+    message: `cannot raise the feature level from ${status.level} to ${status.latest}`,
+    reason: noSpaceReason,
+    suggestions: [noSpaceRemedy, { command: "client du" }],
     exitCode: exitCodes.negative,
     effect: "nothing was changed",
   });
