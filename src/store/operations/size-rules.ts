@@ -29,8 +29,8 @@ export type SizeRules = {
   readonly chargesIndex: boolean;
   /** The charges for that memory. Where it does not count, they only estimate it. */
   readonly indexCharges: IndexCharges;
-  /** Whether the index uses up the keys' savings before the surcharge does (see `extraBytesOf`). */
-  readonly surchargeYields: boolean;
+  /** How much of the surcharge gives way to the queues' index (see `extraBytesOf`). */
+  readonly surchargeYieldBytes: number;
   /** Whether a restore can suspend the quota until it ends (`suspendsQuota` in identity.ts). */
   readonly restoresBeyondQuota: boolean;
   /**
@@ -52,7 +52,7 @@ const firstLevelRules: SizeRules = {
   authorBytes: 0,
   chargesIndex: false,
   indexCharges: seventhLevelCharges,
-  surchargeYields: false,
+  surchargeYieldBytes: 0,
   restoresBeyondQuota: false,
   hasReserve: false,
   limitsTombstones: false,
@@ -81,7 +81,9 @@ const sixthLevelRules: SizeRules = {
 const seventhLevelRules: SizeRules = {
   ...sixthLevelRules,
   indexCharges: seventhLevelCharges,
-  surchargeYields: true,
+  // Enough for a full store with about 10,000 groups. If the whole surcharge gave way, a node that
+  // is filled with groups would exceed its memory limit.
+  surchargeYieldBytes: 2 << 20,
   restoresBeyondQuota: true,
 };
 
@@ -174,8 +176,9 @@ export const surchargeFor = (savedBytes: number, quota: StateCapacity | null): n
 
 /**
  * Returns what a store counts on top of `bytesOf`: the charged part of its queues' index, and its
- * surcharge. If the surcharge yields, the store counts more than at the first level only if its
- * index takes more than its keys save.
+ * surcharge. The index uses up the keys' savings first, which lowers the surcharge by at most
+ * `surchargeYieldBytes`. Up to that point, a store whose keys save more than its index takes counts
+ * no more than at the first level.
  */
 export function extraBytesOf(
   { indexBytes, savedBytes }: Readonly<Record<"indexBytes" | "savedBytes", number>>,
@@ -183,6 +186,7 @@ export function extraBytesOf(
   quota: StateCapacity | null,
 ): number {
   const charged = rules.chargesIndex ? chargedIndexBytes(indexBytes, quota) : 0;
-  const remaining = rules.surchargeYields ? Math.max(0, savedBytes - charged) : savedBytes;
-  return charged + surchargeFor(remaining, quota);
+  const afterIndex = surchargeFor(Math.max(0, savedBytes - charged), quota);
+  const least = surchargeFor(savedBytes, quota) - rules.surchargeYieldBytes;
+  return charged + Math.max(afterIndex, least);
 }

@@ -21,7 +21,7 @@ import { put, SessionStore } from "../../unit/store/session-store.ts";
 
 const firstSeed = Number(process.env.PROPERTY_SEED ?? Date.now()) % 1e9;
 const settings = {
-  memoryBytes: (isSoak ? 128 : 78) << 20,
+  memoryBytes: (isSoak ? 128 : 77) << 20,
   diskBytes: 2 ** 40,
   segmentBytesMax: 64 << 20,
   isEmbedded: true,
@@ -112,10 +112,12 @@ for (const name of releaseNames.slice(-2))
         const shape = generateShape(kind, seed);
         const context = `PROPERTY_SEED=${firstSeed} ${shape.description}`;
         const writes = fill(old, shape);
-        const mustFit = old.store.level > 5 || !shape.canCountMore;
 
         const fresh = prepare(new SessionStore(), capacity);
         const fits = writes.every((write) => isAccepted(fresh, write));
+        // About 10,000 groups or queues, beyond which the manual promises nothing on Bun.
+        const hasLargeIndex = fresh.store.queues.indexBytes > 3 << 20;
+        const mustFit = old.store.level > 5 || !(shape.canCountMore || hasLargeIndex);
         expect(fits || !mustFit, context).toBe(true);
 
         const { hash } = old.machine;

@@ -276,12 +276,13 @@ test.each([
   [6, 300, 500, 800],
   [7, 300, 500, 500],
   [7, 700, 500, 700],
-  [7, 300, 5000, 1300],
+  [7, 300, 9 << 20, (8 << 20) + 300],
+  [7, 7 << 20, 7 << 20, 12 << 20],
 ])(
   "at level %d, a charged index of %d bytes and savings of %d bytes count as %d bytes",
   (level, chargedBytes, savedBytes, bytes) => {
     const parts = { indexBytes: (1 << 20) + chargedBytes, savedBytes };
-    expect(extraBytesOf(parts, sizeRulesAt(level), surcharged(1e6, 1000).quota)).toBe(bytes);
+    expect(extraBytesOf(parts, sizeRulesAt(level), surcharged(1e6, 8 << 20).quota)).toBe(bytes);
   },
 );
 
