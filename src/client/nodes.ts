@@ -31,6 +31,8 @@ export type Node = {
    * since then.
    */
   waitingSince: Millis | null;
+  /** How long the client had been waiting when the node last responded. */
+  lastWaitMs: number;
   lastRequestAt: Millis;
   /** Number of consecutive timeouts. Attempts that were in flight at the same time count as one. */
   timeouts: number;
@@ -93,6 +95,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   lastResponseAt: distantPast,
   reportedRole: null,
   waitingSince: null,
+  lastWaitMs: 0,
   lastRequestAt: distantPast,
   timeouts: 0,
   lastTimeoutAt: distantPast,
@@ -230,6 +233,8 @@ export class Nodes {
   onDatagram(node: Node, id: NodeId, now: Millis): void {
     node.id = id;
     node.lastResponseAt = now;
+    // A wait that included several timeouts says nothing about the node's distance.
+    if (node.waitingSince !== null && node.timeouts < 2) node.lastWaitMs = now - node.waitingSince;
     node.waitingSince = null;
     node.timeouts = 0;
     node.suspectUntil = distantPast;
@@ -325,7 +330,10 @@ function reachabilityOf(node: Node, now: Millis): Reachability {
     return { kind: "other-secret", lacksNamedKeys: true };
   if (node.hasOtherSecret) return { kind: "other-secret" };
   if (node.waitingSince !== null && node.refusedAt >= node.waitingSince) return { kind: "refused" };
-  if (node.waitingSince !== null && now - node.waitingSince >= clientTiming.silentMs) {
+  // A distant node is not silent just because a request is on its way.
+  const usualMs = Math.min(2 * node.lastWaitMs, clientTiming.timeoutMsMax);
+  const silentMs = Math.max(clientTiming.silentMs, usualMs);
+  if (node.waitingSince !== null && now - node.waitingSince >= silentMs) {
     return { kind: "silent", forMs: now - node.waitingSince };
   }
   if (node.lastResponseAt === distantPast) return { kind: "not-asked" };

@@ -19,6 +19,7 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ClientMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
 import { roundTrips, timeoutFor } from "./link-activity.ts";
+import { findMemberByName } from "./member-names.ts";
 import { lookupMsMin, NodeClient } from "./node-client.ts";
 
 const nodesMax = 64;
@@ -86,9 +87,11 @@ export class ClusterObserver {
   get messages(): readonly FeedMessage[] {
     const messages = [...this.#nodes.values()].flatMap(({ last }) => last ?? []);
     const responding = messages.filter(({ activity }) => activity !== null);
-    // Hide a failure at one address if the same node is responding at another.
+    // Hide a failure at one address if the same node is responding, or has failed, at another.
     const isElsewhere = (message: FeedMessage): boolean =>
-      message.activity === null && responding.some(({ node }) => node === message.node);
+      message.activity === null &&
+      message.node !== null &&
+      [...responding, ...messages].find(({ node }) => node === message.node) !== message;
     return messages
       .filter((message) => !isElsewhere(message))
       .sort((a, b) => (a.node ?? nodesMax) - (b.node ?? nodesMax));
@@ -115,6 +118,8 @@ export class ClusterObserver {
       // which show whether a member is already being observed under another address.
       const named = messages.flatMap((message) => statusOf(message)?.addresses ?? []);
       for (const member of [...named, ...learned]) this.#add(member);
+      const unknown = named.length === 0 ? [] : nodes.filter((node) => node.needsId);
+      if (unknown.length > 0) await Promise.all(unknown.map((node) => node.findId(named)));
     }
     this.#forgetRemoved();
     return this.messages;
@@ -172,11 +177,23 @@ class ObservedNode {
   #opening: Promise<void> | null = null;
   #pending: Promise<FeedMessage> | null = null;
   #isClosed = false;
+  #hasSearchedForId = false;
 
   constructor(node: NodeAddress, options: ClusterObserverOptions) {
     this.#address = node.address;
     this.id = node.id;
     this.#options = options;
+  }
+
+  get needsId(): boolean {
+    return !this.#hasSearchedForId && this.#client !== null && this.last?.node === null;
+  }
+
+  /** Looks for this node's host name among `members`, because the node has never responded. */
+  async findId(members: readonly NodeAddress[]): Promise<void> {
+    this.#hasSearchedForId = true;
+    this.id ??= await findMemberByName(this.#address, members);
+    if (this.last?.node === null) this.last = { ...this.last, node: this.id };
   }
 
   /**

@@ -259,7 +259,12 @@ export async function askGateways(
         code: errorTable.unreachable.commandLine,
         message,
         reason: [...new Set(cause.errors.map(errorMessage))].join("; "),
-        suggestions: ["check that a node serves HTTP at this address: node --http HOST:PORT"],
+        suggestions: [
+          "check that a node serves HTTP at this address: node --http HOST:PORT",
+          gateways.some((url) => /^wss:/i.test(url))
+            ? "if its certificate is self-signed, name that file in NODE_EXTRA_CA_CERTS"
+            : "unless it listens on loopback, give it a certificate and use wss://",
+        ],
       });
       throw Object.assign(error, { cause });
     },

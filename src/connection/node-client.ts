@@ -38,6 +38,7 @@ import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
 import { LinkActivity, roundTrips, timeoutFor } from "./link-activity.ts";
+import { findMemberByName } from "./member-names.ts";
 import { Patience } from "./patience.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
@@ -222,7 +223,19 @@ export async function queryCluster(
     });
     reports = [...reports, ...added];
   }
+  if (reports.some(({ id }) => id === null)) reports = await withIdsByName(reports);
   return clusterStatus(deduplicateReports(withMemberIds(reports)));
+}
+
+/** Gives IDs to the host names that stand for a member that has not responded either. */
+function withIdsByName(reports: readonly NodeStatusReport[]): Promise<NodeStatusReport[]> {
+  const silentMembers = reports.filter(({ id, status }) => id !== null && status === null);
+  return Promise.all(
+    reports.map(async (report) => ({
+      ...report,
+      id: report.id ?? (await findMemberByName(report.address, silentMembers)),
+    })),
+  );
 }
 
 async function withNodes(cluster: ClusterQuery, timeoutMs: number): Promise<ClusterQuery> {

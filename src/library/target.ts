@@ -169,13 +169,16 @@ function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
   return Number.parseInt(text, 16);
 }
 
+const wrongSecretHint = ". Check that the key or secret belongs to this cluster";
+
 function hintFor({ source, isDefaultAddress }: FoundCluster, keys: RoleKeys | null): Hint {
   const origin = `; nodes from ${source}${isDefaultAddress ? " and RUSTY_BOAT_URL is not set" : ""}`;
   return (nodes) => {
     const kinds = new Set(nodes.map(({ reachability }) => reachability.kind));
-    if (kinds.has("other-secret")) return keys === null ? origin + noSecretHint : origin;
-    const isRunning = kinds.has("answered") || kinds.has("other-cluster") || kinds.has("replaying");
-    if (!isDefaultAddress || isRunning) return origin;
+    if (kinds.has("other-secret")) return origin + (keys === null ? noSecretHint : wrongSecretHint);
+    // A node's ID shows that the client has reached a cluster before.
+    const hasCluster = kinds.has("other-cluster") || nodes.some(({ id }) => id !== null);
+    if (!isDefaultAddress || hasCluster) return origin;
     return `${origin}.\nStart a cluster with: npx rusty-boat cluster up 3`;
   };
 }

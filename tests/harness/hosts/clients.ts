@@ -170,6 +170,15 @@ describe("a client that reaches only a follower", () => {
     );
   });
 
+  test("counts each node once, although it knows the silent ones by name", async () => {
+    const nodes = hosts.ids.map((id) => `db-${id}:7101`).join();
+    const outputOf = async (line) =>
+      (await start(null, commandOf(`${line} --nodes ${nodes} --timeout 2s`)).result).stdout;
+    const outputs = await Promise.all(["cluster status", "cluster doctor"].map(outputOf));
+    expect(outputs[0]).toContain("1 of 3 nodes reachable");
+    expect(outputs[1]).not.toContain("db-");
+  });
+
   test("can write through that follower's HTTPS server, as the error suggests", async () => {
     await hosts.killNodes([follower]);
     const { certificate, key } = createCertificate(folder, "node", `db-${follower}`);

@@ -113,8 +113,8 @@ test.skipIf(lacksProgram("age"))(
   },
 );
 
-// Backups were introduced by the third release, and store IDs by the fourth.
-for (const name of releaseNames.slice(2)) {
+// Backups were introduced by the third release, store IDs by the fourth, and encryption by 0.5.0.
+for (const name of releaseNames.slice(2, releaseNames.indexOf("f4ce60a5"))) {
   test.skipIf(lacksRelease(name))(
     `release ${name} does not damage an encrypted backup`,
     async () => {

@@ -51,7 +51,12 @@ const node = { id: 1, address: { host: "127.0.0.1", port: 1 }, pid: null, error:
 test.each([
   ["no-cluster", 3, "1ms", { ...node, status: null }],
   ["not-permitted", 1, "1h", { ...node, status: null, isDenied: true }],
-  ["no-quorum", 4, "1ms", { ...node, status: { id: 1, leader: null, term: 1 } }],
+  [
+    "no-quorum",
+    4,
+    "1ms",
+    { ...node, status: { id: 1, leader: null, term: 1, members: { voters: [1] } } },
+  ],
 ])(
   "a leadership or membership change is not sent if there is no leader: %s",
   async (code, exitCode, timeout, report) => {

@@ -403,6 +403,12 @@ test.each([
   },
 );
 
+test("if a majority is down, the advice is to start a node rather than to wait", async () => {
+  const check = async () => throwWithoutQuorum(cluster(refused, follower(2, "none"), silent), {});
+  const { suggestions } = await check().catch(({ details }) => details);
+  expect(suggestions).toEqual([expect.stringMatching(/^start node1 or node3: a majority/)]);
+});
+
 test("if a cluster's first start is waiting for a member, the advice is to start that member", () => {
   const waiting = (id: number) =>
     report(id, "(role follower) (term 0) (leader none) (unconfirmed-by 3)");

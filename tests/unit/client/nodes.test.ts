@@ -169,3 +169,15 @@ test("the backoff for finding the leader is reset once a leader is confirmed", (
   finder.onConfirmed(finder.epoch);
   expect(pauseAfter(1)).toBeLessThan(longest / 2);
 });
+
+test("a distant node is reported as silent only after twice its usual delay", () => {
+  const nodes = new Nodes([{ id: 1, address: { host: "10.0.0.1", port: 1 } }]);
+  const [node] = nodes.all;
+  nodes.onRequestSent(node, 0);
+  nodes.onDatagram(node, 1, 180);
+  nodes.onRequestSent(node, 200);
+  expect([559, 560].map((now) => nodes.reports(now)[0].reachability.kind)).toEqual([
+    "answered",
+    "silent",
+  ]);
+});

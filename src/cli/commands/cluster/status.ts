@@ -23,7 +23,7 @@ import {
   formatUsage,
 } from "../../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
-import { unreachedLeader } from "../../../client/status/cluster-status.ts";
+import { mostUpToDate, unreachedLeader } from "../../../client/status/cluster-status.ts";
 import { findSplit } from "../../../client/status/confirmed-leaders.ts";
 import { formatSpaceAdvice } from "../../../client/status/diagnosis.ts";
 import { formatRemovedNode } from "../../../client/status/health-checks.ts";
@@ -185,6 +185,11 @@ function formatWaitAdvice({ nodes }: ClusterStatus): string {
       .flatMap(({ unconfirmedBy }) => unconfirmedBy)
       .filter((id) => !statuses.some((status) => status.id === id)),
   );
+  const voters = mostUpToDate(statuses)?.members.voters ?? [];
+  const missing = voters.filter((id) => !statuses.some((status) => status.id === id));
+  const isMajorityMissing = 2 * missing.length >= voters.length && missing.length > 0;
+  if (absent.size === 0 && isMajorityMissing && statuses.every(({ leader }) => leader === null))
+    return `start ${missing.map((id) => `node${id}`).join(" or ")}: a majority of the voters must be running and reach each other`;
   if (absent.size === 0) return "an election takes about a second: run the command again";
   const names = [...absent].map((id) => `node${id}`).join(", ");
   return `start ${names}: all members must be running the first time a cluster starts`;

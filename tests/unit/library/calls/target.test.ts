@@ -33,7 +33,7 @@ function find(options = {}, variables = {}) {
   return findTarget(options);
 }
 
-const reports = (kind) => [{ id: 1, address: address(1), reachability: { kind } }];
+const reports = (kind, id = null) => [{ id, address: address(1), reachability: { kind } }];
 
 test.each([
   ["the nodes option", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
@@ -54,7 +54,9 @@ test.each([
     for (const kind of ["refused", "silent"])
       expect(hint(reports(kind))).toBe(`; nodes from ${source}`);
     const withSecret = await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables);
-    expect(withSecret.hint(reports("other-secret"))).toBe(`; nodes from ${source}`);
+    expect(withSecret.hint(reports("other-secret"))).toBe(
+      `; nodes from ${source}. Check that the key or secret belongs to this cluster`,
+    );
   },
 );
 
@@ -65,8 +67,9 @@ test("the error hint explains how to start a cluster only if none runs at the de
     /because data has no cluster.json and RUSTY_BOAT_URL is not set.\n.*cluster up 3$/,
   );
   expect(hint(reports("other-secret"))).toContain("cluster client-secret");
-  for (const kind of ["other-secret", "other-cluster", "answered"])
+  for (const kind of ["other-secret", "other-cluster"])
     expect(hint(reports(kind))).not.toContain("cluster up");
+  expect(hint(reports("refused", 1))).not.toContain("cluster up");
 });
 
 test("a client follows the cluster in its data folder, unless RUSTY_BOAT_CLUSTER_ID is set", async () => {
