@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { BoatError, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/recipes/queue/jobs.ts";
+import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
 
@@ -63,6 +64,26 @@ describe("in a store whose jobs have used up their reserve", () => {
         expect([await queue.counts(), await crashes()]).toEqual([{ ...none, delayed: 2 }, null]);
       },
     );
+
+    test("checking for expired leases reports no error", async () => {
+      const queue = await startFull(level, [{}]);
+      const errors = [];
+      const onError = ({ code }) => errors.push(code);
+      await queue.work(() => t.cluster.advance("2s"), { ...options, onError });
+      await t.cluster.advance("1900ms");
+      expect(errors).toEqual([]);
+    });
+
+    test("the job of a worker that died runs again", async () => {
+      const queue = await startFull(level, [{}]);
+      const { waiting, running, clock } = queueKeysOf("q");
+      const step = { take: waiting, into: running, clock, delayMs: 600 };
+      await t.boat.txn({ do: [{ ...step, label: "", time: "cluster" }] });
+      let runs = 0;
+      await queue.work(() => void runs++, options);
+      await t.cluster.advance("2s");
+      expect(runs).toBe(1);
+    });
 
     test("a long job keeps its lease", async () => {
       const queue = await startFull(level, [{ id: "a" }]);

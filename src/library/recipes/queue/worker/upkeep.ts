@@ -16,7 +16,7 @@ import { Alarm } from "../../alarm.ts";
 import type { Host } from "../../host.ts";
 import { Retries } from "../../retries.ts";
 import { describeThrown } from "../job-errors.ts";
-import { countCompleted, idsOfNote, type QueueKeys } from "../jobs.ts";
+import { countCompleted, idsOfNote, type QueueKeys, unlessFull } from "../jobs.ts";
 import { realignDelayedJobs } from "../moments.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
@@ -175,7 +175,7 @@ export class Upkeep {
     const host = this.#host;
     const { running, groupedRunning, done, recent, clock } = this.#keys;
     const { ttlMs: delayMs } = this.#options;
-    const take = (label?: string) => {
+    const take = (label?: string, time?: "cluster") => {
       const steps = [running, groupedRunning, done, recent].map((into) => ({
         take: into,
         clock,
@@ -183,10 +183,15 @@ export class Upkeep {
         delayMs,
         limit: takenKeysMax,
         label,
+        time,
       }));
       return host.root.txn({ do: steps }, untilAnswered);
     };
-    return (await keepingLabels(host, take)).results as Scheduled[];
+    // With `time`, the steps do not create the queue's clock key, which a full store may refuse.
+    // Feature level 2 supports neither `time` nor labels.
+    const takeEvenIfFull = async (label?: string) =>
+      label === undefined ? take() : ((await unlessFull(take(label))) ?? take(label, "cluster"));
+    return (await keepingLabels(host, takeEvenIfFull)).results as Scheduled[];
   }
 
   async #returnJob(entry: Entry): Promise<void> {
