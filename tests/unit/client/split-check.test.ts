@@ -1,7 +1,8 @@
 /** Tests what clients and status reports do if two stores have a quorum under one cluster ID. */
 import { expect, test } from "bun:test";
-import { nodeId } from "../../../src/base/ids.ts";
+import { distantPast, nodeId } from "../../../src/base/ids.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
+import { SplitCheck } from "../../../src/client/split-check.ts";
 import { combineStatuses } from "../../../src/client/status/cluster-status.ts";
 import { findSplit } from "../../../src/client/status/confirmed-leaders.ts";
 import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
@@ -43,6 +44,38 @@ test.each([180, 300])("a client finds the split over a round trip of %d ms", (ro
     const outcome = grown.get(grown.client([1, 2, 3]), { timeoutMs: 5000 });
     expect(["old", "split"]).toContain(outcome);
   }
+});
+
+/** Returns a check of three nodes, of which the first member list omits the last two. */
+function bareCheck() {
+  const all = [false, true, true].map((isFormer) => ({
+    isFormer,
+    refusedAt: distantPast,
+    otherCluster: null,
+  }));
+  const check = new SplitCheck({ all }, { sendNodeQuery() {}, requestMembers() {} });
+  return { all, check, read: { spec: { kind: "read" }, deadline: 60_000 } };
+}
+
+test("the check waits half as long again as the first request took, for a distant node's handshake", () => {
+  const { check, read } = bareCheck();
+  check.advance(1000);
+  check.advance(1300);
+  check.onMemberList(1, 1600);
+  const holds = [2499, 2500].map((now) => {
+    check.advance(now);
+    return check.holds(read, now);
+  });
+  expect(holds).toEqual([true, false]);
+});
+
+test("a client does not switch stores after the check has ended with a split", () => {
+  const grown = split();
+  const { all, check, read } = bareCheck();
+  check.delaysSwitch(read, 0);
+  for (const [at, node] of all.entries()) check.onStatus(node, textOf(grown, at + 1), 1);
+  check.advance(1);
+  expect([check.stores.length, check.delaysSwitch(read, 2)]).toEqual([2, true]);
 });
 
 test("a client whose leader comes back empty fails, names both stores, and continues once that node stops", () => {
