@@ -130,3 +130,34 @@ test.each([8, 170])(
     expect(lock.signal.aborted).toBe(true);
   },
 );
+
+test("a worker that was frozen while it asked for jobs starts a delayed job on time", async () => {
+  await using cluster = await clusterBehindLink(100);
+  const boat = await cluster.connect();
+  const queue = boat.queue("q");
+  await queue.add(1, { delayMs: 10_000 });
+  const dueAt = cluster.now + 10_000;
+  const starts = [];
+  const working = queue.work(() => void starts.push(cluster.now));
+  // The worker sends its first request for jobs after one round trip.
+  await cluster.advance(140);
+  const resume = cluster.freeze(boat, 10);
+  await cluster.advance("5s");
+  resume();
+  await working;
+  await cluster.advance("12s");
+  expect(starts[0] - dueAt).toBeWithin(-100, 300);
+});
+
+test("a mirror under a named key becomes current again after a freeze", async () => {
+  await using cluster = await clusterBehindLink(2);
+  const owner = await cluster.connect();
+  const boat = await cluster.connect({ secret: await owner.createKey("app", { read: "config/" }) });
+  const mirror = await boat.mirror({ prefix: "config/" });
+  cluster.pause(boat);
+  await owner.put("config/a", "new");
+  await cluster.advance("8s");
+  cluster.resume(boat);
+  await cluster.advance("300ms");
+  expect([mirror.isCurrent, mirror.get("config/a").text()]).toEqual([true, "new"]);
+});

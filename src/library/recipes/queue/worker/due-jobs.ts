@@ -25,6 +25,13 @@ const watchedChangesMax = 200;
  */
 export const waitMsMax = 2 * clockAgeMsMax;
 
+/**
+ * A reply that took this long may have waited in the socket while the process was frozen, so its
+ * `nextMs` counts from when the request was sent. Doing that for every reply would make workers ask
+ * slightly too early, and then again.
+ */
+const slowReplyMs = 1000;
+
 type DueJobsOptions = {
   readonly keys: QueueKeys;
   readonly signal: AbortSignal;
@@ -66,11 +73,13 @@ export class DueJobs {
     this.#retries = new Retries(host.clock);
   }
 
-  onTaken({ revision, nextMs, blockedBy }: JobReply): void {
+  /** `requestMs` is the time from sending the request to reading its reply. */
+  onTaken({ revision, nextMs, blockedBy }: JobReply, requestMs = 0): void {
+    const repliedAt = this.#host.clock.now() - (requestMs >= slowReplyMs ? requestMs : 0);
     const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, waitMsMax);
     this.#takenRevision = revision;
     this.#isRateReached = blockedBy === "rate";
-    this.dueAt = this.#isWoken || this.#hasNews ? 0 : this.#host.clock.now() + waitMs;
+    this.dueAt = this.#isWoken || this.#hasNews ? 0 : repliedAt + waitMs;
     this.#isWoken = false;
     if (nextMs === 0) return;
     this.#watchedChanges = 0;

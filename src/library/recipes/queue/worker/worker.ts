@@ -481,7 +481,8 @@ export class Worker {
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
     const nextMs = freesSlots ? 0 : (backoffMs ?? reply.nextMs);
     this.#hasBacklog = nextMs === 0;
-    this.#due.onTaken({ ...reply, nextMs });
+    const requestMs = backoffMs === undefined ? host.clock.now() - requestedAt : 0;
+    this.#due.onTaken({ ...reply, nextMs }, requestMs);
     this.#idleCheck.onTaken(reply);
     if (this.#hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
     this.#upkeep.onTake();
