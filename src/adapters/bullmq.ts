@@ -1,5 +1,5 @@
 /** Moves the jobs and schedules of a BullMQ queue to rusty-boat. BullMQ itself is not imported. */
-import type { Queue } from "../index.ts";
+import type { JobState, Queue } from "../index.ts";
 import { hasScriptTraces, undoScriptHolds } from "./bullmq/earlier-script.ts";
 import { Move } from "./bullmq/move.ts";
 import type { Notes } from "./bullmq/notes.ts";
@@ -77,10 +77,11 @@ export async function moveQueue<Data, Result>(
   await undoScriptHolds(found, { redis, into, hasJob });
 
   const target = { defaults: queue.defaults, wrapsData: wrapData === true };
-  const move = new Move({ redis, into, target, onProgress }, position);
+  const stateOf = async (id: string): Promise<JobState | undefined> => (await queue.get(id))?.state;
+  const move = new Move({ redis, into, target, stateOf, onProgress }, position);
   await noteQueueSettings(found.meta, queue, move.notes);
   const left = await move.run();
-  return { moved: move.moved, left, notes: move.notes.toArray() };
+  return { moved: move.moved, left, notes: [...move.backoffs.toNotes(), ...move.notes.toArray()] };
 }
 
 function checkMoveOptions(options: MoveOptions): MoveOptions {

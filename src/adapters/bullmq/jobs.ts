@@ -11,6 +11,8 @@ export type Conversion = {
   /** See `Claim`. */
   readonly takenMs: number;
   readonly notes: readonly string[];
+  /** See `Translation`. */
+  readonly backoff: string | undefined;
 };
 
 const knownFields = [
@@ -49,7 +51,8 @@ export function convertJob(job: RedisJob, target: Target, now: number): Conversi
 
   // `changePriority` changes only the field.
   const current = { ...options, priority: fields["priority"] ?? options["priority"] };
-  const { rules, keptMs, notes } = translateOptions(current, { ...target, isSchedule: false });
+  const translation = translateOptions(current, { ...target, isSchedule: false });
+  const { rules, keptMs, notes, backoff } = translation;
   const failedAt = isFailed ? job.score : undefined;
   const isOwnId = Boolean(options["jobId"]) && !fields["rjk"];
   const item = withoutUndefined<ImportedJob>({
@@ -70,7 +73,7 @@ export function convertJob(job: RedisJob, target: Target, now: number): Conversi
   const remainingMs = Math.floor(keptMs - Math.max(0, now - (failedAt ?? now)));
   const takenMs = isOwnId ? Math.min(Math.max(0, remainingMs), takenMsMax) : 0;
   const mayRunAgain = isOwnId && takenMs === 0 && rules.keepIdMs !== 0;
-  return { item, takenMs, notes: mayRunAgain ? [...notes, freeIdNote] : notes };
+  return { item, takenMs, backoff, notes: mayRunAgain ? [...notes, freeIdNote] : notes };
 }
 
 function lastErrorOf({ state, fields }: RedisJob, at: number): ImportedJob["lastError"] {

@@ -9,13 +9,14 @@
  * Redis holds at most one batch per queue, and any process that finds it can finish it. A move can
  * therefore be killed at any point, and several moves can run at the same time.
  */
-import { BoatError } from "../../index.ts";
+import { BoatError, type JobState } from "../../index.ts";
 import type {
   ImportBatch,
   Imported,
   ImportPosition,
   JobImport,
 } from "../../library/recipes/queue/job-import.ts";
+import { Backoffs } from "./backoffs.ts";
 import { type Conversion, convertJob, type Target } from "./jobs.ts";
 import { Notes } from "./notes.ts";
 import { Stays } from "./options.ts";
@@ -30,6 +31,8 @@ type Parts = {
   readonly redis: RedisQueue;
   readonly into: JobImport;
   readonly target: Target;
+  /** Returns the state of a job in rusty-boat, if the job exists. */
+  readonly stateOf: (id: string) => Promise<JobState | undefined>;
   readonly onProgress: (moved: number) => void;
 };
 
@@ -52,6 +55,7 @@ const outcomeNotes = {
 export class Move {
   moved = 0;
   readonly notes = new Notes();
+  readonly backoffs = new Backoffs();
   readonly #parts: Parts;
   #position: ImportPosition;
   /** Why each job or schedule that has been examined stays in Redis. */
@@ -120,8 +124,18 @@ export class Move {
     });
     if (conversion === null) return null;
     if ((await into.lookUp(conversion.item)) !== "taken") return { ...conversion, digest };
-    this.#reasons.job.set(id, { reason: "another job in rusty-boat has its ID", step });
+    await this.#explainTakenId(id, step);
     return null;
+  }
+
+  async #explainTakenId(id: string, usualStep: string): Promise<void> {
+    const state = await this.#parts.stateOf(id);
+    // The ID has just become free, so the next pass moves the job.
+    if (state === undefined) return;
+    // A failed job may keep its ID forever, and it is the only kind that `discard` finds by ID.
+    const replacement = `to replace the job in rusty-boat with this one, call \`moveQueue\` again after: await queue.discard(${JSON.stringify(id)})`;
+    const step = state === "failed" ? `${usualStep}; or, ${replacement}` : usualStep;
+    this.#reasons.job.set(id, { reason: `a ${state} job in rusty-boat has its ID`, step });
   }
 
   #examineSchedule(schedule: Read<RedisSchedule>): Candidate | null {
@@ -157,8 +171,11 @@ export class Move {
       await this.#finishHeld();
     if (batch.items.length === 0) return;
     const claimed = new Set(batch.items);
-    for (const { item, notes } of candidates)
-      if (claimed.has(item)) for (const note of notes) this.notes.add(note, nameOf(item));
+    for (const { item, notes, backoff } of candidates) {
+      if (!claimed.has(item)) continue;
+      for (const note of notes) this.notes.add(note, nameOf(item));
+      if (backoff !== undefined) this.backoffs.add(backoff, item.options.name ?? "");
+    }
     if (!(await this.#commit(batch))) await this.#finishHeld();
   }
 

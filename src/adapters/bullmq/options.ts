@@ -23,6 +23,8 @@ export type Translation = {
   readonly keptMs: number;
   /** Sentences about the options that have no exact equivalent. */
   readonly notes: readonly string[];
+  /** The formula for `Backoffs`, unless the job has only one attempt. */
+  readonly backoff: string | undefined;
 };
 
 const knownOptions = [
@@ -82,20 +84,19 @@ function parseRetention(name: string, value: unknown): Retention {
   return { ...limit, ms: Math.min(Math.max(0, ms), foreverMs) };
 }
 
-function describeBackoff(backoff: unknown): string {
-  if (!backoff) return "Jobs without `backoff` were retried at once. For that, pass `backoffMs: 0`";
+function backoffFormula(backoff: unknown): string {
+  // Without a backoff, BullMQ retries at once.
+  if (!backoff) return "0";
   const given = typeof backoff === "number" ? { type: "fixed", delay: backoff } : backoff;
   if (!isObject(given) || typeof given["type"] !== "string") throw unknownValue("backoff", backoff);
   const { type, delay = 0, jitter } = given;
-  // The keys are sorted because Lua stores them in any order.
-  const text = `\`backoff: ${JSON.stringify(given, Object.keys(given).sort()).slice(0, 200)}\` is not stored with a job.`;
   if (type !== "fixed" && type !== "exponential")
-    return `${text} Pass your \`backoffStrategy\` as \`backoffFor\``;
+    return `backoffStrategy(job.attempt, ${JSON.stringify(type.slice(0, 200))}, error, job)`;
   checkKnown(given, ["type", "delay", "jitter"], "backoff.");
   const ms = toNumber("backoff.delay", delay);
   const longest = type === "fixed" ? `${ms}` : `${ms} * 2 ** (job.attempt - 1)`;
   const factor = jitter ? ` * (1 - ${toNumber("backoff.jitter", jitter)} * Math.random())` : "";
-  return `${text} For the same delays, pass \`backoffFor: (job) => ${longest}${factor}\``;
+  return longest + factor;
 }
 
 /**
@@ -125,7 +126,6 @@ export function translateOptions(
       ? "the worker's `keepFailedMs`, by default forever"
       : `${keepFailedMs} ms (\`keepFailedMs\`)`;
   const notes = [
-    attempts > 1 && `${describeBackoff(options["backoff"])} to \`work\``,
     options["removeOnComplete"] === undefined &&
       `Without \`removeOnComplete\`, completed jobs are now kept for ${idText}`,
     completed.count !== undefined &&
@@ -141,6 +141,7 @@ export function translateOptions(
     rules: withoutUndefined({ attempts, priority, keepIdMs, keepFailedMs, group: defaults.group }),
     keptMs: isByAge ? Math.min(completed.ms ?? 0, failed.ms ?? 0) : 0,
     notes,
+    backoff: attempts > 1 ? backoffFormula(options["backoff"]) : undefined,
   };
 }
 

@@ -91,7 +91,7 @@ export function convertSchedule(
   const timing = timingOf(all);
   const options = parseOptions((hasJob ? job.fields : fields)["opts"]);
   if (options["de"]) throw new Stays("it uses deduplication");
-  const { rules, notes } = translateOptions(options, { ...target, isSchedule: true });
+  const { rules, notes, backoff } = translateOptions(options, { ...target, isSchedule: true });
   const dueAt = dueTimeOf(schedule, options, timing);
   const hasRun = !hasJob || job.fields["processedOn"] !== undefined;
   if (!hasRun) checkNextRun({ dueAt, timing, repeat: all, job }, into);
@@ -103,7 +103,7 @@ export function convertSchedule(
     nextAt: hasRun ? into.nextRun(timing, { last: dueAt, now }) : dueAt,
     lastAt: hasRun ? dueAt : undefined,
   });
-  return { item, takenMs: 0, notes };
+  return { item, takenMs: 0, notes, backoff };
 }
 
 /** In some releases of BullMQ 5, the score of an `every` scheduler does not include its offset. */

@@ -179,13 +179,9 @@ describe.skipIf(isSkipped).each(versions)(
       expect([moved, left, progress.at(-1)]).toEqual([9, [], 9]);
       expect(notes.toSorted()).toEqual([
         containing("BullMQ accepts the `jobId` of a moved job again"),
-        containing("Jobs without `backoff` were retried at once"),
         "The global concurrency is not moved. Pass `running: 4` to `setLimits`.",
         'Without `removeOnComplete`, completed jobs are now kept for five minutes at most. Affected: 8 ("large", "a", "b").',
-        containing(
-          '`backoffFor: (job) => 500 * 2 ** (job.attempt - 1)` to `work`. Affected: 1 ("b")',
-        ),
-        containing("Pass your `backoffStrategy` as `backoffFor`"),
+        containing('case "b": return 500 * 2 ** (job.attempt - 1);'),
         containing("by count (9) has no equivalent. Completed jobs are kept for 60000 ms"),
         containing("by count (5) has no equivalent. Failed jobs are kept for the worker's"),
       ]);
@@ -252,7 +248,7 @@ describe.skipIf(isSkipped).each(versions)(
       const result = await move();
       expect([result.moved, await jobsInRedis()]).toEqual([0, before]);
       expect(reasonsIn(result)).toEqual({
-        [clash.id]: "another job in rusty-boat has its ID",
+        [clash.id]: "a waiting job in rusty-boat has its ID",
         child: "it is part of a flow",
         broken: "it has the unknown option `timeout: 5`",
         evicted: "its data is missing",
@@ -269,6 +265,64 @@ describe.skipIf(isSkipped).each(versions)(
       await AsyncFunction("bullQueue", step.slice(step.indexOf("await")))(bull);
       release();
       await until("nothing is left", async () => (await move()).left.length === 0);
+    });
+
+    test("one note has a `backoffFor` for the jobs and schedules of all names", async () => {
+      const { bull, move } = newQueues();
+      const add = (name, backoff) => bull.add(name, 0, { attempts: 3, backoff });
+      const backoffNote = async () => {
+        const notes = (await move()).notes.filter((note) => note.includes("backoffFor"));
+        expect(notes.length).toBe(1);
+        return notes[0];
+      };
+      await Promise.all([add("a", 700), add("b", 700), bull.add("once", 0)]);
+      expect(await backoffNote()).toEndWith("`backoffFor: (job) => 700` to `work`.");
+
+      for (const backoff of [1, 700, 700, 2]) await add("mixed", backoff);
+      await add('"fixed"', 700);
+      await add("", 5);
+      await add("none", undefined);
+      await add("custom", { type: "slow" });
+      await add("jitter", { type: "fixed", delay: 1000, jitter: 0.5 });
+      const opts = { attempts: 3, backoff: { type: "exponential", delay: 500 } };
+      await bull.upsertJobScheduler("s", { pattern: yearly }, { name: "report", opts });
+      const note = await backoffNote();
+      expect(note).toEndWith('most common one: "mixed".');
+      const [, source] = /`backoffFor: (.*)` to `work`/.exec(note);
+      const strategy = (attempt, type, error, job) => `${attempt} ${type} ${error} ${job.name}`;
+      const backoffFor = Function(
+        "backoffStrategy",
+        "Math",
+        `return ${source}`,
+      )(strategy, {
+        random: () => 0.5,
+      });
+      const names = ["mixed", '"fixed"', undefined, "none", "custom", "jitter", "report", "other"];
+      const delays = [700, 700, 5, 0, "3 slow down custom", 750, 2000, undefined];
+      expect(names.map((name) => backoffFor({ name, attempt: 3 }, "down"))).toEqual(delays);
+
+      await Promise.all(Array.from({ length: 101 }, (_, at) => add(`name-${at}`, at)));
+      expect(await backoffNote()).toEndWith("Only the first 100 job names are listed.");
+    });
+
+    test("if a failed job in rusty-boat has a job's ID, both steps work", async () => {
+      const { bull, queue, move, startWorker } = newQueues();
+      for (const id of ["finished", "replaced"]) {
+        await queue.add("old", { id, failedWith: { message: "down" } });
+        await bull.add("a", "new", { jobId: id });
+      }
+      const { left } = await move();
+      const reason = "a failed job in rusty-boat has its ID";
+      expect(reasonsIn({ left })).toEqual({ finished: reason, replaced: reason });
+      const { step } = left.find(({ id }) => id === "replaced");
+      expect(step).toStartWith("let the BullMQ workers finish it; or, ");
+      await AsyncFunction("queue", step.slice(step.indexOf("await")))(queue);
+      expect(await move()).toMatchObject({ moved: 1, left: [{ id: "finished" }] });
+      expect(await queue.get("replaced")).toMatchObject({ state: "waiting", data: "new" });
+
+      startWorker(async () => undefined);
+      await until("nothing is left", async () => (await move()).left.length === 0);
+      expect(await bull.getJobState("finished")).toBe("completed");
     });
 
     test("a paused queue is moved, and is paused only once", async () => {
@@ -410,7 +464,8 @@ describe.skipIf(isSkipped).each(versions)(
           message: containing("200 jobs or schedules are on hold in Redis"),
         },
       );
-      expect(await moveWith("large", { write: prefix })).toMatchObject({ moved: 300, left: [] });
+      const asInGuide = { write: `${queue.name}/` };
+      expect(await moveWith("large", asInGuide)).toMatchObject({ moved: 300, left: [] });
     });
 
     test("schedulers keep their next run, data and options, or are named", async () => {

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { SnoozeError } from "../../../../src/index.ts";
 import { examplesIn } from "../../../harness/examples.ts";
-import { gate, useBench } from "../recipe-support.ts";
+import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 
 const t = useBench();
 const examples = await examplesIn("guides/jobs.md");
@@ -10,7 +10,7 @@ const AsyncFunction = (async () => undefined).constructor;
 
 /**
  * Runs the example that declares `queue`, and then calls `then` while the example's worker is still
- * running. In the example, `boat.get` returns its result only after `afterRead` has settled.
+ * running. In the example, a read of the job's input returns only after `afterRead` has settled.
  */
 async function runExample(queue, afterRead, then) {
   const code = examples.find((one) => one.includes(`const ${queue} = `)).replace(/^import .*/, "");
@@ -19,7 +19,7 @@ async function runExample(queue, afterRead, then) {
   const boat = {
     queue: (name) => t.boat.queue(name),
     transact: (work) => t.boat.transact(work),
-    get: (key) => t.boat.get(key).finally(afterRead),
+    get: (key) => t.boat.get(key).finally(key.startsWith("latest-job/") ? undefined : afterRead),
   };
   await AsyncFunction("boat", "SnoozeError", "then", transpiled)(boat, SnoozeError, then);
 }
@@ -48,6 +48,49 @@ test.each([
     await edit("later");
     await expectRun(3, "later");
   });
+});
+
+test.each([
+  ["pages", "html/home"],
+  ["index", "words/home"],
+])("the recipe for %s handles a burst without conflicts", async (queue, output) => {
+  let reads = 0;
+  await runExample(
+    queue,
+    () => void reads++,
+    async (onChange) => {
+      await t.cluster.advance("10s");
+      await t.boat.put("page/home", "edited");
+      await t.boat.queue(queue).pause();
+      await t.cluster.advance("1s");
+      const requests = await requestsOf(() => Promise.all(times(30, () => onChange("home"))));
+      // Each change takes one request, and the worker adds a few of its own.
+      expect(requests.length).toBeLessThan(40);
+      await t.boat.queue(queue).resume();
+      await t.cluster.advance("10s");
+      expect([reads, (await t.boat.get(output)).text()]).toEqual([
+        2,
+        expect.stringContaining("edited"),
+      ]);
+    },
+  );
+});
+
+test("the recipe for debouncing waits until the changes have stopped", async () => {
+  let reads = 0;
+  await runExample(
+    "index",
+    () => void reads++,
+    async (onChange) => {
+      for (let change = 0; change < 5; change++) {
+        await t.cluster.advance("1s");
+        await onChange("home");
+      }
+      expect(reads).toBe(0);
+      await t.cluster.advance("3s");
+      expect(reads).toBe(1);
+    },
+  );
 });
 
 test("the recipe for snoozing holds back a customer's jobs, and uses no attempts", async () => {
