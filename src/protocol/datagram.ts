@@ -8,7 +8,7 @@
  *    2  u8   version 1
  *    3  u8   kind (see `codes`): below 0x80 between servers, from 0x80 between clients and servers
  *    4  u48  channel ID
- *   10  u32  datagram number, counted from 1 for each channel and direction
+ *   10  u32  datagram number, counted from 1 for each channel ID and direction
  *   14       body, MessagePack, encrypted with AES-256-GCM
  *   end-16   authentication tag
  * ```

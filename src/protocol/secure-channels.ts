@@ -32,6 +32,8 @@
  * - A process that listens on all addresses replies from whichever address its kernel chooses. So
  *   the initiator treats datagrams from the challenge's source address as if they came from the
  *   address to which it sent the hello.
+ * - A channel that is in use repeats its key exchange about every ten minutes
+ *   (channel/re-exchange.ts).
  * - Datagrams can be lost. If both processes announce support in the handshake, a channel also has
  *   a reliable stream in each direction (stream/streams.ts).
  *
@@ -50,10 +52,12 @@ import type { MeasuredUse } from "../machine/shared-limits.ts";
 import { codes, encodeUnknown, handshakeAt, unknownBytes } from "./channel/handshake.ts";
 import type { HandshakeHost, LegacyPeer, LegacyPolicy } from "./channel/host.ts";
 import { Initiator } from "./channel/initiator.ts";
+import type { ChannelKeys } from "./channel/keys.ts";
 import { channelLimits, type DropReason } from "./channel/limits.ts";
 import { handshakeBytesOf } from "./channel/message-lengths.ts";
+import { ReExchanges } from "./channel/re-exchange.ts";
 import { Responder } from "./channel/responder.ts";
-import { type Channel, ChannelTable, type Link } from "./channel/table.ts";
+import { type Channel, ChannelTable, keysWithId, type Link } from "./channel/table.ts";
 import { type EphemeralKey, ephemeralKeyOf } from "./channel/x25519.ts";
 import {
   codeOfKind,
@@ -101,6 +105,8 @@ export type SecureChannelsOptions = {
   readonly legacyPolicy?: LegacyPolicy | undefined;
   /** If false, the process behaves like an older release that only has the legacy handshake. */
   readonly supportsNoise?: boolean;
+  /** If false, the process behaves like release 0.5.0, which never repeats a key exchange. */
+  readonly supportsReExchange?: boolean;
   /** Sends encrypted datagrams. Their bytes are valid only during the call. */
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
   /**
@@ -144,6 +150,8 @@ const encryptedHandshakeCodes: readonly number[] = [
   codes.confirm,
   codes.confirmNamed,
   codes.accepted,
+  codes.exchangeRequest,
+  codes.exchangeResponse,
 ];
 
 const noMessages: readonly ReceivedDatagram[] = [];
@@ -153,6 +161,8 @@ export class SecureChannels {
   readonly #table: ChannelTable;
   readonly #initiator: Initiator;
   readonly #responder: Responder;
+  readonly #reExchanges: ReExchanges;
+  readonly #datagramsMax: number;
   #keysCheckedAt: Millis = distantPast;
   readonly #sourceBudget: SourceBudget;
   #outgoing: OutgoingDatagram[] = [];
@@ -179,16 +189,19 @@ export class SecureChannels {
       this.#use(link, this.#table.add(this.#now, channel)),
     );
     this.#responder = new Responder(host);
+    this.#datagramsMax = options.datagramsMax ?? channelLimits.datagramsMax;
+    this.#reExchanges = new ReExchanges({
+      ...host,
+      datagramsMax: this.#datagramsMax,
+      responder: this.#responder,
+      send: (channel, code, body) => this.#sendControl(channel, code, body),
+    });
     this.#sourceBudget = new SourceBudget(options.random.below(2 ** 32));
     this.#streams = new Streams({
       sizes: options.streams?.sizes ?? { base: 0, max: 0 },
       clientBytesMax: options.streams?.clientBytesMax,
       sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
-      sendAck: (channel, ack) => {
-        if (!this.#canSend(channel)) return;
-        const bytes = this.#encrypt(channel, streamCodes["stream-ack"], ack);
-        this.#outgoing.push({ to: channel.address, bytes });
-      },
+      sendAck: (channel, ack) => this.#sendControl(channel, streamCodes["stream-ack"], ack),
       onFailed: (channel) => {
         options.onDropped?.("stream-failed", channel.address);
         this.#table.close(channel);
@@ -288,8 +301,12 @@ export class SecureChannels {
     const isAccepted = ({ id }: RoleKey): boolean => accepted.has(id);
     this.#responder.expire(this.#now, isAccepted);
     for (const channel of this.#table.all()) {
-      const { cipher, remote } = channel;
+      const { previous, remote } = channel;
+      const { cipher } = channel.keys;
       cipher.renew(this.#now);
+      previous?.keys.cipher.renew(this.#now);
+      if (previous !== null && this.#now >= previous.expiresAt)
+        this.#table.erasePreviousKeys(channel);
       const isRefused = cipher.handshake === "legacy" && legacyPolicy?.allows(remote) === false;
       if (isAccepted(channel.roleKey) && !isRefused) continue;
       this.#table.remove(channel);
@@ -338,16 +355,22 @@ export class SecureChannels {
     if (channel === null) return null;
     const isUnanswered =
       channel.opening !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
-    // Close a channel that has run out of datagram numbers. We then answer the remote process's
-    // next datagram with `unknown`, and that process starts a new handshake. A server has no other
-    // way to get a new channel to a client, because it cannot start a handshake with a client.
+    // A channel runs out of datagram numbers only if it cannot repeat its key exchange. Once it is
+    // closed, we answer the remote process's next datagram with `unknown`, and that process starts
+    // a new handshake. A server has no other way to get a new channel to a client.
     if (!this.#canSend(channel)) this.#table.close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
   }
 
-  #canSend({ isClosed, sentCount }: Channel): boolean {
-    return !isClosed && sentCount < (this.#options.datagramsMax ?? channelLimits.datagramsMax);
+  #canSend({ isClosed, keys }: Channel): boolean {
+    return !isClosed && keys.sentCount < this.#datagramsMax;
+  }
+
+  /** Sends a datagram that belongs to the channel itself, such as an acknowledgement. */
+  #sendControl(channel: Channel, code: number, body: Uint8Array): void {
+    if (!this.#canSend(channel)) return;
+    this.#outgoing.push({ to: channel.address, bytes: this.#encrypt(channel, code, body) });
   }
 
   #sendIn(channel: Channel, { to, cluster = 0, kind, body, streamedAt }: DatagramToSend): void {
@@ -371,6 +394,7 @@ export class SecureChannels {
     else if (!channel.hasStream) this.#options.onDropped?.("unsent-no-stream", to);
     else if (!this.#streams.enqueue(this.#streamOf(channel), { kind, body, at: streamedAt }))
       this.#options.onDropped?.("unsent-stream-full", to);
+    this.#reExchanges.onTraffic(this.#now, channel, channel.keys.sentCount);
   }
 
   #streamOf(channel: Channel): Stream<Channel> {
@@ -390,10 +414,11 @@ export class SecureChannels {
     { datagramBytes, isMtuProbe }: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
   ): void {
     if (!this.#canSend(channel)) return;
-    channel.sentCount += 1;
+    const { keys } = channel;
+    keys.sentCount += 1;
     const bytes = this.#buffer.allocate(burstBytesOf(packet.length, datagramBytes));
-    writeHeader(bytes, streamCodes.stream, channel.id, channel.sentCount);
-    const sealed = channel.cipher.seal(bytes, packet);
+    writeHeader(bytes, streamCodes.stream, keys.id, keys.sentCount);
+    const sealed = keys.cipher.seal(bytes, packet);
     writeBurst(bytes, sealed, datagramBytes);
     freeBytes(sealed.ciphertext);
     const to = channel.address;
@@ -403,15 +428,15 @@ export class SecureChannels {
     else this.#outgoing.push(...splitSegments(burst));
   }
 
-  #encrypt(channel: Channel, code: number, body: Uint8Array): Uint8Array {
-    channel.sentCount += 1;
+  #encrypt({ keys }: Channel, code: number, body: Uint8Array): Uint8Array {
+    keys.sentCount += 1;
     const bytes = this.#buffer.allocate(headerBytes + body.length + tagBytes);
     assert(
       bytes.length <= datagramLimits.datagramBytesMax,
       "a body that does not fit one datagram is streamed, or sent in chunks",
     );
-    writeHeader(bytes, code, channel.id, channel.sentCount);
-    const { ciphertext, tag } = channel.cipher.seal(bytes, body);
+    writeHeader(bytes, code, keys.id, keys.sentCount);
+    const { ciphertext, tag } = keys.cipher.seal(bytes, body);
     bytes.set(ciphertext, headerBytes);
     bytes.set(tag, headerBytes + body.length);
     return bytes;
@@ -487,11 +512,10 @@ export class SecureChannels {
    * other's keys, the sender is told that the channel is unknown, so that it starts a new handshake.
    * A server cannot start a handshake with a client, so a client also starts one itself.
    */
-  #onWrongTag(channel: Channel, source: Address): DropReason {
-    if (!channel.cipher.mayBeOutOfStep(this.#now)) return "wrong-tag";
-    const dropped = this.#answerUnknown(source, channel.id);
-    if (dropped === "unknown-channel" && this.#options.me.node === 0)
-      this.#onUnknownChannel(channel.id);
+  #onWrongTag({ id, cipher }: ChannelKeys, source: Address): DropReason {
+    if (!cipher.mayBeOutOfStep(this.#now)) return "wrong-tag";
+    const dropped = this.#answerUnknown(source, id);
+    if (dropped === "unknown-channel" && this.#options.me.node === 0) this.#onUnknownChannel(id);
     return dropped;
   }
 
@@ -501,18 +525,27 @@ export class SecureChannels {
     const kind = kindOfCode(code);
     const isAck = code === streamCodes["stream-ack"];
     if (kind === null && !isAck && !encryptedHandshakeCodes.includes(code)) return "unknown-kind";
-    const channel = this.#openChannel(readU48(bytes, 4));
-    if (channel === null) return this.#answerUnknown(source, readU48(bytes, 4));
+    const id = readU48(bytes, 4);
+    const channel = this.#openChannel(id);
+    if (channel === null) return this.#answerUnknown(source, id);
     const from = resolveAlias(channel, source);
+    const keys = keysWithId(channel, id);
     const number = readU32(bytes, 10);
-    if (channel.received.isRepeated(number)) return "repeated";
-    const { cipher } = channel;
+    if (keys.received.isRepeated(number)) return "repeated";
+    const { cipher } = keys;
     const body = cipher.unseal(this.#now, cipher.nonceOf(bytes, 0), bytes, headerBytes);
-    if (body === null) return this.#onWrongTag(channel, source);
-    this.#onAuthentic(channel, from, number);
+    if (body === null) return this.#onWrongTag(keys, source);
+    this.#onAuthentic(channel, keys, from, number);
     if (isAck && channel.stream !== null) this.#streams.onAck(this.#now, channel.stream, body);
-    if (kind === null) return null;
-    return this.#deliver({ from: sourceOf(channel, from), sender: channel.remote, kind, body });
+    if (kind !== null)
+      return this.#deliver({ from: sourceOf(channel, from), sender: channel.remote, kind, body });
+    // An exchange message with earlier keys is a late copy from an exchange that has finished.
+    if (keys !== channel.keys) return null;
+    if (code === codes.exchangeRequest)
+      return this.#reExchanges.onRequest(this.#now, channel, body);
+    if (code === codes.exchangeResponse)
+      return this.#reExchanges.onResponse(this.#now, channel, body);
+    return null;
   }
 
   #onPartOfBurst(origin: Address, { bytes, from: at, to }: ByteRange): DropReason | null {
@@ -524,13 +557,14 @@ export class SecureChannels {
     const from = resolveAlias(channel, origin);
     if (!channel.hasStream) return "unknown-kind";
     const number = readU32(bytes, at + 10);
-    if (channel.received.isRepeated(number)) return "repeated";
-    const sealed = this.#bursts.add((channel.order % 2 ** 20) * 2 ** 32 + number, bytes, at);
+    const keys = keysWithId(channel, id);
+    if (keys.received.isRepeated(number)) return "repeated";
+    const sealed = this.#bursts.add((keys.order % 2 ** 20) * 2 ** 32 + number, bytes, at);
     if (sealed === null) return null;
-    const { cipher } = channel;
+    const { cipher } = keys;
     const packet = cipher.unseal(this.#now, cipher.nonceOf(bytes, at), sealed, 0);
-    if (packet === null) return this.#onWrongTag(channel, origin);
-    this.#onAuthentic(channel, from, number);
+    if (packet === null) return this.#onWrongTag(keys, origin);
+    this.#onAuthentic(channel, keys, from, number);
     const source = sourceOf(channel, from);
     this.#streams.onPacket(this.#now, this.#streamOf(channel), packet, (code, body) => {
       const kind = kindOfCode(code);
@@ -543,8 +577,8 @@ export class SecureChannels {
     return null;
   }
 
-  #onAuthentic(channel: Channel, from: Address, number: number): void {
-    channel.received.add(number);
+  #onAuthentic(channel: Channel, keys: ChannelKeys, from: Address, number: number): void {
+    keys.received.add(number);
     channel.usedAt = this.#now;
     channel.opening = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
@@ -552,6 +586,7 @@ export class SecureChannels {
     // last sent to may be outdated.
     channel.address = from;
     if (channel.stream !== null) this.#streams.onContact(channel.stream);
+    this.#reExchanges.onReceived(this.#now, channel, keys, number);
   }
 
   #deliver(message: ReceivedDatagram): DropReason | null {
@@ -636,8 +671,9 @@ export class SecureChannels {
   #onUnknownChannel(id: number): DropReason | null {
     const channel = this.#table.get(id);
     // Keep the channel if its opening message has not been answered yet. The other process may
-    // simply have received one of our datagrams before that message.
-    if (channel === undefined || channel.opening !== null) return "unknown-channel";
+    // simply have received one of our datagrams before that message. Also keep it if the ID is not
+    // the one that we send with, because the other process erases old IDs after an exchange.
+    if (channel?.keys.id !== id || channel.opening !== null) return "unknown-channel";
     for (const address of this.#stopSendingIn(channel)) this.#options.onChannelLost?.(address);
     return null;
   }
@@ -665,7 +701,14 @@ function createHost(
   table: ChannelTable,
   send: HandshakeHost["send"],
 ): HandshakeHost {
-  const { me, keys, random, legacyPolicy, supportsNoise = true } = options;
+  const {
+    me,
+    keys,
+    random,
+    legacyPolicy,
+    supportsNoise = true,
+    supportsReExchange = true,
+  } = options;
   const randomBytes = (length: number): Uint8Array => {
     const bytes = new Uint8Array(length);
     for (let at = 0; at < length; at += 4) writeU32(bytes, at, random.below(2 ** 32));
@@ -679,6 +722,7 @@ function createHost(
     onDropped: (reason, address) => options.onDropped?.(reason, address),
     randomBytes,
     supportsNoise,
+    supportsReExchange,
     supportsStreams: options.streams !== undefined,
     newEphemeralKey: options.newEphemeralKey ?? (() => ephemeralKeyOf(randomBytes(32))),
     admitLegacy(peer) {

@@ -6,16 +6,16 @@ export const encryptionMutants: readonly Mutant[] = [
     name: "repeated-datagram-accepted",
     why: "Recorded datagrams are accepted again: heartbeats of a dead leader block elections.",
     file: "protocol/secure-channels.ts",
-    before: 'if (channel.received.isRepeated(number)) return "repeated";\n    const { cipher } =',
+    before: 'if (keys.received.isRepeated(number)) return "repeated";\n    const { cipher } =',
     after: "const { cipher } =",
   },
   {
     name: "forged-datagram-moves-the-window",
     why: "One forged datagram with a high number makes all others look repeated.",
     file: "protocol/secure-channels.ts",
-    before: "    if (body === null) return this.#onWrongTag(channel, source);\n",
+    before: "    if (body === null) return this.#onWrongTag(keys, source);\n",
     after:
-      "    channel.received.add(number);\n    if (body === null) return this.#onWrongTag(channel, source);\n",
+      "    keys.received.add(number);\n    if (body === null) return this.#onWrongTag(keys, source);\n",
   },
   {
     name: "tag-not-verified",

@@ -11,7 +11,8 @@
  *   that time, the sender has replaced the key too.
  *
  * Someone who reads a process's memory can therefore decrypt only the last few minutes of its
- * traffic. The runtime overwrites a key's bytes when it frees the key.
+ * earlier traffic. Later traffic stays exposed until the next key exchange (re-exchange.ts). The
+ * runtime overwrites a key's bytes when it frees the key.
  */
 
 import { must } from "../../base/assert.ts";

@@ -20,6 +20,8 @@
  *   release without named keys still answers and the client can report that they are unsupported.
  * - Bit 2, in a client's `confirm` or `open`, announces that the client can decode key timestamps
  *   (`PeerFeatures.knowsTimes`).
+ * - Bit 3, in a `respond`, announces that the responder can repeat the key exchange
+ *   (re-exchange.ts).
  */
 
 import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../../base/bytes.ts";
@@ -58,9 +60,11 @@ export const codes = {
   respond: 0xfa,
   confirm: 0xfb,
   confirmNamed: 0xfc,
+  exchangeRequest: 0xfd,
+  exchangeResponse: 0xfe,
 } as const;
 
-export const featureBits = { stream: 1, namedKey: 2, times: 4 } as const;
+export const featureBits = { stream: 1, namedKey: 2, times: 4, reExchange: 8 } as const;
 
 /** The role that a handshake names if the initiator uses a named key. */
 export const roleOfNamedKeys: Role = "reader";

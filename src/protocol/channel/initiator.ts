@@ -27,7 +27,7 @@ import type { HandshakeHost } from "./host.ts";
 import { deriveLegacyKeys, encodeOpen } from "./legacy-handshake.ts";
 import { channelLimits, type DropReason } from "./limits.ts";
 import { channelIdOf, encodeConfirm, type Initiation, writeInitiate } from "./noise-handshake.ts";
-import type { Link, NewChannel } from "./table.ts";
+import { type Link, type NewChannel, scheduleExchange } from "./table.ts";
 
 /** The part of a channel that is known once the challenge has been authenticated. */
 type Responder = Pick<NewChannel, "remote" | "roleKey" | "address" | "alias">;
@@ -195,6 +195,10 @@ export class Initiator {
       id,
       holder: null,
       cipher: new ChannelCipher("noise", { send, receive }, now),
+      exchange:
+        this.#host.supportsReExchange && finished.hasReExchange
+          ? scheduleExchange(now, id)
+          : { kind: "never" },
       opening: { kind: "confirm", ...encodeConfirm(introduction) },
       hasStream: introduction.hasStream,
       features: basicFeatures,
@@ -222,6 +226,7 @@ export class Initiator {
         { send: keys.toResponder, receive: keys.toInitiator },
         now,
       ),
+      exchange: { kind: "never" },
       opening: { kind: "open", bytes },
       hasStream: introduction.hasStream,
       features: basicFeatures,

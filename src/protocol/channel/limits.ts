@@ -79,13 +79,21 @@ export const channelLimits = {
   /** How long a replaced key is kept for datagrams that are still on their way. */
   previousKeyMs: 10_000,
   /**
+   * Interval at which the key exchange of a channel in use is repeated. The channel ID selects a
+   * value in this range, so that channels that were opened together drift apart.
+   */
+  exchangeMs: { min: 540_000, max: 600_000 },
+  /** Minimum time before an unanswered `exchange-request` is resent. */
+  exchangeRetryMs: 1000,
+  /**
    * If this many datagrams in a row fail authentication, the sender probably uses a key that the
    * receiver cannot find, and a new handshake begins.
    */
   wrongTagsMax: 3,
   /**
-   * Maximum number of datagrams that a channel can carry in one direction. Datagram numbers must
-   * never repeat, so a new channel is needed after that.
+   * Maximum number of datagrams in one direction between two key exchanges, because datagram
+   * numbers must never repeat. The next exchange starts halfway at the latest. A channel to a
+   * release that cannot repeat the exchange is closed at this limit.
    */
   datagramsMax: 2 ** 32 - 1,
 } as const;

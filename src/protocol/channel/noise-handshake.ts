@@ -17,6 +17,14 @@
  *   introduces itself in `confirm` instead.
  * - `respond` is shorter than `initiate`. Its MAC lets the initiator reject a forged message
  *   without computing a key exchange.
+ *
+ * An open channel repeats the handshake in two ordinary datagrams (re-exchange.ts):
+ *
+ *    fd exchange-request   48 first Noise message with an empty payload
+ *    fe exchange-response  48 second Noise message with an empty payload
+ *
+ * The pre-shared key is the same. The prologue is "rusty-boat key re-exchange", followed by the u48
+ * channel ID. The next channel ID is the first 6 bytes of the handshake hash.
  */
 
 import { concat, emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
@@ -72,8 +80,20 @@ function secretsOf(key: RoleKey, responder: Endpoint, initiate: Uint8Array): Noi
   const prologue = new Uint8Array(endpointBytes + firstMessageAt);
   writeEndpoint(prologue, 0, responder);
   prologue.set(initiate.subarray(0, firstMessageAt), endpointBytes);
-  return { prologue, psk: deriveSubkey(key.bytes, encodeUtf8("rusty-boat noise key, version 1")) };
+  return { prologue, psk: preSharedKeyOf(key) };
 }
+
+export function reExchangeSecretsOf(key: RoleKey, channelId: number): NoiseSecrets {
+  const id = new Uint8Array(6);
+  writeU48(id, 0, channelId);
+  const prologue = concat([encodeUtf8("rusty-boat key re-exchange"), id]);
+  return { prologue, psk: preSharedKeyOf(key) };
+}
+
+const preSharedKeyOf = (key: RoleKey): Uint8Array =>
+  deriveSubkey(key.bytes, encodeUtf8("rusty-boat noise key, version 1"));
+
+type ResponderFeatures = { readonly hasStream: boolean; readonly hasReExchange: boolean };
 
 export type Initiation = {
   /** The `initiate` message. */
@@ -81,7 +101,7 @@ export type Initiation = {
   /** Reads a `respond` message. Returns null if the message is not authentic. */
   readonly finish: (
     respond: Uint8Array,
-  ) => { readonly session: NoiseSession; readonly hasStream: boolean } | null;
+  ) => ({ readonly session: NoiseSession } & ResponderFeatures) | null;
 };
 
 /** Answers a challenge with an `initiate` message. */
@@ -106,8 +126,13 @@ export function writeInitiate(
       if (!hasValidMac(key, respond)) return null;
       const finished = noise.finish(respond.subarray(secondMessageAt, -macBytes));
       if (finished === null) return null;
-      const { hasStream } = decodeFeatures(finished.payload[0]!);
-      return { session: finished.session, hasStream };
+      const bits = finished.payload[0]!;
+      const hasReExchange = (bits & featureBits.reExchange) !== 0;
+      return {
+        session: finished.session,
+        hasStream: decodeFeatures(bits).hasStream,
+        hasReExchange,
+      };
     },
   };
 }
@@ -131,15 +156,17 @@ export function decodeInitiate(
  */
 export function writeRespond(
   initiate: Uint8Array,
-  responder: { readonly me: Endpoint; readonly key: RoleKey; readonly hasStream: boolean },
+  responder: { readonly me: Endpoint; readonly key: RoleKey } & ResponderFeatures,
   newEphemeralKey: () => EphemeralKey,
 ): { readonly bytes: Uint8Array; readonly session: NoiseSession } | null {
-  const { me, key, hasStream } = responder;
+  const { me, key, hasStream, hasReExchange } = responder;
   const noise = respondToNoise(secretsOf(key, me, initiate), initiate.subarray(firstMessageAt));
   if (noise === null) return null;
   const finished = noise.finish(
     newEphemeralKey(),
-    Uint8Array.of(hasStream ? featureBits.stream : 0),
+    Uint8Array.of(
+      (hasStream ? featureBits.stream : 0) | (hasReExchange ? featureBits.reExchange : 0),
+    ),
   );
   if (finished === null) return null;
   const bytes = handshakeMessage(codes.respond, respondBytes);

@@ -8,7 +8,8 @@
  * - A `confirm` proves that the initiator has the channel's keys, and opens the channel.
  *
  * A thousand clients that reconnect at once must not keep a node from sending its heartbeats. Their
- * key exchanges therefore wait in a queue, and are computed a few at a time.
+ * key exchanges therefore wait in a queue, and are computed a few at a time. Repeated exchanges
+ * (re-exchange.ts) use the same queue.
  */
 
 import type { Address } from "../../base/address.ts";
@@ -49,13 +50,22 @@ type Initiate = Pick<Authenticated, "id" | "role" | "ticket"> & {
   readonly bytes: Uint8Array;
 };
 
+/** A key exchange that is ready to be computed. */
+type Exchange = {
+  /** The ID of the channel, which has at most one exchange in the queue. */
+  readonly id: number;
+  readonly from: Address;
+  readonly isPeer: boolean;
+  readonly run: (now: Millis) => DropReason | null;
+};
+
 export class Responder {
   readonly #host: HandshakeHost;
   readonly #cookies: Cookies;
   /** The half-open channels by ID, oldest first. */
   readonly #halfOpen = new Map<number, HalfOpen>();
-  /** The clients' `initiate` messages that are waiting for a later turn, by channel ID. */
-  readonly #queue = new Map<number, Initiate>();
+  /** The clients' key exchanges that are waiting for a later turn, by channel ID. */
+  readonly #queue = new Map<number, Exchange>();
   #exchangesInTurn = 0;
 
   constructor(host: HandshakeHost) {
@@ -91,13 +101,24 @@ export class Responder {
     const id = channelIdOf(initiate.cookie);
     if (table.has(id)) return "repeated";
     const halfOpen = this.#halfOpen.get(id);
-    const message = { id, role, ticket, from, bytes };
-    if (halfOpen !== undefined) this.#host.send({ to: from, bytes: halfOpen.respond });
-    else if (role === "peer" || this.#exchangesInTurn < channelLimits.exchangesPerTurn)
-      return this.#exchangeKeys(now, message);
-    else if (this.#queue.has(id)) return "repeated";
-    else if (this.#queue.size >= channelLimits.halfOpenMax) return "too-many-channels";
-    else this.#queue.set(id, { ...message, bytes: Uint8Array.from(bytes) });
+    if (halfOpen !== undefined) {
+      this.#host.send({ to: from, bytes: halfOpen.respond });
+      return null;
+    }
+    const message = { id, role, ticket, from, bytes: Uint8Array.from(bytes) };
+    const run = (at: Millis): DropReason | null => this.#exchangeKeys(at, message);
+    return this.runExchange(now, { id, from, isPeer: role === "peer", run });
+  }
+
+  /** Computes a key exchange now, or queues it if the allowance of this turn is spent. */
+  runExchange(now: Millis, exchange: Exchange): DropReason | null {
+    if (exchange.isPeer || this.#exchangesInTurn < channelLimits.exchangesPerTurn) {
+      this.#exchangesInTurn += 1;
+      return exchange.run(now);
+    }
+    if (this.#queue.has(exchange.id)) return "repeated";
+    if (this.#queue.size >= channelLimits.halfOpenMax) return "too-many-channels";
+    this.#queue.set(exchange.id, exchange);
     return null;
   }
 
@@ -110,19 +131,19 @@ export class Responder {
   startTurn(now: Millis): void {
     this.#exchangesInTurn = 0;
     if (!this.hasQueue) return;
-    for (const initiate of this.#queue.values()) {
+    for (const exchange of this.#queue.values()) {
       if (this.#exchangesInTurn >= channelLimits.exchangesPerTurn) return;
-      this.#queue.delete(initiate.id);
-      const dropped = this.#exchangeKeys(now, initiate);
-      if (dropped !== null) this.#host.onDropped(dropped, initiate.from);
+      this.#queue.delete(exchange.id);
+      const dropped = this.runExchange(now, exchange);
+      if (dropped !== null) this.#host.onDropped(dropped, exchange.from);
     }
   }
 
   #exchangeKeys(now: Millis, { from, bytes, ...claimed }: Initiate): DropReason | null {
-    const { me, supportsStreams: hasStream, newEphemeralKey } = this.#host;
-    this.#exchangesInTurn += 1;
+    const { me, newEphemeralKey } = this.#host;
+    const { supportsStreams: hasStream, supportsReExchange: hasReExchange } = this.#host;
     for (const { key, roleKey } of this.#candidateKeys(claimed)) {
-      const answer = writeRespond(bytes, { me, key, hasStream }, newEphemeralKey);
+      const answer = writeRespond(bytes, { me, key, hasStream, hasReExchange }, newEphemeralKey);
       if (answer === null) continue;
       const { toInitiator: send, toResponder: receive } = answer.session;
       const cipher = new ChannelCipher("noise", { send, receive }, now);
@@ -149,7 +170,7 @@ export class Responder {
     if (!this.#mayHaveRole(introduction, role)) return "wrong-sender";
     const channel = this.#add(now, this.#describe(halfOpen, introduction, from));
     if (typeof channel === "string") return channel;
-    this.#halfOpen.delete(channel.id);
+    this.#halfOpen.delete(halfOpen.id);
     return null;
   }
 
@@ -202,6 +223,9 @@ export class Responder {
       roleKey,
       holder: role === "peer" ? null : ticket === null ? role : toHex(ticket),
       cipher,
+      exchange: {
+        kind: this.#host.supportsReExchange && cipher.handshake === "noise" ? "listening" : "never",
+      },
       opening: null,
       address,
       alias: null,

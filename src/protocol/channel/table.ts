@@ -5,21 +5,42 @@
 
 import type { Address } from "../../base/address.ts";
 import { AddressMap } from "../../base/address-map.ts";
+import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, type NodeId } from "../../base/ids.ts";
 import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
 import type { DatagramToSend, Sender } from "../datagram.ts";
 import type { RoleKey } from "../encryption.ts";
 import type { PeerFeatures } from "../peer-features.ts";
-import { ReplayWindow } from "../replay-window.ts";
 import type { Route } from "../stream/status.ts";
 import type { Stream } from "../stream/streams.ts";
 import type { ChannelCipher } from "./cipher.ts";
+import { ChannelKeys } from "./keys.ts";
 import { channelLimits } from "./limits.ts";
+import type { NoiseInitiator } from "./noise.ts";
 
 /** The message that opens a channel: a complete legacy `open`, or the body of a `confirm`. */
 export type Opening =
   | { readonly kind: "open"; readonly bytes: Uint8Array }
   | { readonly kind: "confirm"; readonly code: number; readonly body: Uint8Array };
+
+/**
+ * The state of a channel's next key exchange (re-exchange.ts). The initiator alternates between
+ * "scheduled" and "requested", and the responder between "listening" and "responded".
+ */
+export type ExchangeState =
+  /** The channel is closed, or one of its processes cannot repeat the exchange. */
+  | { readonly kind: "never" }
+  | { readonly kind: "scheduled"; readonly dueAt: Millis }
+  /** The request is sent again after `dueAt`. */
+  | { readonly kind: "requested"; readonly dueAt: Millis; readonly noise: NoiseInitiator }
+  | { readonly kind: "listening" }
+  /** The responder accepts the `next` keys, but does not send with them yet. */
+  | { readonly kind: "responded"; readonly response: Uint8Array; readonly next: ChannelKeys };
+
+export function scheduleExchange(now: Millis, channelId: number): ExchangeState {
+  const { min, max } = channelLimits.exchangeMs;
+  return { kind: "scheduled", dueAt: addMs(now, min + (channelId % (max - min))) };
+}
 
 /** The part of a channel that its handshake determines. */
 export type NewChannel = {
@@ -37,6 +58,7 @@ export type NewChannel = {
    */
   readonly holder: string | null;
   readonly cipher: ChannelCipher;
+  exchange: ExchangeState;
   /**
    * The message that the initiator resends before every datagram until the responder answers. It is
    * null after that, and is always null on the responder's side.
@@ -57,15 +79,16 @@ export type NewChannel = {
   readonly features: PeerFeatures;
 };
 
-export type Channel = NewChannel & {
+export type Channel = Omit<NewChannel, "id" | "cipher"> & {
+  /** The keys that are used for sending. */
+  keys: ChannelKeys;
+  /** The keys from before the last exchange, for the datagrams that are still on their way. */
+  previous: { readonly keys: ChannelKeys; expiresAt: Millis } | null;
   /** A sequence number that reflects the order in which channels were created. */
   readonly order: number;
   /** Caches an `Address` object that combines `holder` with the client's latest address. */
   source: Address | null;
-  /** The numbers of the datagrams received so far, for dropping duplicates. */
-  readonly received: ReplayWindow;
   readonly openedAt: Millis;
-  sentCount: number;
   usedAt: Millis;
   /** The `Link` entry for the address from which this channel's most recent datagram arrived. */
   link: Link | null;
@@ -102,7 +125,9 @@ type TableOptions = {
 
 export class ChannelTable {
   readonly #options: TableOptions;
-  readonly #channels = new Map<number, Channel>();
+  readonly #channels = new Set<Channel>();
+  /** A channel has more than one ID while it changes keys. */
+  readonly #channelsById = new Map<number, Channel>();
   readonly links = new AddressMap<Link>();
   #addedCount = 0;
 
@@ -111,10 +136,10 @@ export class ChannelTable {
   }
 
   /** Returns true if a channel has this ID, even if the channel is closed. */
-  readonly has = (id: number): boolean => this.#channels.has(id);
+  readonly has = (id: number): boolean => this.#channelsById.has(id);
 
   get(id: number): Channel | undefined {
-    return this.#channels.get(id);
+    return this.#channelsById.get(id);
   }
 
   all(): Iterable<Channel> {
@@ -123,37 +148,56 @@ export class ChannelTable {
 
   add(now: Millis, parts: NewChannel): Channel {
     this.makeRoom(now);
-    this.#addedCount += 1;
+    const keys = new ChannelKeys(parts, ++this.#addedCount);
     // The fields are listed one by one, so that all channels have the same hidden class.
     const channel: Channel = {
-      id: parts.id,
+      keys,
+      previous: null,
       remote: parts.remote,
       roleKey: parts.roleKey,
       holder: parts.holder,
-      cipher: parts.cipher,
+      exchange: parts.exchange,
       opening: parts.opening,
       address: parts.address,
       alias: parts.alias,
       hasStream: parts.hasStream,
       features: parts.features,
-      order: this.#addedCount,
-      received: new ReplayWindow(),
+      order: keys.order,
       openedAt: now,
       usedAt: now,
-      sentCount: 0,
       link: null,
       source: null,
       idleRoute: null,
       stream: null,
       isClosed: false,
     };
-    this.#channels.set(channel.id, channel);
+    this.#channels.add(channel);
+    this.#channelsById.set(keys.id, channel);
     return channel;
+  }
+
+  /** Gives a channel another ID. The caller must store the result in the channel. */
+  addKeys(channel: Channel, parts: Pick<NewChannel, "id" | "cipher">): ChannelKeys {
+    this.#channelsById.set(parts.id, channel);
+    return new ChannelKeys(parts, ++this.#addedCount);
+  }
+
+  erasePreviousKeys(channel: Channel): void {
+    if (channel.previous !== null) this.#eraseKeys(channel.previous.keys);
+    channel.previous = null;
+  }
+
+  #eraseKeys({ id, cipher }: ChannelKeys): void {
+    cipher.erase();
+    this.#channelsById.delete(id);
   }
 
   close(channel: Channel): void {
     channel.isClosed = true;
-    channel.cipher.erase();
+    channel.keys.cipher.erase();
+    this.erasePreviousKeys(channel);
+    if (channel.exchange.kind === "responded") this.#eraseKeys(channel.exchange.next);
+    channel.exchange = { kind: "never" };
     if (channel.stream !== null) this.#options.removeStream(channel.stream);
     channel.stream = null;
   }
@@ -161,7 +205,8 @@ export class ChannelTable {
   /** Closes a channel and forgets it. The cookie that opened the channel must be invalid. */
   remove(channel: Channel): void {
     this.close(channel);
-    this.#channels.delete(channel.id);
+    this.#channels.delete(channel);
+    this.#channelsById.delete(channel.keys.id);
   }
 
   /**
@@ -198,7 +243,9 @@ export class ChannelTable {
   legacyClients(since: Millis): readonly Channel[] {
     return [...this.#channels.values()].filter(
       (channel) =>
-        channel.cipher.handshake === "legacy" && channel.usedAt >= since && this.isClient(channel),
+        channel.keys.cipher.handshake === "legacy" &&
+        channel.usedAt >= since &&
+        this.isClient(channel),
     );
   }
 
@@ -225,6 +272,14 @@ export class ChannelTable {
     if (link?.channel === channel && this.isClient(channel))
       this.links.delete(link.to, link.receiver);
   }
+}
+
+/** Returns the keys for one of the IDs of an open channel. */
+export function keysWithId({ keys, previous, exchange }: Channel, id: number): ChannelKeys {
+  if (id === keys.id) return keys;
+  if (id === previous?.keys.id) return previous.keys;
+  assert(exchange.kind === "responded" && id === exchange.next.id, "each ID has its keys");
+  return exchange.next;
 }
 
 const isBusy = ({ usedAt }: Channel, now: Millis): boolean =>

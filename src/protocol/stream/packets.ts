@@ -15,7 +15,8 @@
  * ```
  *
  * As in QUIC (RFC 9000), packet numbers are never reused. Lost bytes are retransmitted in a new
- * packet.
+ * packet. A stream can outlive 2^32 packets, so only the low 32 bits of a number are sent, and the
+ * reader infers the rest.
  */
 import { readU32, readU48, writeU32, writeU48 } from "../../base/little-endian.ts";
 
@@ -36,6 +37,8 @@ export const streamLimits = {
    * once.
    */
   ackDelayMs: 10,
+  /** The offset at which a stream fails, so that its channel is replaced. It is 256 TiB. */
+  offsetMax: 2 ** 48 - 1,
 } as const;
 
 export const messageHeaderBytes = 5;
@@ -54,12 +57,19 @@ export function writePacketHeader(bytes: Uint8Array, header: PacketHeader): void
   writeU48(bytes, 5, header.offset);
 }
 
+/** How far a packet number can be from the highest one received, and still be told apart. */
+const numberDistanceMax = 2 ** 31;
+
+/** Returns the highest packet number up to `max` with these low bits, or else the bits as they are. */
+const expandNumber = (lowBits: number, max: number): number =>
+  max - lowBits < 2 ** 32 ? lowBits : max - ((max - lowBits) % 2 ** 32);
+
 /** Parses a packet's header. Returns null if the packet is too short to have one. */
-export function readPacketHeader(bytes: Uint8Array): PacketHeader | null {
+export function readPacketHeader(bytes: Uint8Array, highestReceived: number): PacketHeader | null {
   if (bytes.length < packetHeaderBytes) return null;
   const flags = bytes[0]!;
   return {
-    number: readU32(bytes, 1),
+    number: expandNumber(readU32(bytes, 1), highestReceived + numberDistanceMax),
     offset: readU48(bytes, 5),
     needsAckNow: (flags & 1) !== 0,
     isPadding: (flags & 2) !== 0,
@@ -78,24 +88,30 @@ export type Ack = {
 const ackHeaderBytes = 10;
 const rangeBytes = 8;
 
-export function encodeAck({ offset, delayMs, ranges }: Ack): Uint8Array {
+/** Encodes an acknowledgement, without the numbers that are so old that they would be ambiguous. */
+export function encodeAck({ offset, delayMs, ranges: all }: Ack): Uint8Array {
+  const oldest = all[0]!.last - numberDistanceMax;
+  const ranges = all.filter(({ last }) => last >= oldest);
   const bytes = new Uint8Array(ackHeaderBytes + ranges.length * rangeBytes);
   writeU48(bytes, 0, offset);
   writeU32(bytes, 6, Math.min(Math.floor(delayMs * 1000), 2 ** 32 - 1));
   for (const [at, { first, last }] of ranges.entries()) {
-    writeU32(bytes, ackHeaderBytes + at * rangeBytes, first);
+    writeU32(bytes, ackHeaderBytes + at * rangeBytes, Math.max(first, oldest));
     writeU32(bytes, ackHeaderBytes + at * rangeBytes + 4, last);
   }
   return bytes;
 }
 
 /** Decodes an acknowledgement, or returns null if it is malformed. */
-export function decodeAck(bytes: Uint8Array): Ack | null {
+export function decodeAck(bytes: Uint8Array, highestSent: number): Ack | null {
   const count = (bytes.length - ackHeaderBytes) / rangeBytes;
   if (!Number.isInteger(count) || count < 1 || count > streamLimits.ackRangesMax) return null;
   const ranges: PacketRange[] = [];
   for (let at = ackHeaderBytes; at < bytes.length; at += rangeBytes)
-    ranges.push({ first: readU32(bytes, at), last: readU32(bytes, at + 4) });
+    ranges.push({
+      first: expandNumber(readU32(bytes, at), highestSent),
+      last: expandNumber(readU32(bytes, at + 4), highestSent),
+    });
   return { offset: readU48(bytes, 0), delayMs: readU32(bytes, 6) / 1000, ranges };
 }
 

@@ -63,6 +63,10 @@ export class StreamReceiver {
     return this.#early.length > 0 ? null : this.#header[0]!;
   }
 
+  get highestNumber(): number {
+    return this.#ranges[0]?.last ?? 0;
+  }
+
   isInOrder({ offset }: PacketHeader): boolean {
     return offset <= this.#offset;
   }
@@ -143,7 +147,7 @@ export class StreamReceiver {
    */
   #acknowledge(now: Millis, { number, needsAckNow }: PacketHeader): true {
     const ranges = this.#ranges;
-    const highest = ranges[0]?.last ?? 0;
+    const highest = this.highestNumber;
     const isDue = needsAckNow || number !== highest + 1;
     this.ackAt = minTime(this.ackAt, isDue ? now : addMs(now, streamLimits.ackDelayMs));
     if (number > highest) this.#highestAt = now;

@@ -99,7 +99,7 @@ export class StreamSender {
   #inFlight: SentPacket[] = [];
   /** The byte ranges that need to be retransmitted. */
   readonly #lost: Span[] = [];
-  #nextNumber = 1;
+  #nextNumber: number;
   #highestAcknowledged = 0;
   #latestRoundTripMs = 0;
   /** When the oldest unacknowledged packet below `#highestAcknowledged` will be declared lost. */
@@ -114,10 +114,21 @@ export class StreamSender {
    */
   #waitingSince: Millis = distantPast;
 
-  constructor(sizes: DatagramSizes, initialWindowBytes: number) {
+  /** Only tests set `firstNumber`. */
+  constructor(sizes: DatagramSizes, initialWindowBytes: number, firstNumber = 1) {
+    this.#nextNumber = firstNumber;
     this.#congestion = new CongestionControl(initialWindowBytes);
     this.#mtu = new PathMtu(sizes);
     this.#baseDatagramBytes = sizes.base;
+  }
+
+  get highestNumber(): number {
+    return this.#nextNumber - 1;
+  }
+
+  /** True if the offsets of the queued bytes no longer fit in a packet's header. */
+  get isExhausted(): boolean {
+    return this.#endOffset > streamLimits.offsetMax;
   }
 
   get pendingBytes(): number {

@@ -190,7 +190,7 @@ export class Streams<Channel> {
   /** Processes a received packet and takes ownership of its buffer. */
   onPacket(now: Millis, stream: Stream<Channel>, packet: Uint8Array, onMessage: OnMessage): void {
     const { receiver } = stream;
-    const header = readPacketHeader(packet);
+    const header = readPacketHeader(packet, receiver.highestNumber);
     if (header === null) return this.#host.onFailed(stream.channel);
     // Always accept a packet that continues a partially received message, because the message's
     // memory is freed once the message is complete. Any other packet is safe to drop, since the
@@ -237,7 +237,7 @@ export class Streams<Channel> {
   }
 
   onAck(now: Millis, stream: Stream<Channel>, body: Uint8Array): void {
-    const ack = decodeAck(body);
+    const ack = decodeAck(body, stream.sender.highestNumber);
     if (ack !== null && stream.sender.onAck(now, ack)) this.#onChanged(stream);
     else this.#host.onFailed(stream.channel);
   }
@@ -284,7 +284,7 @@ export class Streams<Channel> {
     const { channel, sender, receiver } = stream;
     const host = this.#host;
     const failsAt = addMs(stream.silentSince, streamBudgets.silenceMsMax);
-    if (now >= failsAt) return host.onFailed(channel);
+    if (now >= failsAt || sender.isExhausted) return host.onFailed(channel);
     const ack = receiver.takeAck(now);
     if (ack !== null) host.sendAck(channel, encodeAck(ack));
     let sendAt = noDeadline;

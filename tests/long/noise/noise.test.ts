@@ -28,25 +28,29 @@ const roleKey = keys.of("peer")[0].bytes;
 const psk = hmac(roleKey, "rusty-boat noise key, version 1");
 const withMac = (message: Buffer) => bytes(message, hmac(roleKey, message).subarray(0, 16));
 const [heartbeat, confirm, accepted] = [0x07, 0xfb, 0xf3];
+const [exchangeRequest, exchangeResponse] = [0xfd, 0xfe];
 
 describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind === "available"))(
   "a channel to an independent Noise library",
   () => {
-    let oracle: Bun.Subprocess<"pipe", "pipe", "inherit"> | undefined;
-    let replies: AsyncIterator<string>;
-    afterAll(() => oracle?.kill());
-
-    async function go(...words: (string | number | Uint8Array)[]): Promise<Buffer> {
-      if (oracle === undefined) {
-        oracle = Bun.spawn([join(built.folder, "oracle")], { stdin: "pipe", stderr: "inherit" });
-        replies = createInterface(Readable.fromWeb(oracle.stdout))[Symbol.asyncIterator]();
-      }
-      const text = words.map((word) => (word instanceof Uint8Array ? word.toHex() : word));
-      oracle.stdin.write(`${text.join(" ")}\n`);
-      const { value, done } = await replies.next();
-      if (done) throw new Error(`the Go library rejected: ${text.join(" ")}`);
-      return bytes(value);
+    /** Returns a function that sends a command to a Go process, which is started on demand. */
+    function createOracle() {
+      let oracle: Bun.Subprocess<"pipe", "pipe", "inherit"> | undefined;
+      let replies: AsyncIterator<string>;
+      afterAll(() => oracle?.kill());
+      return async (...words: (string | number | Uint8Array)[]): Promise<Buffer> => {
+        if (oracle === undefined) {
+          oracle = Bun.spawn([join(built.folder, "oracle")], { stdin: "pipe", stderr: "inherit" });
+          replies = createInterface(Readable.fromWeb(oracle.stdout))[Symbol.asyncIterator]();
+        }
+        const text = words.map((word) => (word instanceof Uint8Array ? word.toHex() : word));
+        oracle.stdin.write(`${text.join(" ")}\n`);
+        const { value, done } = await replies.next();
+        if (done) throw new Error(`the Go library rejected: ${text.join(" ")}`);
+        return bytes(value);
+      };
     }
+    const [go, other] = [createOracle(), createOracle()];
 
     /** Starts node 1 of cluster 5, with the same key generation as in production. */
     function startNode() {
@@ -70,14 +74,14 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
 
     const nonceOf = (code: number, number: number) => 2 ** 40 + code * 2 ** 32 + number;
 
-    async function seal(id: Buffer, code: number, number: number, body: Buffer) {
+    async function seal(id: Buffer, code: number, number: number, body: Buffer, peer = go) {
       const header = bytes("524201", Uint8Array.of(code), id, Uint8Array.of(number, 0, 0, 0));
-      return bytes(header, await go("encrypt", nonceOf(code, number), body));
+      return bytes(header, await peer("encrypt", nonceOf(code, number), body));
     }
 
-    function unseal(code: number, datagram: Buffer) {
+    function unseal(code: number, datagram: Buffer, peer = go) {
       expect(datagram[3]).toBe(code);
-      return go("decrypt", nonceOf(code, datagram.readUInt32LE(10)), datagram.subarray(14));
+      return peer("decrypt", nonceOf(code, datagram.readUInt32LE(10)), datagram.subarray(14));
     }
 
     /** Sends a heartbeat in each direction, under each of three successive keys. */
@@ -108,11 +112,24 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         node.receive(bytes(fields, await go("write", "")));
         const respond = node.sent.pop();
         expect(respond).toEqual(withMac(respond.subarray(0, -16)));
-        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("00"));
+        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("08"));
         const id = cookie.subarray(0, 6);
         node.receive(await seal(id, confirm, 1, bytes("00", "0200", "090000000000")));
         expect(await unseal(accepted, node.sent.pop())).toEqual(bytes(""));
         await exchangeHeartbeats(node, id);
+
+        // The Go program keeps one session, so a second process repeats the exchange.
+        await other(
+          "start",
+          "initiator",
+          bytes(Buffer.from("rusty-boat key re-exchange"), id),
+          psk,
+        );
+        node.receive(await seal(id, exchangeRequest, 5, await other("write", "")));
+        await other("read", await unseal(exchangeResponse, node.sent.pop()));
+        const nextId = (await other("hash")).subarray(0, 6);
+        node.receive(await seal(nextId, accepted, 1, bytes(""), other));
+        expect(await unseal(accepted, node.sent.pop(), other)).toEqual(bytes(""));
       }
     });
 

@@ -26,7 +26,7 @@ const lasting = names(
   // One entry for each peer or client.
   "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
   "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members Replica.state.role.followers Replica.state.role.votes",
-  "ChannelTable.#channels ChannelTable.#addedCount PlannedStop.#clients PlannedStop.#earlierClients",
+  "ChannelTable.#channels ChannelTable.#channelsById ChannelTable.#addedCount PlannedStop.#clients PlannedStop.#earlierClients",
   // A server that was removed or stays cut off never responds, but the data queued for it is
   // bounded.
   "AddressMap.#byHost[][].waiting ChannelTable.#channels[].link.waiting",
@@ -45,11 +45,12 @@ const lasting = names(
   "LimitMonitor.#uses LimitMonitor.#searches Registrations.#byName",
   // Ranges that were considered lost but did arrive are dropped only when the stream next sends.
   "StreamSender.#lost",
+  // A channel's last datagram may have been a corrupted one.
+  "ChannelCipher.#wrongTagCount",
   // Running totals.
   "CongestionControl.#deliveredBytes CongestionControl.#limitedUntilBytes CongestionControl.#round.startBytes",
   "IdentityHandshake.#requestCount Journal.#durableJournalEnd.bytes Journal.#openCount Journal.#recordedCount",
-  "ChannelTable.#channels[].link.channel.sentCount ChannelTable.#channels[].sentCount Watcher.#sentCount",
-  "AddressMap.#byHost[][].channel.sentCount",
+  "ChannelKeys.sentCount Watcher.#sentCount",
   // Sizes.
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
   "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",

@@ -7,6 +7,7 @@
  */
 import { expect, test } from "bun:test";
 import { toHex } from "../../../src/base/bytes.ts";
+import { channelLimits } from "../../../src/protocol/channel/limits.ts";
 import { datagramKinds, datagramVersion } from "../../../src/protocol/datagram.ts";
 import { samples } from "./samples.ts";
 import { addressOf, Wire } from "./wire.ts";
@@ -50,7 +51,7 @@ const expectGolden = (sent, names: string[]) =>
 test.each([
   [
     "Noise",
-    { hasStreams: true },
+    { hasStreams: true, supportsReExchange: false },
     "noise-hello noise-challenge initiate respond confirm noise-heartbeat noise-accepted",
   ],
   ["legacy", { supportsNoise: false }, "hello challenge open encrypted-heartbeat accepted"],
@@ -61,6 +62,19 @@ test.each([
   ]);
   wire.deliver();
   expectGolden(wire.recorded, names.split(" "));
+});
+
+test("a repeated key exchange and its announcement match the golden bytes", () => {
+  const { wire, one } = twoServers({ hasStreams: true });
+  for (const _ of [1, 2]) {
+    one.send(addressOf(2), 2, "heartbeat");
+    wire.deliver();
+    wire.wait(channelLimits.exchangeMs.max);
+  }
+  expectGolden(
+    [wire.recorded[3], ...wire.recorded.slice(-4, -1)],
+    ["exchange-respond", "exchange-request", "exchange-response", "exchange-accepted"],
+  );
 });
 
 test("a stream handshake, a streamed heartbeat and its acknowledgment match the golden bytes", () => {

@@ -39,7 +39,7 @@ export type Sent = { readonly from: Address; readonly to: Address; readonly byte
 
 type ProcessOptions = Pick<
   SecureChannelsOptions,
-  "supportsNoise" | "legacyPolicy" | "newEphemeralKey" | "channelsMax"
+  "supportsNoise" | "supportsReExchange" | "legacyPolicy" | "newEphemeralKey" | "channelsMax"
 > & {
   readonly node?: number;
   readonly keys?: RoleKeys;
@@ -51,6 +51,7 @@ type ProcessOptions = Pick<
 export class Process {
   readonly received: ReceivedDatagram[] = [];
   readonly dropped: DropReason[] = [];
+  readonly lost: Address[] = [];
   address: Address;
   readonly channel: SecureChannels;
   readonly #wire: Wire;
@@ -67,6 +68,7 @@ export class Process {
       keys: options.keys ?? keys,
       random: options.random,
       supportsNoise: options.supportsNoise,
+      supportsReExchange: options.supportsReExchange,
       legacyPolicy: options.legacyPolicy,
       newEphemeralKey: options.newEphemeralKey,
       channelsMax: options.channelsMax,
@@ -79,6 +81,7 @@ export class Process {
           wire.sent.push({ from: this.address, to, bytes: bytes.slice() });
       },
       onDropped: (reason) => this.dropped.push(reason),
+      onChannelLost: (address) => this.lost.push(address),
     });
   }
 

@@ -6,6 +6,7 @@
 //	read MESSAGE               reads a handshake message and prints its payload
 //	encrypt NONCE PLAINTEXT    NONCE is a decimal number
 //	decrypt NONCE CIPHERTEXT
+//	hash                       prints the handshake hash
 //	rekey                      moves both directions to their next keys
 package main
 
@@ -66,6 +67,8 @@ func main() {
 		case "decrypt":
 			receive.SetNonce(must(strconv.ParseUint(words[1], 10, 64)))
 			output = must(receive.Decrypt(nil, nil, bytesAt(2)))
+		case "hash":
+			output = handshake.ChannelBinding()
 		case "rekey":
 			send.Rekey()
 			receive.Rekey()
