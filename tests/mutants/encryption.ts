@@ -102,7 +102,7 @@ export const encryptionMutants: readonly Mutant[] = [
     name: "channel-keys-are-never-renewed",
     why: "The memory of a process opens all recorded traffic of its channels.",
     file: "protocol/secure-channels.ts",
-    before: "      cipher.renew(this.#now);\n",
-    after: "",
+    before: "channel.keys;\n      cipher.renew(this.#now);\n",
+    after: "channel.keys;\n",
   },
 ];
