@@ -48,7 +48,11 @@ export async function open(options: OpenOptions): Promise<Boat> {
       : await prepareBackup(options.backup, settings.data, options);
   const network = new ClientNetwork();
   const direct = new DirectClients();
-  const { running, access, makesBackup } = await startNode(settings, options, { network, direct });
+  const { running, access, makesBackup } = await startNode(
+    { settings, backup: describeBackup(backupSettings) },
+    options,
+    { network, direct },
+  );
   const ways = {
     openDirectRoute: direct.open,
     ...(!access.hasPort && { openSocket: network.openSocket }),
@@ -82,11 +86,10 @@ export async function open(options: OpenOptions): Promise<Boat> {
 }
 
 async function startNode(
-  settings: Settings,
+  { settings, backup }: { readonly settings: Settings; readonly backup: string | null },
   options: OpenOptions,
   clients: ClientWays,
 ): Promise<{ running: RunningNode; access: Access; makesBackup: () => boolean }> {
-  const backup = describeBackup(options);
   const awaitsRestore = options.restoreIfEmpty === true;
   if (options.shared === true) {
     const running = new SharedNode({ settings, backup, awaitsRestore }, options, clients);
@@ -103,9 +106,8 @@ async function startNode(
  * backup, only one runs it. An encrypted backup counts as a different one, so that it is never left
  * to a process that has no key.
  */
-function describeBackup({ backup, backupKeyFile }: OpenOptions): string | null {
-  if (backup === undefined) return null;
-  return `${resolveLocation(backup)}${backupKeyFile === undefined ? "" : " (encrypted)"}`;
+function describeBackup(settings: BackupSettings | null): string | null {
+  return settings && `${settings.location}${settings.key === undefined ? "" : " (encrypted)"}`;
 }
 
 /**
@@ -135,7 +137,7 @@ function reportFailure(
   return error;
 }
 
-/** Runs before the node starts, so that an unusable key file leaves the data folder untouched. */
+/** Runs before the node starts, so that an unusable key leaves the data folder untouched. */
 async function prepareBackup(
   location: string,
   folder: string,
@@ -157,10 +159,15 @@ async function prepareBackup(
     signal,
     log,
   };
-  if (options.backupKeyFile === undefined) return settings;
   const { loadKey } = await loadBackupCode();
-  const key = await loadKey(options.backupKeyFile, options.backupRecipients, settings);
-  if ("kind" in key) throw toBoatError(key, options.data);
+  const found = await loadKey(options, settings);
+  if ("kind" in found) throw toBoatError(found, options.data);
+  const { key } = found;
+  if (key === undefined && options.backupRecipients?.length)
+    throw new BoatError("open: `backupRecipients` needs `backupKeyFile` or `backupKey`", {
+      code: "invalid-argument",
+      applied: "no",
+    });
   return { ...settings, key };
 }
 

@@ -13,6 +13,8 @@ services:
       RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat-operator
       RUSTY_BOAT_KEEP: 7d
       RUSTY_BOAT_METRICS: "[::]:7099"
+      # To encrypt the backup, uncomment this line and export the variable. See README.md.
+      # RUSTY_BOAT_BACKUP_KEY: ${RUSTY_BOAT_BACKUP_KEY:?}
     secrets: [rusty-boat-operator]
     volumes: ["backups:/data"]
 

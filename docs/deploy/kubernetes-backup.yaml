@@ -19,7 +19,7 @@ spec:
           image: rusty-boat:local
           imagePullPolicy: IfNotPresent
           args: [cluster, backup, "$(TARGET)", --follow]
-          # Provides TARGET and the S3_* environment variables.
+          # Provides TARGET, the S3_* environment variables and, to encrypt the backup, RUSTY_BOAT_BACKUP_KEY.
           envFrom: [{ secretRef: { name: rusty-boat-backup } }]
           env:
             - name: RUSTY_BOAT_NODES

@@ -102,6 +102,8 @@ export function metricsPage(): readonly string[] {
   const status = {
     lagMs: 0,
     revision: noRevision,
+    encrypted: false,
+    recipientCount: 0,
     lastFullMs: 0,
     fullCopies: 0,
     gaps: 0,
@@ -127,7 +129,7 @@ export function metricsPage(): readonly string[] {
       queueMetricTable.map(({ name, type = "gauge", help }) => [code(name), type, help]),
     ),
     "## Backup",
-    "[`cluster backup --follow --metrics HOST:PORT`](backups.md#watching-a-backup) serves these metrics. An embedded node with the `backup` option reports the first two.",
+    "[`cluster backup --follow --metrics HOST:PORT`](backups.md#watching-a-backup) serves these metrics. An embedded node with the `backup` option reports the first four.",
     table(
       ["metric", "type", "meaning"],
       [...backup].map(([, name = "", help = "", type = ""]) => [code(name), type, help]),

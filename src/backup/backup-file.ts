@@ -55,6 +55,7 @@ import {
   writeFrame,
 } from "../storage/record.ts";
 import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
+import type { Recipients } from "./encryption/recipients.ts";
 
 export type FileOwner = {
   readonly id: StoreId;
@@ -160,8 +161,8 @@ export type PageTimes = { readonly notBeforeMs: number; readonly notAfterMs: num
 export type EncodedPage = PageTimes & { readonly bytes: Uint8Array };
 
 export type BackupBlock =
-  /** `fingerprint` identifies the recipients of an encrypted file (see `BackupKey`). */
-  | ({ readonly kind: "header"; readonly fingerprint?: string | null } & BackupHeader)
+  /** Only an encrypted file has `recipients`. */
+  | ({ readonly kind: "header"; readonly recipients?: Recipients | undefined } & BackupHeader)
   | ({ readonly kind: "page" } & PageTimes & ChangePage)
   | { readonly kind: "part"; readonly bytes: Uint8Array };
 

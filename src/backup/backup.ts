@@ -11,6 +11,7 @@ import { addMs, nextRevision, noRevision, noStore, type Revision } from "../base
 import { errorTable } from "../client/failure.ts";
 import { systemClock } from "../platform/system.ts";
 import { BackupKeyError } from "./encryption/errors.ts";
+import type { Encryption } from "./encryption/recipients.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 import type { BackupEvent, Work } from "./writing/events.ts";
 import { NewStoreError, OlderStoreError, OtherStoreError } from "./writing/ownership.ts";
@@ -25,7 +26,7 @@ import {
 
 export type { BackupEvent } from "./writing/events.ts";
 
-export type BackupStatus = {
+export type BackupStatus = Encryption & {
   /**
    * Age of the most recent state that can be restored from the target. Infinity while nothing is
    * restorable.
@@ -98,6 +99,7 @@ export class Backup {
       revision: restorable?.revision ?? noRevision,
       lastFullMs: this.#current?.catalog.fulls.at(-1)?.timeMs ?? 0,
       ...this.#counts,
+      ...this.#target.encryption,
       error,
     };
   }
@@ -112,9 +114,10 @@ export class Backup {
     const startedAtMs = unixMs();
     // Save users and named keys first, so that the target never holds data without its access
     // rules.
-    await backup.saveAccess(target);
+    const saveAccess = () => backup.saveAccess(target, { keepsExtraRecipients: true });
+    await saveAccess();
     await source.reportStored(await backup.writeFull(target), startedAtMs);
-    await backup.saveAccess(target);
+    await saveAccess();
     await backup.removeObsolete(target);
   }
 
@@ -155,7 +158,8 @@ export class Backup {
   async follow(): Promise<void> {
     for (let hasFollowed = false; ; hasFollowed = true) {
       using backup = await this.#start(hasFollowed);
-      this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
+      const from = nextRevision(backup.fetched);
+      this.#context.report({ kind: "following", from, ...this.#target.encryption });
       const end = await this.#runLoops(backup);
       // Another process has begun to encrypt the backup, so write no more unencrypted files.
       if (end instanceof BackupKeyError) throw end;

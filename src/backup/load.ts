@@ -4,6 +4,7 @@
  */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision, StoreId } from "../base/ids.ts";
+import { pluralize } from "../base/plural.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
 import {
   type BackupBlock,
@@ -13,10 +14,17 @@ import {
 } from "./backup-file.ts";
 import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
 import { BackupKeyError } from "./encryption/errors.ts";
+import {
+  type Encryption,
+  encryptionFor,
+  mixedKeyTypesWarning,
+  mixesKeyTypes,
+  type Recipients,
+} from "./encryption/recipients.ts";
 import type { KeyCopy } from "./key-copy.ts";
 import { type OpenFile, readAhead } from "./read-ahead.ts";
 import type { RestorePoint } from "./restore-point.ts";
-import { readAccessFile, type SavedAccess } from "./saved-access.ts";
+import { missingAccessWarning, readAccessFile, type SavedAccess } from "./saved-access.ts";
 import { collect } from "./source.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 
@@ -36,9 +44,11 @@ export type Loaded = {
   readonly timeMs: number;
   /** The highest revision in the backup. */
   readonly lastRevision: Revision;
+  /** The encryption of the files that the keys come from. */
+  readonly encryption: Encryption;
   /**
-   * A warning that the keys may be older than the requested time, or that they come from unencrypted
-   * files although a key was given. Null if there is nothing to warn about.
+   * A warning that the keys may be older than the requested time, or about the files that were read
+   * (`FileNotes`). Null if there is nothing to warn about.
    */
   readonly warning: string | null;
 };
@@ -63,6 +73,57 @@ const unchangedRevisionsMax = 100;
 
 const isVanished = (error: unknown): boolean => error instanceof TargetError && error.isMissing;
 
+const isUnreadable = (error: unknown): error is OperatorError =>
+  error instanceof DamagedBackupError || error instanceof BackupKeyError;
+
+/**
+ * What a restore or a verification has learned about the files that it has read. Both derive their
+ * warnings from these notes, so that a verification reports what a restore would.
+ */
+class FileNotes {
+  /** The errors of the files that are damaged or encrypted for other keys, by file name. */
+  readonly unreadable = new Map<string, OperatorError>();
+  readonly recipients = new Map<string, Recipients | null | undefined>();
+
+  readable({ files, access }: Catalog): Catalog {
+    return new Catalog([...files, ...access].filter(({ name }) => !this.unreadable.has(name)));
+  }
+
+  /** Returns the encryption of the file with the fewest recipients. */
+  encryptionOf(files: readonly BackupFile[]): Encryption {
+    const counts = files.map((file) =>
+      file.isEncrypted ? this.recipients.get(file.name)?.count : 0,
+    );
+    const fewest = counts.reduce((a: number, b) => Math.min(a, b ?? a), Number.POSITIVE_INFINITY);
+    return Number.isFinite(fewest) ? encryptionFor(fewest) : { encrypted: true, recipientCount: 0 };
+  }
+
+  /** Returns the warnings about a restore that reads these files and the access file. */
+  warningsFor(target: BackupTarget, { access }: Catalog, files: readonly BackupFile[]): string[] {
+    const warnings: string[] = [];
+    const [skipped] = this.unreadable.values();
+    if (skipped !== undefined)
+      warnings.push(`${skipped.message}; the restore does not need that file`);
+    // An unencrypted file may predate the encryption, but it could also have been planted.
+    const plain = [...files, ...access.slice(-1)].find((file) => !file.isEncrypted);
+    if (target.key !== undefined && plain !== undefined)
+      warnings.push(
+        `${target.pathOf(plain.name)} is not encrypted, so anyone with write access to the target could have written it`,
+      );
+    if (files.flatMap(({ name }) => this.recipients.get(name) ?? []).some(mixesKeyTypes))
+      warnings.push(mixedKeyTypesWarning);
+    return warnings;
+  }
+}
+
+/** Returns the full copy and the changes that restore a revision, or null if they are incomplete. */
+function filesFor(catalog: Catalog, revision: Revision): readonly BackupFile[] | null {
+  const full = catalog.fulls.findLast(({ to }) => to <= revision);
+  if (full === undefined) return null;
+  const files = [full, ...(full.to < revision ? changesBetween(catalog, full.to, revision) : [])];
+  return files.at(-1)!.to >= revision ? files : null;
+}
+
 /** Reads and verifies everything that is needed to restore to `options.moment`. */
 export async function loadBackup(
   target: BackupTarget,
@@ -76,10 +137,13 @@ export async function loadBackup(
       // each retry switched to the newest revision, the read could keep failing for the same
       // reason. Retries therefore reuse the revision that the first attempt chose.
       found ??= await findRevision(target, catalog, options.moment);
-      const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
-      const warnings = [found.warning, unencryptedWarning(target, catalog, found.revision)];
+      const notes = new FileNotes();
+      const wanted = { ...options, revision: found.revision, notes };
+      const { files, ...loaded } = await loadFromNewestCopy(target, catalog, wanted);
+      const warnings = [found.warning, ...notes.warningsFor(target, catalog, files)];
       return {
         ...loaded,
+        encryption: notes.encryptionOf(files),
         store: catalog.owner.id,
         lastRevision: catalog.newest!.to,
         warning: warnings.filter((warning) => warning !== null).join("; ") || null,
@@ -88,23 +152,6 @@ export async function loadBackup(
       if (!isVanished(error) || attempt === attemptsMax) throw error;
     }
   }
-}
-
-/**
- * Warns if a restore with a key uses an unencrypted file. The file may predate the encryption, but
- * anyone who can write to the target could also have put it there.
- */
-function unencryptedWarning(
-  target: BackupTarget,
-  catalog: Catalog,
-  revision: Revision,
-): string | null {
-  if (target.key === undefined) return null;
-  const full = catalog.fulls.findLast(({ to }) => to <= revision)!;
-  const changes = full.to < revision ? changesBetween(catalog, full.to, revision) : [];
-  const plain = [full, ...changes, ...catalog.access.slice(-1)].find((file) => !file.isEncrypted);
-  if (plain === undefined) return null;
-  return `${target.pathOf(plain.name)} is not encrypted, so anyone with write access to the target could have written it`;
 }
 
 /**
@@ -207,17 +254,46 @@ function missingFileError(
   );
 }
 
-async function loadRevision(
+type Wanted = ReadOptions & {
+  readonly revision: Revision;
+  readonly prefix: string;
+  readonly notes: FileNotes;
+};
+
+type LoadedRevision = Pick<Loaded, "copy" | "cluster" | "timeMs" | "leadMs"> & {
+  readonly files: readonly BackupFile[];
+};
+
+/**
+ * Loads a revision from the newest full copy that can be read. An older copy is used only if the
+ * changes lead from it to the same revision.
+ */
+async function loadFromNewestCopy(
   target: BackupTarget,
   listed: Catalog,
-  options: ReadOptions & { readonly revision: Revision; readonly prefix: string },
-): Promise<Pick<Loaded, "copy" | "cluster" | "timeMs" | "leadMs">> {
-  const { revision, prefix, onProgress } = options;
-  let catalog = listed;
-  const full = catalog.fulls.findLast(({ to }) => to <= revision);
-  const isInSpan = ({ from, to }: Span): boolean => from <= revision && revision <= to;
-  if (full === undefined || !catalog.spans().some(isInSpan))
-    throw notInBackupError(`revision ${revision}`, catalog, unixTimeHint(revision));
+  wanted: Wanted,
+): Promise<LoadedRevision> {
+  const { revision, notes } = wanted;
+  for (let catalog = listed; ; catalog = notes.readable(listed)) {
+    const [full] = filesFor(catalog, revision) ?? [];
+    if (full === undefined) {
+      const [error] = notes.unreadable.values();
+      throw error ?? notInBackupError(`revision ${revision}`, listed, unixTimeHint(revision));
+    }
+    try {
+      return await loadRevision(target, { catalog, full }, wanted);
+    } catch (error) {
+      if (!notes.unreadable.has(full.name)) throw error;
+    }
+  }
+}
+
+async function loadRevision(
+  target: BackupTarget,
+  { catalog, full }: { readonly catalog: Catalog; readonly full: BackupFile },
+  { revision, prefix, onProgress, notes }: Wanted,
+): Promise<LoadedRevision> {
+  const used: BackupFile[] = [];
   const changes = catalog.changes.filter(({ from, to }) => to > full.to && from <= revision);
   const totalBytes = [full, ...changes].reduce((sum, { bytes }) => sum + bytes, 0);
   const found = { cluster: 0, timeMs: 0, leadMs: 0 };
@@ -235,8 +311,19 @@ async function loadRevision(
     /** The highest revision whose changes have all been added to the copy. */
     let reached = 0;
     const add = async (file: BackupFile, blocks: AsyncIterable<BackupBlock>): Promise<void> => {
+      await addBlocks(file, blocks).catch((error) => {
+        if (isUnreadable(error)) notes.unreadable.set(file.name, error);
+        throw error;
+      });
+      used.push(file);
+    };
+    const addBlocks = async (
+      file: BackupFile,
+      blocks: AsyncIterable<BackupBlock>,
+    ): Promise<void> => {
       for await (const block of blocks) {
         if (block.kind === "header") {
+          notes.recipients.set(file.name, block.recipients);
           if (file === full) found.cluster = block.cluster;
           if (block.cluster !== found.cluster) throw mixedClustersError(target, file);
           found.leadMs = block.leadMs ?? 0;
@@ -285,14 +372,20 @@ async function loadRevision(
       try {
         await addChanges(readAhead(target, files));
       } catch (error) {
+        if (files.some(({ name }) => notes.unreadable.has(name))) {
+          // A merge or a second backup process may have saved the same changes in another file.
+          catalog = notes.readable(catalog);
+          if (filesFor(catalog, revision) === null) throw error;
+          continue;
+        }
         if (!isVanished(error) || relistedAt === reached) throw error;
-        catalog = await target.list();
+        catalog = notes.readable(await target.list());
         relistedAt = reached;
       }
     }
     if (near.after - near.before > unchangedRevisionsMax) throw skippedError(revision, near);
   });
-  return { copy, ...found };
+  return { copy, ...found, files: used };
 }
 
 /**
@@ -313,25 +406,23 @@ const sizeOf = ({ key, value }: KeyVersion): number => key.length + (value?.leng
 export type Verified = {
   readonly files: number;
   readonly bytes: number;
-  /** The revision ranges that can be restored from the undamaged files. */
+  /** The revision ranges that can be restored from the readable files. */
   readonly spans: readonly Span[];
+  /** False if the users and named keys cannot be read, so that a restore needs a prefix. */
+  readonly isAccessReadable: boolean;
+  /** Whether a restore of all keys to the latest state would succeed. */
+  readonly restoresLatest: boolean;
+  /** The encryption of the files that such a restore needs. */
+  readonly encryption: Encryption;
   readonly problems: readonly OperatorError[];
+  readonly warnings: readonly string[];
 };
-
-const isUnreadable = (error: unknown): error is OperatorError =>
-  error instanceof DamagedBackupError || error instanceof BackupKeyError;
 
 export async function verifyBackup(target: BackupTarget, options: ReadOptions): Promise<Verified> {
   const catalog = await listBackup(target);
   const totalBytes = catalog.files.reduce((sum, { bytes }) => sum + bytes, 0);
-  const problems: OperatorError[] = [];
+  const notes = new FileNotes();
   const headers: BackupHeader[] = [];
-  const damaged = new Set<string>();
-  const addProblem = (error: OperatorError): void => {
-    // A missing key affects many files in the same way, so it is reported once.
-    const isKeyError = (problem: OperatorError): boolean => problem instanceof BackupKeyError;
-    if (!isKeyError(error) || !problems.some(isKeyError)) problems.push(error);
-  };
   let done = 0;
   for (const { file, blocks } of readAhead(target, catalog.files)) {
     try {
@@ -341,26 +432,70 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
         else if (block.kind === "part") continue;
         else if (block.cluster === (headers[0] ?? block).cluster) headers.push(block);
         else throw mixedClustersError(target, file);
+        if (block.kind === "header") notes.recipients.set(file.name, block.recipients);
         options.onProgress?.(done + bytes, totalBytes);
       }
     } catch (error) {
-      if (isUnreadable(error)) {
-        addProblem(error);
-        damaged.add(file.name);
-      } else if (!isVanished(error)) throw error;
+      if (error instanceof BackupKeyError) notes.recipients.set(file.name, error.recipients);
+      if (isUnreadable(error)) notes.unreadable.set(file.name, error);
+      else if (!isVanished(error)) throw error;
     }
     done += file.bytes;
   }
-  await loadAccess(target).catch((error) => {
-    if (!isUnreadable(error)) throw error;
-    addProblem(error);
-  });
+  const access = await orUnreadable(loadAccess(target));
+  const end = { revision: catalog.spans().at(-1)!.to, warning: null };
+  const latest = await orUnreadable(
+    findRevision(target, catalog, { kind: "latest" }).catch((error) => {
+      if (isVanished(error)) return end;
+      throw error;
+    }),
+  );
   // List the files again, because a running backup may have changed them in the meantime.
   const current = await target.list();
-  problems.push(...headers.flatMap((header) => missingFileError(target, current, header) ?? []));
-  const spans = new Catalog(catalog.files.filter(({ name }) => !damaged.has(name))).spans();
-  return { files: catalog.files.length, bytes: totalBytes, spans, problems };
+  const readable = notes.readable(catalog);
+  const spans = readable.spans();
+  const needed = isUnreadable(latest) ? null : filesFor(readable, end.revision);
+  // A file for other keys is no problem if the remaining files restore the same revisions.
+  const rangesOf = (all: readonly Span[]): string => all.map(({ from, to }) => [from, to]).join();
+  const losesRevisions = needed === null || rangesOf(spans) !== rangesOf(catalog.spans());
+  const errors = [
+    ...[...notes.unreadable.values()].filter((error) => losesRevisions || !isKeyError(error)),
+    ...[access].filter(isUnreadable),
+    ...headers.flatMap((header) => missingFileError(target, current, header) ?? []),
+  ];
+  // A missing key affects many files in the same way, so it is reported once.
+  const problems = errors.filter(
+    (error) => !isKeyError(error) || error === errors.find(isKeyError),
+  );
+  const plainCount = catalog.files.filter(({ isEncrypted }) => !isEncrypted).length;
+  const warnings = [
+    isUnreadable(latest) ? null : latest.warning,
+    ...(needed === null ? [] : notes.warningsFor(target, catalog, needed)),
+    isUnreadable(access) ? null : missingAccessWarning(access),
+    plainCount > 0 && needed?.every(({ isEncrypted }) => isEncrypted)
+      ? `the target still has ${pluralize(plainCount, "unencrypted file")}, which you can delete or leave to --keep`
+      : null,
+  ];
+  return {
+    files: catalog.files.length,
+    bytes: totalBytes,
+    spans,
+    isAccessReadable: !isUnreadable(access),
+    restoresLatest: needed !== null && !isUnreadable(access),
+    encryption: notes.encryptionOf(needed ?? filesFor(catalog, end.revision)!),
+    problems,
+    warnings: warnings.filter((warning) => warning !== null),
+  };
 }
+
+const isKeyError = (error: unknown): boolean => error instanceof BackupKeyError;
+
+/** Returns the result of `work`, or its error if a file is damaged or encrypted for other keys. */
+const orUnreadable = <Result>(work: Promise<Result>): Promise<Result | OperatorError> =>
+  work.catch((error: unknown) => {
+    if (isUnreadable(error)) return error;
+    throw error;
+  });
 
 const shownSpansMax = 3;
 

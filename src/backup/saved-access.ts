@@ -22,7 +22,8 @@ import {
   type UserQuery,
   userName,
 } from "../store/operations/user-commands.ts";
-import { DamagedBackupError } from "./backup-file.ts";
+import { DamagedBackupError, isEncryptedName } from "./backup-file.ts";
+import { BackupKeyError } from "./encryption/errors.ts";
 import { orNoHash } from "./older-levels.ts";
 import type { StoredFile } from "./storage.ts";
 import type { BackupTarget } from "./target.ts";
@@ -57,6 +58,14 @@ export const savedAccessSchema = struct({
 });
 export type SavedAccess = ValueOf<typeof savedAccessSchema>;
 
+/** Returns the warning for a restore into another store, if the backup lacks the access rules. */
+export function missingAccessWarning(saved: SavedAccess | null): string | null {
+  if (saved === null)
+    return "the backup contains no etcd users or named keys because the release that wrote it did not save them; if the cluster had any, add them again, and enable etcd authentication before that port is used";
+  if (saved.isComplete) return null;
+  return "the backup contains no etcd users or named keys because it ran without an operator key; if the cluster had any, add them again";
+}
+
 export async function readAccessFile(target: BackupTarget, file: StoredFile): Promise<SavedAccess> {
   const parts: Uint8Array[] = [];
   try {
@@ -68,11 +77,15 @@ export async function readAccessFile(target: BackupTarget, file: StoredFile): Pr
       "it contains no users or named keys",
     );
   } catch (error) {
+    const files = isEncryptedName(file.name) ? "*.access.age" : "*.access";
+    const skip = `to restore the keys without users and named keys, move all ${files} files out of the target`;
+    if (error instanceof BackupKeyError)
+      throw new BackupKeyError({
+        ...error.details,
+        suggestions: [...error.details.suggestions, skip],
+      });
     if (!(error instanceof DamagedBackupError)) throw error;
-    const { message, reason } = error.details;
-    throw new DamagedBackupError(message, reason, [
-      "to restore the keys without users and named keys, move all *.access files out of the target",
-    ]);
+    throw new DamagedBackupError(error.details.message, error.details.reason, [skip]);
   }
 }
 

@@ -24,6 +24,7 @@ import { Catalog } from "./catalog.ts";
 import { decrypt, encrypt } from "./encryption/cipher.ts";
 import { missingKeyError } from "./encryption/errors.ts";
 import type { BackupKey } from "./encryption/key-file.ts";
+import { type Encryption, encryptionFor, type Recipients } from "./encryption/recipients.ts";
 import { loneMarkName, loneMarkText, parseLoneMarkName } from "./lone-marks.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
 import type { S3Limits } from "./s3/requests.ts";
@@ -103,6 +104,11 @@ export class BackupTarget {
 
   get key(): BackupKey | undefined {
     return this.#view.key;
+  }
+
+  /** How new files are encrypted. */
+  get encryption(): Encryption {
+    return encryptionFor(this.key?.recipients.length);
   }
 
   pathOf(name: string): string {
@@ -265,12 +271,12 @@ export async function* decodeStoredFile(
   const { path } = file;
   if (!isEncryptedName(path)) return yield* decodeBackupFile(chunks, file);
   if (key === undefined) throw missingKeyError(path);
-  let fingerprint: string | null = null;
-  const onHeader = (found: string | null): void => {
-    fingerprint = found;
+  let recipients: Recipients | undefined;
+  const onHeader = (found: Recipients): void => {
+    recipients = found;
   };
   for await (const block of decodeBackupFile(decrypt(key, chunks, { path, onHeader }), file))
-    yield block.kind === "header" ? { ...block, fingerprint } : block;
+    yield block.kind === "header" ? { ...block, recipients } : block;
 }
 
 /**

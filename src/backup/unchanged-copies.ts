@@ -18,6 +18,7 @@ import {
 } from "../store/operations/queue-keys.ts";
 import { DamagedBackupError } from "./backup-file.ts";
 import type { Catalog } from "./catalog.ts";
+import { isForOtherKeys } from "./encryption/key-check.ts";
 import { loadBackup } from "./load.ts";
 import { isParentOf, startMs } from "./stores.ts";
 import type { BackupTarget } from "./target.ts";
@@ -57,7 +58,10 @@ type Pair = { readonly store: Catalog; readonly parent: Catalog };
 
 async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<boolean> {
   const restoredAtMs = startMs(store);
-  const full = parent.fulls.findLast(({ timeMs }) => timeMs <= restoredAtMs);
+  const fulls = parent.fulls.filter(({ timeMs }) => timeMs <= restoredAtMs);
+  while (fulls.length > 1 && target.key && (await isForOtherKeys(target, fulls.at(-1)!)))
+    fulls.pop();
+  const full = fulls.at(-1);
   if (full === undefined || store.fulls.length === 0) return false;
   try {
     const difference = new Difference(await readDigests(target, store));

@@ -123,8 +123,13 @@ export type OpenOptions = {
    */
   readonly backupKeyFile?: string;
   /**
+   * The text of a key file, as an alternative to `backupKeyFile`, which takes precedence. Defaults
+   * to the environment variable RUSTY_BOAT_BACKUP_KEY. Requires `backup`.
+   */
+  readonly backupKey?: string;
+  /**
    * Additional public keys (`age1…`) to encrypt the backup for, such as an offline recovery key.
-   * Requires `backupKeyFile`.
+   * Requires a key.
    */
   readonly backupRecipients?: readonly string[];
   /**
@@ -186,6 +191,7 @@ const ownRules = {
     (value: unknown) => typeof value === "number" && value >= 1000,
   ],
   backupKeyFile: ["a path", isPath],
+  backupKey: ["a string", (value: unknown) => typeof value === "string"],
   backupRecipients: [
     "an array of public keys",
     (value: unknown) => Array.isArray(value) && value.every((item) => typeof item === "string"),
@@ -215,11 +221,11 @@ export function toSettings(options: OpenOptions, call: string): Settings {
     if ((value === undefined && name !== "data") || isValid(value)) continue;
     throw invalid(`\`${name}\` must be ${expected}, not ${describeValue(value)}`);
   }
-  for (const name of ["restoreIfEmpty", "backupKeepMs", "backupKeyFile"] as const)
+  for (const name of ["restoreIfEmpty", "backupKeepMs", "backupKeyFile", "backupKey"] as const)
     if (options[name] && options.backup === undefined)
       throw invalid(`\`${name}\` needs \`backup\``);
-  if (options.backupRecipients?.length && options.backupKeyFile === undefined)
-    throw invalid("`backupRecipients` needs `backupKeyFile`");
+  if (options.backupRecipients?.length && options.backup === undefined)
+    throw invalid("`backupRecipients` needs `backup`");
   const { data, secretFile } = options;
   return {
     ...Object.fromEntries(settingNames.map((name) => [name, toCopyable(options[name])])),

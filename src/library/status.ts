@@ -32,6 +32,10 @@ export type BackupStatus = {
    * is the leader reports errors.
    */
   readonly error: string | null;
+  /** Whether this instance encrypts the backup. Always set by `status`. */
+  readonly encrypted?: boolean;
+  /** The number of keys that this instance encrypts the backup for. Always set by `status`. */
+  readonly recipientCount?: number;
 };
 
 /** The result of `status`. */

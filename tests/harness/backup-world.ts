@@ -131,7 +131,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       },
       limits: { pollMs: 2, storeMs: 0, retryMs: 2, checkMs: 5, checkMsMax: 5, ...limits },
     });
-    return { backup, stopping };
+    return { backup, stopping, source };
   }
   function follow(options: Record<string, number> = {}, to = target) {
     const { backup, stopping } = create(options, to);

@@ -13,6 +13,7 @@ import { DamagedBackupError } from "../backup-file.ts";
 import { type Chunks, joinChunks } from "../storage.ts";
 import { wrongKeyError } from "./errors.ts";
 import type { BackupKey } from "./key-file.ts";
+import type { Recipients } from "./recipients.ts";
 
 const fingerprintStanza = "rusty-boat-recipients";
 /**
@@ -38,9 +39,20 @@ export async function* encrypt(key: BackupKey, chunks: Chunks): AsyncGenerator<U
 
 type EncryptedFile = {
   readonly path: string;
-  /** Called once the header is verified, with the fingerprint of the file's recipients, if any. */
-  readonly onHeader?: (fingerprint: string | null) => void;
+  /** Called once the header is verified, with the file's recipients. */
+  readonly onHeader?: (recipients: Recipients) => void;
 };
+
+function recipientsOf(stanzas: readonly { readonly args: readonly string[] }[]): Recipients {
+  const types = stanzas
+    .map(({ args: [type = ""] }) => type)
+    .filter((type) => type !== fingerprintStanza && !type.endsWith("-grease"));
+  return {
+    fingerprint: stanzas.find(({ args }) => args[0] === fingerprintStanza)?.args[1] ?? null,
+    count: types.length,
+    postQuantumCount: types.filter((type) => type.startsWith("mlkem")).length,
+  };
+}
 
 /**
  * Yields only bytes that have been authenticated. Throws `BackupKeyError` if the file was encrypted
@@ -51,13 +63,12 @@ export async function* decrypt(
   chunks: Chunks,
   { path, onHeader }: EncryptedFile,
 ): AsyncGenerator<Uint8Array> {
-  const header = { fingerprint: null as string | null, isForOthers: false };
+  const header = { recipients: recipientsOf([]), isForOthers: false };
   const decrypter = new key.age.Decrypter();
   // The library tries the identities in order. The first and the last one only observe.
   decrypter.addIdentity({
     unwrapFileKey(stanzas) {
-      const stanza = stanzas.find(({ args }) => args[0] === fingerprintStanza);
-      header.fingerprint = stanza?.args[1] ?? null;
+      header.recipients = recipientsOf(stanzas);
       return null;
     },
   });
@@ -65,7 +76,7 @@ export async function* decrypt(
   decrypter.addIdentity({
     unwrapFileKey() {
       // If the file has our fingerprint, the key is right and our stanza is corrupt.
-      header.isForOthers = header.fingerprint !== key.fingerprint;
+      header.isForOthers = header.recipients.fingerprint !== key.fingerprint;
       return null;
     },
   });
@@ -74,11 +85,12 @@ export async function* decrypt(
     input.bytesMax = headerBytesMax;
     const plain = await decrypter.decrypt(input.stream);
     input.bytesMax = Number.POSITIVE_INFINITY;
-    onHeader?.(header.fingerprint);
+    onHeader?.(header.recipients);
     yield* joinChunks(plain, joinedBytes);
   } catch (error) {
     if (input.failure !== null) throw input.failure.error;
-    if (header.isForOthers) throw wrongKeyError(path, key.path);
+    if (header.isForOthers)
+      throw Object.assign(wrongKeyError(path, key.source), { recipients: header.recipients });
     const reason = `it cannot be decrypted (${errorMessage(error)})`;
     throw new DamagedBackupError(`${path} is damaged`, reason);
   }

@@ -1,29 +1,34 @@
 /** The errors for a backup that cannot be read with the given key, or without a key. */
 import { exitCodes, OperatorError } from "../../base/error.ts";
+import type { Recipients } from "./recipients.ts";
 
 /** The files are intact, but the key that decrypts them was not given. Retrying will not help. */
-export class BackupKeyError extends OperatorError {}
+export class BackupKeyError extends OperatorError {
+  /** The recipients of the file that cannot be decrypted, if its header has been read. */
+  recipients: Recipients | null = null;
+}
 
 export const missingKeyError = (location: string): BackupKeyError =>
   new BackupKeyError({
     code: "backup-key-missing",
     message: `${location} is encrypted`,
-    reason: "no key file was given",
+    reason: "no key was given",
     suggestions: [
-      "pass the backup's key file with --backup-key-file",
+      "pass the backup's key file with --backup-key-file, or its text in RUSTY_BOAT_BACKUP_KEY",
       "for an unencrypted backup, use another folder or prefix",
     ],
     exitCode: exitCodes.usage,
   });
 
-export const wrongKeyError = (path: string, keyFile: string): BackupKeyError =>
+export const wrongKeyError = (path: string, keySource: string): BackupKeyError =>
   new BackupKeyError({
     code: "backup-key-wrong",
     message: `cannot decrypt ${path}`,
-    reason: `it was not encrypted for any key in ${keyFile}`,
+    reason: `it was not encrypted for any key in ${keySource}`,
     suggestions: [
       "pass the right key file, or a recovery key, with --backup-key-file",
       "if you have changed keys, add the old key or a recovery key to the end of the key file",
+      "to see which revisions this key can restore, run `rusty-boat cluster restore TARGET --verify` with it",
     ],
     exitCode: exitCodes.usage,
   });

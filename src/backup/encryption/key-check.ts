@@ -3,13 +3,15 @@ import { DamagedBackupError } from "../backup-file.ts";
 import type { BackupFile, Catalog } from "../catalog.ts";
 import { type BackupTarget, TargetError } from "../target.ts";
 import { BackupKeyError } from "./errors.ts";
+import type { Recipients } from "./recipients.ts";
 
-/** The number of damaged or deleted files after which `checkKey` gives up. */
+/** The number of unreadable files after which `checkKey` gives up. */
 const attemptsMax = 8;
 
 /**
  * Throws `BackupKeyError` unless the key decrypts the newest encrypted file. Older files are not
- * checked, because the user may have retired their key.
+ * checked, because the user may have retired their key. Like a restore, the check skips a full copy
+ * for other keys if another file has the same revision.
  */
 export async function checkKey(target: BackupTarget, catalogs: readonly Catalog[]): Promise<void> {
   if (!target.key) return;
@@ -17,8 +19,17 @@ export async function checkKey(target: BackupTarget, catalogs: readonly Catalog[
     .flatMap(({ files, access }) => [...files, ...access])
     .filter(({ isEncrypted }) => isEncrypted)
     .sort((a, b) => b.timeMs - a.timeMs);
-  for (const file of newest.slice(0, attemptsMax))
-    if ((await readFingerprint(target, file)) !== "unreadable") return;
+  let keyError: BackupKeyError | null = null;
+  for (const [at, file] of newest.slice(0, attemptsMax).entries()) {
+    const header = await readHeader(target, file);
+    if (header === null) continue;
+    if (header.keyError === null) return;
+    keyError = header.keyError;
+    const hasRevision = ({ kind, owner, from, to }: BackupFile): boolean =>
+      kind !== "access" && owner?.id === file.owner?.id && from <= file.to && file.to <= to;
+    if (file.kind !== "full" || !newest.slice(at + 1).some(hasRevision)) break;
+  }
+  if (keyError !== null) throw keyError;
 }
 
 /**
@@ -26,24 +37,43 @@ export async function checkKey(target: BackupTarget, catalogs: readonly Catalog[
  * different set of recipients. A damaged or deleted file is left to the checks for those cases.
  */
 export async function hasOtherRecipients(target: BackupTarget, file: BackupFile): Promise<boolean> {
-  if (!target.key) return false;
-  if (!file.isEncrypted) return true;
-  try {
-    const fingerprint = await readFingerprint(target, file);
-    return fingerprint !== "unreadable" && fingerprint !== target.key.fingerprint;
-  } catch (error) {
-    if (error instanceof BackupKeyError) return true;
-    throw error;
-  }
+  return (await countOtherRecipients(target, file)) !== null;
 }
 
-async function readFingerprint(target: BackupTarget, file: BackupFile): Promise<string | null> {
+/** Like `hasOtherRecipients`, but returns the number of the file's recipients, or null for false. */
+export async function countOtherRecipients(
+  target: BackupTarget,
+  file: BackupFile,
+): Promise<number | null> {
+  if (!target.key) return null;
+  if (!file.isEncrypted) return 0;
+  const recipients = (await readHeader(target, file))?.recipients;
+  return !recipients || recipients.fingerprint === target.key.fingerprint ? null : recipients.count;
+}
+
+/** Returns true if the file is encrypted for the target's only recipient, and for others too. */
+export async function hasExtraRecipients(target: BackupTarget, file: BackupFile): Promise<boolean> {
+  const { key } = target;
+  if (key?.recipients.length !== 1) return false;
+  const onlyFirst = target.with({ key: { ...key, identities: key.identities.slice(0, 1) } });
+  const header = await readHeader(onlyFirst, file);
+  return header?.keyError === null && (header.recipients?.count ?? 0) > 1;
+}
+
+export const isForOtherKeys = async (target: BackupTarget, file: BackupFile): Promise<boolean> =>
+  (await readHeader(target, file))?.keyError != null;
+
+type Header = { readonly recipients: Recipients | null; readonly keyError: BackupKeyError | null };
+
+/** Returns null if the file is damaged or has been deleted. */
+async function readHeader(target: BackupTarget, file: BackupFile): Promise<Header | null> {
   try {
     for await (const block of target.read(file))
-      if (block.kind === "header") return block.fingerprint ?? null;
+      if (block.kind === "header") return { recipients: block.recipients ?? null, keyError: null };
   } catch (error) {
+    if (error instanceof BackupKeyError) return { recipients: error.recipients, keyError: error };
     const hasGone = error instanceof TargetError && error.isMissing;
     if (!hasGone && !(error instanceof DamagedBackupError)) throw error;
   }
-  return "unreadable";
+  return null;
 }

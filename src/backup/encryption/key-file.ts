@@ -1,75 +1,151 @@
 /**
- * Reads and creates key files, in the format of `age-keygen`: one private key per line, and
- * comments that start with `#`.
+ * Finds the key of a backup in a key file, an option or the environment, and creates key files.
  *
- * New backup files are encrypted for the first key. The other keys only decrypt, which allows a
- * user to change keys and still read older files.
+ * New backup files are encrypted for the first key (key-text.ts). The other keys only decrypt,
+ * which allows a user to change keys and still read older files.
  */
 import { createHash } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { resolve, sep } from "node:path";
 import { loadAge } from "#age";
+import { toBinaryString } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { hideKeys } from "../../base/safe-message.ts";
 import { decodeTextFile } from "../../base/text-file.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
 import { readInputFile, statInputFile } from "../../platform/input-file.ts";
+import { encryptedFileProblem, explainOtherKey, type KeyText, parseKeyText } from "./key-text.ts";
 import type { Age } from "./load-age.ts";
+import { mixedKeyTypesWarning, mixesKeyTypes, shortenPublicKey } from "./recipients.ts";
 
 export type BackupKey = {
   readonly age: Age;
-  /** The key file, for messages. */
-  readonly path: string;
+  /** The key file, option or variable that the key came from, for messages. */
+  readonly source: string;
   /** The private keys, which age calls identities. */
   readonly identities: readonly string[];
   /** The public keys that new files are encrypted for. */
   readonly recipients: readonly string[];
   /** Identifies the set of recipients without revealing them. */
   readonly fingerprint: string;
+  /** Problems with the key that do not prevent its use. */
+  readonly warnings: readonly string[];
 };
 
 const fileBytesMax = 1 << 20;
+const keyVariable = "RUSTY_BOAT_BACKUP_KEY";
+const useKeyFile = "use a file that `rusty-boat cluster backup-key` or `age-keygen` has written";
+
+export type KeySources = {
+  readonly file: string | undefined;
+  /** The `backupKey` option of `open`. */
+  readonly text?: string | undefined;
+  readonly variables: Readonly<Record<string, string | undefined>>;
+  /** Additional public keys to encrypt for. */
+  readonly recipients?: readonly string[] | undefined;
+  /** The places where a key file must not be. See `keyFileWarnings`. */
+  readonly places: Parameters<typeof keyFileWarnings>[1];
+};
+
+/**
+ * Returns the key from the first source that is given: the file, the text or the variable. A bad
+ * file or text is an error. A bad variable only causes a warning, because earlier releases ignored it.
+ */
+export async function findBackupKey({
+  file,
+  text,
+  variables,
+  recipients = [],
+  places,
+}: KeySources): Promise<{ readonly key?: BackupKey; readonly warnings: readonly string[] }> {
+  const variable = variables[keyVariable];
+  const ignored = (name: string, value: string | undefined, winner: string): readonly string[] =>
+    value ? [`${name} is ignored, because ${winner} is given`] : [];
+  if (file !== undefined) {
+    const key = await readBackupKey(file, recipients);
+    const others = [
+      ...ignored("`backupKey`", text, "a key file"),
+      ...ignored(keyVariable, variable, "a key file"),
+    ];
+    return { key, warnings: [...others, ...key.warnings, ...keyFileWarnings(file, places)] };
+  }
+  if (text !== undefined) {
+    const parsed = await parseKeyText(text, await loadAge());
+    if (parsed.problem !== null)
+      throw badKeyError("`backupKey` is not a backup key", parsed.problem);
+    const key = await createKey("`backupKey`", parsed, recipients);
+    const other = variable === text ? [] : ignored(keyVariable, variable, "`backupKey`");
+    return { key, warnings: [...other, ...key.warnings] };
+  }
+  if (variable === undefined) return { warnings: [] };
+  if (variable.trim() === "")
+    return { warnings: [`${keyVariable} is ignored, because it is empty`] };
+  const parsed = await parseKeyText(variable, await loadAge());
+  const { identities, problem } = parsed;
+  if (identities.length === 0)
+    return {
+      warnings: [
+        `${keyVariable} is ignored, because it is not the text of a backup key: ${problem}`,
+      ],
+    };
+  const key = await createKey(keyVariable, parsed, recipients);
+  const partly = problem === null ? [] : [`a part of ${keyVariable} is ignored: ${problem}`];
+  return { key, warnings: [...partly, ...key.warnings] };
+}
 
 export async function readBackupKey(
   path: string,
   otherRecipients: readonly string[] = [],
 ): Promise<BackupKey> {
-  const lines = readKeyFile(path).split(/\r\n?|\n/);
+  const parsed = await parseKeyText(readKeyFile(path), await loadAge());
+  if (parsed.problem !== null)
+    throw badKeyError(`${path} is not a backup key file`, parsed.problem);
+  return createKey(path, parsed, otherRecipients);
+}
+
+async function createKey(
+  source: string,
+  { identities, skipsFirstKey }: KeyText,
+  otherRecipients: readonly string[],
+): Promise<BackupKey> {
   const age = await loadAge();
-  const identities: string[] = [];
-  const publicKeys: string[] = [];
-  for (const [at, untrimmed] of lines.entries()) {
-    const line = untrimmed.trim();
-    if (line === "" || line.startsWith("#")) continue;
-    // The library's error is dropped, because it can quote the key.
-    const publicKey = await age.identityToRecipient(line).catch(() => null);
-    if (publicKey === null) throw badKeyFileError(path, explainLine(line, at + 1));
-    identities.push(line);
-    publicKeys.push(publicKey);
-  }
-  if (publicKeys[0] === undefined) throw badKeyFileError(path, "it contains no key");
   for (const recipient of otherRecipients) await checkRecipient(age, recipient);
-  const recipients = [...new Set([publicKeys[0], ...otherRecipients])];
+  const own = await age.identityToRecipient(identities[0]!);
+  const recipients = [...new Set([own, ...otherRecipients])];
   const hash = createHash("sha256").update(recipients.toSorted().join());
-  return { age, path, identities, recipients, fingerprint: hash.digest("hex").slice(0, 16) };
+  const postQuantumCount = recipients.filter((one) => /^age1(?:tag)?pq1/.test(one)).length;
+  const warnings = [
+    ...(skipsFirstKey
+      ? [
+          `the first key in ${source} is in a comment, so it only decrypts; to encrypt for it, put it on a line of its own`,
+        ]
+      : []),
+    ...(mixesKeyTypes({ count: recipients.length, postQuantumCount })
+      ? [mixedKeyTypesWarning]
+      : []),
+  ];
+  const fingerprint = hash.digest("hex").slice(0, 16);
+  return { age, source, identities, recipients, fingerprint, warnings };
 }
 
 function readKeyFile(path: string): string {
-  if (hideKeys(path) !== path) throw unreadableError("", "a key was passed instead of a file name");
+  if (hideKeys(path) !== path)
+    throw unreadableError(
+      "",
+      "a key was passed instead of a file name",
+      `put the key in a file, or in the environment variable ${keyVariable}`,
+    );
   try {
     const size = statInputFile(path)?.size ?? 0;
     if (size > fileBytesMax) throw new Error("it is too large to be a key file");
-    return decodeTextFile(readInputFile(path));
+    const bytes = readInputFile(path);
+    // A file that age has encrypted is binary, so it must be recognized before it is decoded.
+    if (toBinaryString(bytes.subarray(0, 32)).startsWith("age-encryption.org/"))
+      throw unreadableError(` ${path}`, encryptedFileProblem, useKeyFile);
+    return decodeTextFile(bytes);
   } catch (error) {
-    throw unreadableError(` ${path}`, errorMessage(error));
+    throw error instanceof OperatorError ? error : unreadableError(` ${path}`, errorMessage(error));
   }
-}
-
-function explainLine(line: string, number: number): string {
-  if (line.startsWith("age1"))
-    return `line ${number} is a public key; pass additional public keys with --backup-recipient`;
-  if (/^(age-encryption\.org|-----BEGIN AGE)/.test(line)) return "the file is itself encrypted";
-  return `line ${number} is not a valid key that starts with AGE-SECRET-KEY-`;
 }
 
 async function checkRecipient(age: Age, recipient: string): Promise<void> {
@@ -80,8 +156,8 @@ async function checkRecipient(age: Age, recipient: string): Promise<void> {
   } catch {
     throw new OperatorError({
       code: "backup-key-invalid",
-      message: `cannot encrypt the backup for ${JSON.stringify(hideKeys(recipient))}`,
-      reason: "it is not a valid public key that starts with age1",
+      message: `cannot encrypt the backup for ${JSON.stringify(shortenPublicKey(hideKeys(recipient)))}`,
+      reason: `it is ${explainOtherKey(recipient) ?? "not a valid public key that starts with age1"}`,
       suggestions: ["pass the public key from the comment in the recipient's key file"],
       exitCode: exitCodes.usage,
     });
@@ -94,11 +170,11 @@ async function checkRecipient(age: Age, recipient: string): Promise<void> {
  */
 export function keyFileWarnings(
   path: string,
-  { target, data }: { readonly target: string; readonly data?: string },
+  { target, data }: { readonly target?: string; readonly data?: string },
 ): readonly string[] {
   const isIn = (folder: string): boolean => resolve(path).startsWith(resolve(folder) + sep);
   const warnings: string[] = [];
-  if (isIn(target))
+  if (target !== undefined && isIn(target))
     warnings.push(
       `the key file ${path} is in the backup folder, so it does not protect the backup`,
     );
@@ -135,20 +211,24 @@ export async function createKeyFile(path: string, createdAt: string): Promise<st
   }
 }
 
-const unreadableError = (name: string, reason: string): OperatorError =>
+const unreadableError = (
+  name: string,
+  reason: string,
+  suggestion = "check the path passed to --backup-key-file and the file's read permission",
+): OperatorError =>
   new OperatorError({
     code: "backup-key-invalid",
     message: `cannot read the backup key file${name}`,
     reason,
-    suggestions: ["check the path passed to --backup-key-file and the file's read permission"],
+    suggestions: [suggestion],
     exitCode: exitCodes.environment,
   });
 
-const badKeyFileError = (path: string, reason: string): OperatorError =>
+const badKeyError = (message: string, reason: string): OperatorError =>
   new OperatorError({
     code: "backup-key-invalid",
-    message: `${path} is not a backup key file`,
+    message,
     reason,
-    suggestions: ["use a file that `rusty-boat cluster backup-key` or `age-keygen` has written"],
+    suggestions: [useKeyFile],
     exitCode: exitCodes.usage,
   });

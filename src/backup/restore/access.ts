@@ -11,7 +11,12 @@ import type { AccessChange } from "../../store/operations/access-commands.ts";
 import type { Permission, UserChange } from "../../store/operations/user-commands.ts";
 import type { Destination } from "../destination.ts";
 import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
-import { AccessReader, mapInGroups, type SavedAccess } from "../saved-access.ts";
+import {
+  AccessReader,
+  mapInGroups,
+  missingAccessWarning,
+  type SavedAccess,
+} from "../saved-access.ts";
 
 /**
  * The changes that a restore will make to users, roles and named keys. `groups` must be applied in
@@ -55,12 +60,8 @@ export async function planAccess(
     warnings,
     restored: null,
   });
-  if (saved === null)
-    return relation === "own"
-      ? nothing()
-      : nothing(
-          "the backup contains no etcd users or named keys because the release that wrote it did not save them; if the cluster had any, add them again, and enable etcd authentication before that port is used",
-        );
+  const missing = missingAccessWarning(saved);
+  if (saved === null) return relation === "own" ? nothing() : nothing(missing!);
   if (saved.isComplete && isEmpty(saved) && relation !== "blank") return nothing();
   const current = await new AccessReader((operation) => destination.send(operation)).read();
   const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
@@ -68,11 +69,7 @@ export async function planAccess(
   // The backup comes from this store, so the store's current access rules are newer. Restoring the
   // saved rules could bring back a revoked user or key.
   if (relation === "own") return nothing(...ifOpened);
-  if (!saved.isComplete)
-    return nothing(
-      "the backup contains no etcd users or named keys because it ran without an operator key; if the cluster had any, add them again",
-      ...ifOpened,
-    );
+  if (missing !== null) return nothing(missing, ...ifOpened);
   const lost = `${formatAccess(summaryOf(saved))} in the backup were not restored`;
   if (current?.isComplete !== true || !canAddPrincipals(destination)) {
     const isPermitted = current === null || current.isComplete;

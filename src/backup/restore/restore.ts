@@ -87,6 +87,7 @@ export type Restored = {
   readonly timeMs: number;
   readonly counts: Readonly<Record<Difference["kind"], number>>;
   readonly access: AccessSummary | null;
+  readonly encryption: Loaded["encryption"];
   readonly warnings: readonly string[];
 };
 
@@ -210,10 +211,17 @@ class Restore {
       const mark = isResumed && onlyAdds ? continuedMark() : this.#newMark(loaded, how);
       await this.#write(work, { mark, access });
     }
-    const { timeMs } = loaded;
+    const { timeMs, encryption } = loaded;
     const counts = this.#counts;
     const warnings = this.#warnings;
-    return { revision: copy.revision, timeMs, counts, access: access?.restored ?? null, warnings };
+    return {
+      revision: copy.revision,
+      timeMs,
+      counts,
+      access: access?.restored ?? null,
+      encryption,
+      warnings,
+    };
   }
 
   #onLeftOut(change: RestoredChange): void {

@@ -3,18 +3,19 @@ import { unreachable } from "../../base/assert.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import type { OperatorError } from "../../base/error.ts";
 import type { Revision } from "../../base/ids.ts";
+import { type Encryption, formatEncryption, shortenPublicKey } from "../encryption/recipients.ts";
 
 export type Work = "start" | "changes" | "store" | "list" | "full" | "remove" | "access";
 
 export type BackupEvent =
-  | {
+  | (Encryption & {
       readonly kind: "full";
       readonly path: string;
       readonly revision: Revision;
       readonly keys: number;
       readonly bytes: number;
-    }
-  | { readonly kind: "following"; readonly from: Revision }
+    })
+  | (Encryption & { readonly kind: "following"; readonly from: Revision })
   /**
    * The changes in this range were compacted before they could be read, so these revisions cannot
    * be restored.
@@ -38,6 +39,14 @@ export type BackupEvent =
       readonly recipients: readonly string[];
       readonly unencryptedFiles: number;
     }
+  /** The target's newest full copy is encrypted for `countBefore` keys, and this backup for fewer. */
+  | {
+      readonly kind: "fewer-recipients";
+      readonly recipientCount: number;
+      readonly countBefore: number;
+    }
+  /** Another process has added a full copy that is not encrypted for this backup's recipients. */
+  | { readonly kind: "foreign-copy"; readonly path: string }
   | { readonly kind: "removed"; readonly files: number }
   /**
    * A task failed and will be retried. Consecutive failures with the same error code are reported
@@ -59,7 +68,9 @@ const recoveries: Record<Work, string> = {
 export const isWarning = (event: BackupEvent): boolean =>
   event.kind === "new-recipients"
     ? event.unencryptedFiles > 0
-    : ["access-unreadable", "gap", "lost", "failed"].includes(event.kind);
+    : ["access-unreadable", "fewer-recipients", "foreign-copy", "gap", "lost", "failed"].includes(
+        event.kind,
+      );
 
 const counted = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? "" : "s"}`;
@@ -67,9 +78,9 @@ const counted = (count: number, noun: string): string =>
 export function formatEvent(event: BackupEvent): string {
   switch (event.kind) {
     case "full":
-      return `full copy of revision ${event.revision}: ${counted(event.keys, "key")}, ${formatBytes(event.bytes)}, in ${event.path}`;
+      return `full copy of revision ${event.revision}: ${counted(event.keys, "key")}, ${formatBytes(event.bytes)}, ${formatEncryption(event)}, in ${event.path}`;
     case "following":
-      return `following the changes from revision ${event.from}`;
+      return `following the changes from revision ${event.from}; the backup is ${formatEncryption(event)}`;
     case "gap":
       return `the changes from revision ${event.from} were compacted before they were read; taking a new full copy`;
     case "lost":
@@ -79,10 +90,14 @@ export function formatEvent(event: BackupEvent): string {
     case "access-unreadable":
       return "etcd users and named keys are not being saved, because that requires an operator key; if the cluster has any, a restore will lose them";
     case "new-recipients": {
-      const change = `taking a new full copy that is encrypted for ${event.recipients.join(", ")}`;
+      const change = `taking a new full copy that is encrypted for ${event.recipients.map(shortenPublicKey).join(", ")}`;
       if (event.unencryptedFiles === 0) return change;
       return `${change}; the target still has ${counted(event.unencryptedFiles, "unencrypted file")}, which you can delete afterwards or leave to --keep`;
     }
+    case "fewer-recipients":
+      return `the target's newest copy is encrypted for ${event.countBefore} keys, but this backup only for ${event.recipientCount}, so a recovery key may not restore the latest state; give every backup the same --backup-recipient`;
+    case "foreign-copy":
+      return `another process has written ${event.path} for other keys, so this backup will add a copy for its own; give every backup the same keys`;
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
     case "failed":

@@ -26,8 +26,8 @@ export class KnownFiles {
   }
 
   /**
-   * Builds the catalog of the files that a restore can use. A restore cannot skip a corrupt file,
-   * so all files between a corrupt file and the next full copy are unusable too.
+   * Builds the catalog of the files that a restore by any release can use. Earlier releases cannot
+   * skip a corrupt file, so all files between it and the next full copy are left out too.
    */
   #usableFiles(): Catalog {
     const files = [...this.#files.values()];

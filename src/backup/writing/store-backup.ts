@@ -25,7 +25,12 @@ import {
 } from "../backup-file.ts";
 import { type BackupFile, Catalog } from "../catalog.ts";
 import { BackupKeyError } from "../encryption/errors.ts";
-import { checkKey, hasOtherRecipients } from "../encryption/key-check.ts";
+import {
+  checkKey,
+  countOtherRecipients,
+  hasExtraRecipients,
+  hasOtherRecipients,
+} from "../encryption/key-check.ts";
 import {
   AccessReader,
   readAccessFile,
@@ -163,6 +168,13 @@ export class StoreBackup implements Disposable {
    * recipients. Until the next full copy, a new key or recovery key could then restore nothing.
    */
   #hasOldRecipients = false;
+  /** The newest full copy as of the last check of its recipients. */
+  #checkedCopy: BackupFile | undefined;
+  /**
+   * Set if another process has added a full copy for other recipients. A copy of revision `to` or
+   * later must follow, at the wall-clock time `dueAtMs`.
+   */
+  #foreignCopy: { readonly to: Revision; readonly dueAtMs: number } | null = null;
   readonly #accessReader: AccessReader;
   /**
    * The backup files that hold users and named keys. This list is updated whenever the files are
@@ -192,6 +204,7 @@ export class StoreBackup implements Disposable {
     this.#store = store;
     this.#files = new KnownFiles(catalog);
     this.#accessFiles = catalog.access;
+    this.#checkedCopy = catalog.fulls.at(-1);
     this.#accessReader = new AccessReader(async (operation) => {
       assert(operation.kind === "access-read", "a backup only reads");
       return must(await context.source.read(operation, "access"), "the answer fits the query");
@@ -222,8 +235,43 @@ export class StoreBackup implements Disposable {
     await checkKey(target, found.catalog.newest === undefined ? catalogs : [found.catalog]);
     const backup = new StoreBackup(context, { identity, cluster }, found, start);
     backup.#setOthers(catalogs.filter((catalog) => catalog !== found.catalog));
+    await backup.#checkRecipientCount(target);
     await backup.#checkRecipients(target);
     return backup;
+  }
+
+  /** Warns if a key that opens the target's newest copy will not open this backup's files. */
+  async #checkRecipientCount(target: BackupTarget): Promise<void> {
+    // A store that has just been restored has no files yet, so it is compared with its parent.
+    const ofOthers = this.#others.flatMap(({ fulls }) => fulls).sort((a, b) => a.timeMs - b.timeMs);
+    const newest = this.#checkedCopy ?? ofOthers.at(-1);
+    const countBefore = (newest && (await countOtherRecipients(target, newest))) ?? 0;
+    const { recipientCount } = target.encryption;
+    if (countBefore > recipientCount)
+      this.#context.report({ kind: "fewer-recipients", recipientCount, countBefore });
+  }
+
+  /**
+   * Schedules a full copy if another process has added one for other recipients. Otherwise the
+   * retention period would eventually remove the last copy that our recovery key can read.
+   *
+   * The new copy is due at once only if the other one has fewer recipients. Two running backups
+   * with different keys therefore cannot keep each other busy.
+   */
+  async #checkNewestCopy(target: BackupTarget): Promise<void> {
+    const before = this.#checkedCopy;
+    const newest = this.catalog.fulls.at(-1);
+    if (newest === undefined || newest.name === before?.name) return;
+    const count = await countOtherRecipients(target, newest);
+    this.#checkedCopy = newest;
+    if (count === null) return;
+    const isFewer = count < target.encryption.recipientCount;
+    const dueAtMs = isFewer ? 0 : (before?.timeMs ?? 0) + this.#fullIntervalMs;
+    this.#foreignCopy = {
+      to: newest.to,
+      dueAtMs: Math.min(dueAtMs, this.#foreignCopy?.dueAtMs ?? dueAtMs),
+    };
+    this.#context.report({ kind: "foreign-copy", path: target.pathOf(newest.name) });
   }
 
   /**
@@ -447,9 +495,10 @@ export class StoreBackup implements Disposable {
 
   /**
    * Saves the users and named keys if they differ from the newest access file, then removes the
-   * older access files.
+   * older access files. With `keepsExtraRecipients`, an unchanged file is not replaced with one that
+   * fewer keys can read, because a recovery key needs that file for every restore point.
    */
-  async saveAccess(target: BackupTarget): Promise<void> {
+  async saveAccess(target: BackupTarget, { keepsExtraRecipients = false } = {}): Promise<void> {
     const { source, report, unixMs } = this.#context;
     const access = await this.#accessReader.read();
     if (access === null) return;
@@ -461,7 +510,7 @@ export class StoreBackup implements Disposable {
     // name contains that ID.
     const isOwn =
       newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
-    const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
+    const saved = isOwn ? await this.#readAccess(target, newest, keepsExtraRecipients) : undefined;
     const bytes = savedAccessSchema.encode(access);
     // Without an operator key, this process cannot read users and named keys, so its access file
     // would be incomplete. An incomplete file must not supersede a complete access file from
@@ -487,10 +536,15 @@ export class StoreBackup implements Disposable {
    * Returns the contents of an access file, or undefined if the file is corrupt, missing, or not
    * encrypted for the current recipients.
    */
-  async #readAccess(target: BackupTarget, file: BackupFile): Promise<SavedAccess | undefined> {
+  async #readAccess(
+    target: BackupTarget,
+    file: BackupFile,
+    keepsExtraRecipients: boolean,
+  ): Promise<SavedAccess | undefined> {
     try {
       if (this.#savedAccess?.name !== file.name) {
-        if (await hasOtherRecipients(target, file)) return undefined;
+        const isKept = keepsExtraRecipients && (await hasExtraRecipients(target, file));
+        if (!isKept && (await hasOtherRecipients(target, file))) return undefined;
         this.#savedAccess = { name: file.name, access: await readAccessFile(target, file) };
       }
       return this.#savedAccess.access;
@@ -527,6 +581,7 @@ export class StoreBackup implements Disposable {
     });
     this.#reportLoss(end);
     if (isMissing) await target.prepare();
+    await this.#checkNewestCopy(target);
   }
 
   /**
@@ -539,7 +594,7 @@ export class StoreBackup implements Disposable {
       try {
         for await (const block of target.read(file)) {
           source.throwIfAborted();
-          if (block.kind === "header" && block.fingerprint !== target.key?.fingerprint)
+          if (block.kind === "header" && block.recipients?.fingerprint !== target.key?.fingerprint)
             return this.#onOldRecipients(target);
         }
       } catch (error) {
@@ -575,13 +630,18 @@ export class StoreBackup implements Disposable {
    * that the backup records the ID, and after the recipients of the encryption have changed.
    */
   get isFullDue(): boolean {
-    const { limits, keepMs, unixMs } = this.#context;
+    const { limits, unixMs } = this.#context;
     const [full, ...later] = this.neededFiles();
     if (full === undefined || !this.isCovered || this.#owner.isUpgraded) return true;
-    if (this.#hasOldRecipients) return true;
+    if (this.#hasOldRecipients || unixMs() >= (this.#foreignCopy?.dueAtMs ?? Infinity)) return true;
     const bytes = later.reduce((sum, file) => sum + file.bytes, 0);
-    const isOld = unixMs() - full.timeMs > Math.min(limits.fullMs, keepMs ?? limits.fullMs);
+    const isOld = unixMs() - full.timeMs > this.#fullIntervalMs;
     return bytes > Math.max(limits.changeBytesMin, full.bytes) || (isOld && later.length > 0);
+  }
+
+  get #fullIntervalMs(): number {
+    const { limits, keepMs } = this.#context;
+    return Math.min(limits.fullMs, keepMs ?? limits.fullMs);
   }
 
   /** Writes a full copy and returns its revision. */
@@ -613,7 +673,9 @@ export class StoreBackup implements Disposable {
     this.#files.onWritten(file);
     this.#owner = { ...this.#owner, isUpgraded: false };
     this.#hasOldRecipients = false;
-    report({ kind: "full", path: target.pathOf(file.name), revision, ...written });
+    if (this.#foreignCopy !== null && revision >= this.#foreignCopy.to) this.#foreignCopy = null;
+    const path = target.pathOf(file.name);
+    report({ kind: "full", path, revision, ...written, ...target.encryption });
     return revision;
   }
 

@@ -385,16 +385,20 @@ export const sampleLine = (name: string, labels: Labels, value: number): string 
 
 /**
  * The values reported by the backup metrics. Only the instance that writes the backup knows all of
- * them. Other instances report just `lagMs` and `revision`.
+ * them. Other instances report just the lag, the revision and the encryption.
  */
 type BackupValues = Readonly<
   Record<"lagMs" | "revision", number> &
-    Partial<Record<"lastFullMs" | "fullCopies" | "gaps" | "failures", number>>
+    Partial<
+      Record<"lastFullMs" | "fullCopies" | "gaps" | "failures" | "recipientCount", number>
+    > & { encrypted?: boolean }
 >;
 
 const backupMetrics: readonly (readonly [keyof BackupValues, suffix: string, help: string])[] = [
   ["lagMs", "lag_seconds", "Age of the most recent state that the backup can restore."],
   ["revision", "revision", "Last revision stored in the backup target."],
+  ["encrypted", "encrypted", "1 if this process encrypts the backup, otherwise 0."],
+  ["recipientCount", "recipients", "Number of keys that this process encrypts the backup for."],
   ["lastFullMs", "last_full_timestamp_seconds", "Time of the last full copy."],
   ["fullCopies", "full_copies_total", "Full copies that this process has written."],
   ["gaps", "gaps_total", "Number of times that changes were compacted before they were read."],
@@ -404,8 +408,8 @@ const backupMetrics: readonly (readonly [keyof BackupValues, suffix: string, hel
 export const formatBackupMetrics = (values: BackupValues): string =>
   backupMetrics
     .map(([field, suffix, help]) => {
-      const measured = values[field];
-      if (measured === undefined) return "";
+      if (values[field] === undefined) return "";
+      const measured = Number(values[field]);
       const name = `rusty_boat_backup_${suffix}`;
       const type = suffix.endsWith("_total") ? "counter" : "gauge";
       const value = suffix.endsWith("_seconds") ? measured / 1000 : measured;

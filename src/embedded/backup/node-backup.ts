@@ -9,11 +9,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
-import {
-  type BackupKey,
-  keyFileWarnings,
-  readBackupKey,
-} from "../../backup/encryption/key-file.ts";
+import { type BackupKey, findBackupKey } from "../../backup/encryption/key-file.ts";
+import { encryptionFor, formatEncryption } from "../../backup/encryption/recipients.ts";
 import { BackupTarget, storageAt, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
@@ -30,7 +27,7 @@ import { memoryLimitBytes } from "../../platform/resources.ts";
 import { noIdentity } from "../../store/operations/identity.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
-import type { LogEntry } from "../options.ts";
+import type { LogEntry, OpenOptions } from "../options.ts";
 import { CheckedStores } from "./checked-stores.ts";
 import { OwnNode } from "./own-node.ts";
 import { restoreIfEmpty } from "./restore-if-empty.ts";
@@ -78,17 +75,22 @@ export type BackupSettings = {
   readonly log: (entry: LogEntry) => void;
 };
 
-/** Reads the `backupKeyFile`, and logs a warning if the file is kept in an unsafe place. */
+/** Finds the key in the options of `open` or in the environment, and logs what it means for the backup. */
 export async function loadKey(
-  path: string,
-  recipients: readonly string[] | undefined,
+  { backupKeyFile: file, backupKey: text, backupRecipients: recipients }: OpenOptions,
   { folder, location, log }: Pick<BackupSettings, "folder" | "location" | "log">,
-): Promise<BackupKey | Failure> {
+): Promise<Pick<BackupSettings, "key"> | Failure> {
+  const warn = (warning: string): void => log({ level: "warn", message: `backup: ${warning}` });
+  const variables = process.env;
   try {
-    const key = await readBackupKey(path, recipients);
-    for (const warning of keyFileWarnings(path, { target: location, data: folder }))
-      log({ level: "warn", message: `backup: ${warning}` });
-    return key;
+    const places = { target: location, data: folder };
+    const { key, warnings } = await findBackupKey({ file, text, variables, recipients, places });
+    const encryption = formatEncryption(encryptionFor(key?.recipients.length));
+    log({ level: "info", message: `backup: ${location} is ${encryption}` });
+    for (const warning of warnings) warn(warning);
+    if (file === undefined && variables["RUSTY_BOAT_BACKUP_KEY_FILE"] !== undefined)
+      warn("`open` ignores RUSTY_BOAT_BACKUP_KEY_FILE; pass the path as `backupKeyFile`");
+    return { key };
   } catch (error) {
     return describeFailure(error);
   }
@@ -237,12 +239,15 @@ export class NodeBackup {
   async status(timeoutMs?: number): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
     const error = own?.error?.message ?? this.#ended?.message ?? null;
-    if (own !== undefined) return { lagMs: own.lagMs, revision: own.revision, error };
+    const { encryption } = this.#target;
+    if (own !== undefined)
+      return { lagMs: own.lagMs, revision: own.revision, error, ...encryption };
     const reported = (await this.#node.status(timeoutMs))?.backup;
     return {
       lagMs: reported?.ageMs ?? Number.POSITIVE_INFINITY,
       revision: reported?.revision ?? 0,
       error,
+      ...encryption,
     };
   }
 

@@ -116,6 +116,8 @@ test("a store whose keys were deleted is not restored, and opens even if its bac
     return shown!.error === null ? null : shown;
   });
   expect(status).toEqual({
+    encrypted: false,
+    recipientCount: 0,
     lagMs: Infinity,
     revision: 0,
     error: expect.stringMatching(/ENOTDIR|EEXIST/),

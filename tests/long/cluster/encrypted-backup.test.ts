@@ -3,7 +3,7 @@
  * the `age` program, and the executables and libraries of earlier releases.
  */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { buildRelease, releaseNames } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
@@ -27,8 +27,8 @@ const startCluster = async (size: number) =>
   RealCluster.up({ size, basePort: await freePorts(), flags: ["--http=off"] });
 
 /** Child processes inherit no variables, so they cannot pick up other credentials or endpoints. */
-function start(words: string[]) {
-  const env = { ...jitVariables, ...s3.variables, AWS_EC2_METADATA_DISABLED: "true" };
+function start(words: string[], variables = {}) {
+  const env = { ...jitVariables, ...s3.variables, ...variables, AWS_EC2_METADATA_DISABLED: "true" };
   const child = Bun.spawn(words, { cwd: folder, env, stdout: "pipe", stderr: "pipe" });
   const texts = Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
   return { child, result: texts.then(([stdout, stderr, exit]) => ({ exit, stdout, stderr })) };
@@ -112,6 +112,126 @@ test.skipIf(lacksProgram("age"))(
     );
   },
 );
+
+test("the key can come from a variable, and every output says how the backup is encrypted", async () => {
+  const recipient = await run("cluster backup-key second");
+  const text = readFileSync(join(folder, "key"), "utf8");
+  const startWith = (variables, line: string) =>
+    start([executable, ...line.split(" ")], {
+      RUSTY_BOAT_DATA: source.folder,
+      RUSTY_BOAT_TIMEOUT: "60s",
+      ...variables,
+    });
+  const withKey = (line: string) => startWith({ RUSTY_BOAT_BACKUP_KEY: text }, line);
+  const stdoutOf = async (line: string) => {
+    const { exit, stdout, stderr } = await withKey(line).result;
+    expect([line, exit, stderr]).toEqual([line, 0, ""]);
+    return stdout;
+  };
+  const forTwo = { encrypted: true, recipientCount: 2 };
+  const backup = `cluster backup variable --backup-recipient ${recipient}`;
+  expect(JSON.parse(await stdoutOf(`${backup} --json`))).toMatchObject({
+    event: "full",
+    ...forTwo,
+  });
+  const file = readdirSync(join(folder, "variable")).find((name) => name.endsWith(".full.age"));
+  for (const line of [
+    "cluster restore variable --verify",
+    "cluster restore variable --dry-run",
+    `inspect variable/${file} --verify`,
+  ]) {
+    expect(await stdoutOf(line)).toContain("encrypted for 2 keys");
+    expect(JSON.parse(await stdoutOf(`${line} --json`))).toMatchObject(forTwo);
+  }
+
+  const port = await freePorts();
+  const following = withKey(`${backup} --follow --metrics 127.0.0.1:${port}`);
+  onTestFinished(() => following.child.kill("SIGKILL"));
+  const scrape = () =>
+    fetch(`http://127.0.0.1:${port}/metrics`).then(
+      (response) => response.text(),
+      () => null,
+    );
+  const metrics = await eventually("the metrics are served", scrape, 60_000);
+  following.child.kill("SIGKILL");
+  await following.result;
+  expect(metrics).toMatch(/^rusty_boat_backup_encrypted 1$.*^rusty_boat_backup_recipients 2$/ms);
+  expect(metrics).not.toContain("age1");
+
+  await run("client put extra 1", source);
+  expect(await stdoutOf("cluster backup variable")).toMatch(
+    /^\S+ {2}the backup is encrypted for 1 key\n\S+ {2}warning: .* only for 1,/,
+  );
+  const refused = await withKey("cluster restore variable --verify --backup-key-file second")
+    .result;
+  expect([refused.exit, refused.stdout]).toEqual([
+    2,
+    expect.stringMatching(/^cannot restore the latest state\ncan restore revision \d+ \(\S+\)$/m),
+  ]);
+  await run("client del extra", source);
+
+  const empty = {
+    RUSTY_BOAT_BACKUP_KEY: "",
+    RUSTY_BOAT_BACKUP_KEY_FILE: "",
+    RUSTY_BOAT_BACKUP_RECIPIENT: "",
+  };
+  const plain = await startWith(empty, "cluster backup plain").result;
+  expect([plain.exit, plain.stdout]).toEqual([0, expect.stringContaining("not encrypted")]);
+  for (const name of Object.keys(empty)) expect(plain.stderr).toContain(`${name} is ignored`);
+});
+
+test.skipIf(lacksProgram("age"))(
+  "an encrypted key file works once `age -d` has decrypted it",
+  async () => {
+    const age = Bun.which("age")!;
+    await run(`-r ${await run("cluster backup-key outer")} -o sealed key`, undefined, age);
+    const refused = await command("cluster backup opened --backup-key-file sealed", source).result;
+    expect(refused.stderr).toContain("itself encrypted");
+    await run("-d -i outer -o unsealed sealed", undefined, age);
+    await run("cluster backup opened --backup-key-file unsealed", source);
+  },
+);
+
+test("`open` takes the key from `backupKey` or the variable, and a recovery key restores past a copy for the main key", async () => {
+  const recipient = await run("cluster backup-key spare");
+  const [main, spare] = ["key", "spare"].map((name) => readFileSync(join(folder, name), "utf8"));
+  const lines = [];
+  const options = {
+    backup: join(folder, "from-text"),
+    restoreIfEmpty: true,
+    timeoutMs: 60_000,
+    log: ({ message }) => lines.push(message),
+  };
+  const data = join(folder, "text-data");
+  {
+    await using boat = await open({
+      ...options,
+      data,
+      backupKey: main,
+      backupRecipients: [recipient],
+    });
+    await boat.put("color", "red");
+    expect(lines[0]).toEndWith("from-text is encrypted for 2 keys");
+    expect((await boat.status()).backup).toMatchObject({ encrypted: true, recipientCount: 2 });
+    expect(await boat.metrics()).toContain("rusty_boat_backup_recipients 2");
+  }
+  await (await open({ ...options, data, backupKey: main })).dispose();
+  expect(lines.join()).toMatch(/only for 1,.*`backupRecipients`/);
+  // Without the access file, only the newest copy stands between the recovery key and the data.
+  for (const name of readdirSync(options.backup))
+    if (name.endsWith(".access.age")) rmSync(join(options.backup, name));
+  await expect(open({ ...options, data, backupKey: "" })).rejects.toMatchObject({
+    code: "backup-key-invalid",
+  });
+  Object.assign(process.env, { RUSTY_BOAT_BACKUP_KEY: spare, RUSTY_BOAT_BACKUP_KEY_FILE: "key" });
+  const opening = open({ ...options, data: join(folder, "text-restored") });
+  await using restored = await opening.finally(() => {
+    delete process.env.RUSTY_BOAT_BACKUP_KEY;
+    delete process.env.RUSTY_BOAT_BACKUP_KEY_FILE;
+  });
+  expect((await restored.get("color")).text()).toBe("red");
+  expect(lines.join()).toContain("ignores RUSTY_BOAT_BACKUP_KEY_FILE");
+});
 
 // Backups were introduced by the third release, store IDs by the fourth, and encryption by 0.5.0.
 for (const name of releaseNames.slice(2, releaseNames.indexOf("f4ce60a5"))) {

@@ -3,16 +3,20 @@ import { afterAll, afterEach, expect, test } from "bun:test";
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { generateHybridIdentity, identityToRecipient } from "age-encryption";
 import { guardFileName } from "../../../src/backup/backup-file.ts";
 import { decrypt, encrypt } from "../../../src/backup/encryption/cipher.ts";
+import { checkKey } from "../../../src/backup/encryption/key-check.ts";
 import {
   createKeyFile,
+  findBackupKey,
   keyFileWarnings,
   readBackupKey,
 } from "../../../src/backup/encryption/key-file.ts";
-import { loadAccess, verifyBackup } from "../../../src/backup/load.ts";
+import { loadAccess, loadBackup, verifyBackup } from "../../../src/backup/load.ts";
 import { catalogsOf, chooseCatalog } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
+import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 import { atRevision, closeWorlds, createWorld, until } from "../../harness/backup-world.ts";
 import { posixTest } from "../../harness/skip.ts";
 
@@ -53,11 +57,29 @@ test("new files are encrypted for the first key in the file and for the added re
 
 test("a bad key file or recipient is explained without quoting a private key", async () => {
   const [secret] = a.identities;
+  const sealedKey = await bytesOf(encrypt(b, [Buffer.from(textOf("a"))]));
   const cases = [
     [() => readBackupKey(fileWith("# nothing\n")), "it contains no key"],
     [() => readBackupKey(fileWith(`${secret}\n${publicB}`)), "line 2 is a public key"],
     [() => readBackupKey(fileWith(secret.slice(0, -1))), "line 1 is not a valid key"],
     [() => readBackupKey(fileWith("age-encryption.org/v1\n")), "itself encrypted"],
+    [() => readBackupKey(fileWith(sealedKey)), "itself encrypted"],
+    [() => readBackupKey(fileWith("-----BEGIN AGE ENCRYPTED FILE-----\nYWdl")), "itself encrypted"],
+    [() => readBackupKey(fileWith("-----BEGIN OPENSSH PRIVATE KEY-----\nb3Bl")), "an SSH key"],
+    [() => readBackupKey(fileWith("ssh-ed25519 AAAAC3Nz ann@host")), "an SSH key"],
+    [
+      () => readBackupKey(fileWith("# Serial: 1\nAGE-PLUGIN-YUBIKEY-1QQ")),
+      "line 2 is a key for an age plugin",
+    ],
+    [() => readBackupKey(fileWith("# Serial: 1 AGE-PLUGIN-YUBIKEY-1QQ")), "age plugin"],
+    [() => readBackupKey(fileWith(`# ${secret}`)), "commented out"],
+    [() => readBackupKey(fileWith(`${secret}Q`)), "not a valid key"],
+    [
+      () => readBackupKey(fileWith(`# a ${secret.slice(0, -1)} # b ${b.identities[0]}`)),
+      "not a valid key",
+    ],
+    [() => readBackupKey(pathOf("a"), ["ssh-ed25519 AAAAC3Nz"]), "an SSH key"],
+    [() => readBackupKey(pathOf("a"), [`age1yubikey1${"q".repeat(59)}`]), "age plugin"],
     [() => readBackupKey(fileWith("#".repeat(2 << 20))), "too large"],
     [() => readBackupKey(pathOf("none")), "ENOENT"],
     [() => readBackupKey(secret), "a key was passed instead of a file name"],
@@ -71,6 +93,70 @@ test("a bad key file or recipient is explained without quoting a private key", a
       reason: expect.stringContaining(reason),
     });
     expect(JSON.stringify(failure)).not.toContain(secret.slice(20, 40));
+  }
+});
+
+test.each([" ", "", "\\n", "\t", ", "])(
+  "lines that were joined with %j hold the same keys",
+  async (separator) => {
+    for (const text of [textOf("b") + textOf("a"), bThenA.identities.join("\n")]) {
+      const joined = text.replaceAll("\n", separator);
+      for (const variant of [joined, `"${joined}"`])
+        expect(await readBackupKey(fileWith(variant))).toMatchObject({
+          identities: bThenA.identities,
+          recipients: [publicB],
+          warnings: [],
+        });
+    }
+  },
+);
+
+test("a key in a comment never replaces the key that encrypted before", async () => {
+  const joined = `${textOf("b").replaceAll("\n", " ")}\n`;
+  const read = (text) => readBackupKey(fileWith(text));
+  const both = { identities: [...a.identities, ...b.identities], recipients: [publicA] };
+  expect(await read(textOf("a") + joined)).toMatchObject({ ...both, warnings: [] });
+  expect(await read(joined + textOf("a"))).toMatchObject({
+    ...both,
+    warnings: [expect.stringContaining("only decrypts")],
+  });
+  expect(await read(`# ${b.identities[0]}\n${textOf("a")}`)).toMatchObject({
+    identities: a.identities,
+    warnings: [],
+  });
+});
+
+test("a key file wins over the text, the text over the variable, and only a bad variable is no error", async () => {
+  const find = async (variable, { file, text } = {}) => {
+    const variables = { RUSTY_BOAT_BACKUP_KEY: variable };
+    const { key, warnings } = await findBackupKey({ file, text, variables, places: {} });
+    expect(warnings.join()).not.toContain(a.identities[0].slice(20, 40));
+    return [key?.recipients[0], ...warnings];
+  };
+  const saying = expect.stringContaining;
+  const file = pathOf("a");
+  expect(await find(undefined)).toEqual([undefined]);
+  expect(await find(textOf("a"))).toEqual([publicA]);
+  expect(await find("", { file })).toEqual([publicA]);
+  expect(await find(textOf("b"), { file, text: "x" })).toEqual([
+    publicA,
+    saying("`backupKey` is ignored"),
+    saying("KEY is ignored"),
+  ]);
+  expect(await find(textOf("a"), { text: textOf("b") })).toEqual([
+    publicB,
+    saying("KEY is ignored"),
+  ]);
+  expect(await find(textOf("b"), { text: textOf("b") })).toEqual([publicB]);
+  expect(await find(`${textOf("a")}rest`)).toEqual([publicA, saying("line 4 is not a valid key")]);
+  for (const [variable, reason] of [
+    [" ", "it is empty"],
+    [publicA, "is a public key"],
+    [file, "not a valid key"],
+    [a.identities[0].slice(0, -1), "not a valid key"],
+  ]) {
+    expect(await find(variable)).toEqual([undefined, saying(reason)]);
+    expect(await codeOf(find(undefined, { text: variable }))).toBe("backup-key-invalid");
   }
 });
 
@@ -157,6 +243,7 @@ async function keyedWorld() {
     ...world,
     keyed,
     run: (step, key, options = {}) => world.create(options, keyed(key)).backup[step](),
+    verify: (key) => verifyBackup(keyed(key), {}),
     restore: (key, moment = undefined) => world.load(moment, keyed(key)),
   };
 }
@@ -218,7 +305,7 @@ test("a running unencrypted backup stops once another process encrypts the targe
 });
 
 test("an unencrypted backup continues with a key, and its files are kept until they are obsolete", async () => {
-  const { put, run, restore, files, names, reports } = await keyedWorld();
+  const { put, run, restore, files, names, reports, keyed } = await keyedWorld();
   const first = await put("k", "1");
   await run("once", undefined);
   await put("k", "2");
@@ -229,6 +316,10 @@ test("an unencrypted backup continues with a key, and its files are kept until t
   expect([names(".access").length, names(".access.age").length]).toEqual([0, 1]);
   expect(await restore(a)).toBe("k=2");
   expect(await restore(a, atRevision(first))).toBe("k=1 (warning)");
+  expect(await verifyBackup(keyed(a), {})).toMatchObject({
+    encryption: { encrypted: true },
+    warnings: [expect.stringContaining("still has 1 unencrypted file")],
+  });
   await run("once", a, { keepMs: -1000 });
   expect([...files.keys()].filter((name) => !name.endsWith(".age"))).toEqual([guardFileName]);
 });
@@ -278,6 +369,149 @@ for (const [kind, between] of [
     expect(await restore(a)).toBe("k=3");
   });
 }
+
+test("a recovery key restores the latest state past a copy that it cannot read", async () => {
+  const { put, run, restore, verify, keyed, events } = await keyedWorld();
+  await put("k", "1");
+  await run("once", aWithRecovery);
+  await put("k", "2");
+  await run("catchUp", aWithRecovery);
+  expect(events).not.toContain("fewer-recipients");
+  await run("once", a);
+  expect(events).toContain("fewer-recipients");
+  const { copy, warning, encryption } = await loadBackup(keyed(b), {
+    moment: { kind: "latest" },
+    prefix: "",
+  });
+  copy[Symbol.dispose]();
+  expect([await restore(b), encryption.recipientCount]).toEqual(["k=2 (warning)", 2]);
+  expect(await verify(b)).toMatchObject({
+    problems: [],
+    restoresLatest: true,
+    warnings: [warning],
+    encryption,
+  });
+  expect(await verify(a)).toMatchObject({
+    warnings: [],
+    encryption: { encrypted: true, recipientCount: 1 },
+  });
+  await checkKey(keyed(b), await keyed(b).stores());
+});
+
+test("a recovery key never restores an older state instead of one that it cannot read", async () => {
+  const { put, run, restore, verify, keyed } = await keyedWorld();
+  const first = await put("k", "1");
+  await run("once", aWithRecovery);
+  await put("k", "2");
+  await run("once", a);
+  expect(await codeOf(restore(b))).toBe("backup-key-wrong");
+  expect(await codeOf(checkKey(keyed(b), await keyed(b).stores()))).toBe("backup-key-wrong");
+  expect(await verify(b)).toMatchObject({
+    problems: [{ details: { code: "backup-key-wrong" } }],
+    spans: [{ to: first }],
+    restoresLatest: false,
+    isAccessReadable: true,
+    encryption: { recipientCount: 1 },
+  });
+  expect(await restore(b, atRevision(first))).toBe("k=1");
+});
+
+test("a continuous backup drops a recipient from the access file, which then blocks that key until it is moved away", async () => {
+  const { run, verify, keyed, files, names } = await keyedWorld();
+  await run("once", aWithRecovery);
+  await run("catchUp", a);
+  expect(await verify(b)).toMatchObject({
+    problems: [{}],
+    isAccessReadable: false,
+    restoresLatest: false,
+  });
+  expect((await failureOf(loadAccess(keyed(b)))).suggestions.at(-1)).toContain("*.access.age");
+  files.delete(names(".access.age")[0]);
+  expect(await verify(b)).toMatchObject({ problems: [], restoresLatest: true });
+});
+
+const publicC = await createKeyFile(pathOf("c"), "today");
+const aWithC = await readBackupKey(pathOf("a"), [publicC]);
+
+test.each([
+  ["a new first key", bThenA, aWithC],
+  ["another recipient", aWithRecovery, aWithC],
+])(
+  "a single copy for %s rewrites an access file that has more recipients",
+  async (_, key, before) => {
+    const { run, keyed } = await keyedWorld();
+    await run("once", before);
+    await run("once", key);
+    expect(await loadAccess(keyed(b))).not.toBeNull();
+  },
+);
+
+test("a running backup follows a copy for fewer keys with one of its own", async () => {
+  const { run, follow, restore, keyed, names, events } = await keyedWorld();
+  const { save } = follow({}, keyed(aWithRecovery));
+  await save("k", "1");
+  await run("once", a);
+  await until("there is a third copy", () => names(".full.age").length >= 3);
+  await save("k", "2");
+  expect([await restore(b), names(".full.age").length]).toEqual(["k=2", 3]);
+  expect(events.filter((kind) => kind === "foreign-copy")).toHaveLength(1);
+});
+
+test("a copy for as many other keys is followed only when the backup's own copy has become old", async () => {
+  const { put, run, create, keyed } = await keyedWorld();
+  await put("k", "1");
+  await run("once", aWithRecovery);
+  const target = keyed(aWithRecovery);
+  let nowMs = Date.now();
+  const { source } = create();
+  const context = {
+    source,
+    keepMs: null,
+    report() {},
+    limits: backupLimits,
+    clock: { now: () => 0 },
+    unixMs: () => nowMs,
+  };
+  using backup = await StoreBackup.open(context, target);
+  const dueAtMs = backup.catalog.fulls[0].timeMs + backupLimits.fullMs;
+  for (const value of ["2", "3"]) {
+    await put("k", value);
+    await run("once", aWithC);
+    await backup.list(target);
+  }
+  nowMs = dueAtMs - 1;
+  expect(backup.isFullDue).toBe(false);
+  nowMs = dueAtMs;
+  expect(backup.isFullDue).toBe(true);
+  await backup.writeFull(target);
+  await backup.list(target);
+  expect(backup.isFullDue).toBe(false);
+});
+
+test("a backup of a new store is compared with the newest copy of the other stores", async () => {
+  const { run, files } = await keyedWorld();
+  await run("once", aWithRecovery);
+  const other = await createWorld(files);
+  await other.create({}, other.target.with({ key: a })).backup.once();
+  expect(other.events).toContain("fewer-recipients");
+});
+
+test("a post-quantum key beside a classic one causes a warning when writing, verifying and restoring", async () => {
+  const [main, recovery] = [await generateHybridIdentity(), await generateHybridIdentity()];
+  const publicKey = await identityToRecipient(recovery);
+  for (const [text, recipients, count] of [
+    [main, [publicKey], 0],
+    [main, [publicB], 1],
+    [textOf("a"), [publicKey], 1],
+  ]) {
+    const key = await readBackupKey(fileWith(text), recipients);
+    const { run, verify, restore } = await keyedWorld();
+    await run("once", key);
+    expect(key.warnings).toEqual(Array(count).fill(expect.stringContaining("quantum")));
+    expect((await verify(key)).warnings).toEqual(key.warnings);
+    expect(await restore(key)).toBe(count === 0 ? "" : " (warning)");
+  }
+});
 
 test("the guard file is written again after the target has been emptied", async () => {
   const { follow, keyed, files, names } = await keyedWorld();
@@ -336,7 +570,7 @@ test("a new store does not add files for a different key", async () => {
 
 for (const ending of [".changes.age", ".access.age"]) {
   test(`a restore warns if a ${ending} file has been replaced with an unencrypted one`, async () => {
-    const { put, run, restore, names, files } = await keyedWorld();
+    const { put, run, restore, names, files, keyed } = await keyedWorld();
     await run("once", a);
     await put("k", "1");
     await run("catchUp", a);
@@ -344,6 +578,10 @@ for (const ending of [".changes.age", ".access.age"]) {
     files.set(name.slice(0, -4), await bytesOf(decrypt(a, [files.get(name)], { path: name })));
     files.delete(name);
     expect(await restore(a)).toBe("k=1 (warning)");
+    expect(await verifyBackup(keyed(a), {})).toMatchObject({
+      encryption: { encrypted: ending === ".access.age" },
+      warnings: [expect.stringContaining("is not encrypted")],
+    });
   });
 }
 

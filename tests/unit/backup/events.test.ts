@@ -12,10 +12,33 @@ const newCopy = "taking a new full copy";
 
 test.each([
   [
-    { kind: "full", revision: 4, keys: 1, bytes: 2048, path: "b/4.full" },
-    "full copy of revision 4: 1 key, 2 KiB, in b/4.full",
+    {
+      kind: "full",
+      revision: 4,
+      keys: 1,
+      bytes: 2048,
+      path: "b/4.full",
+      encrypted: true,
+      recipientCount: 2,
+    },
+    "full copy of revision 4: 1 key, 2 KiB, encrypted for 2 keys, in b/4.full",
   ],
-  [{ kind: "following", from: 5 }, "following the changes from revision 5"],
+  [
+    { kind: "following", from: 5, encrypted: false, recipientCount: 0 },
+    "following the changes from revision 5; the backup is not encrypted",
+  ],
+  [
+    { kind: "fewer-recipients", recipientCount: 1, countBefore: 2 },
+    expect.stringMatching(/^warning: .* for 2 keys, but this backup only for 1,/),
+  ],
+  [
+    { kind: "foreign-copy", path: "b/4.full" },
+    expect.stringMatching(/^warning: .* b\/4.full for other keys/),
+  ],
+  [
+    { kind: "new-recipients", recipients: [`age1pq1${"q".repeat(2000)}`], unencryptedFiles: 0 },
+    expect.stringMatching(/ for age1pq1q{17}…q{8}$/),
+  ],
   [
     { kind: "gap", from: 5 },
     `warning: the changes from revision 5 were compacted before they were read; ${newCopy}`,

@@ -16,6 +16,7 @@ export async function open(limits = {}, id = 7) {
       from === state.compacted ? null : { to: from, pages: [keep(new Uint8Array(10))] },
   };
   const target = {
+    encryption: { encrypted: false, recipientCount: 0 },
     prepare() {},
     stores: async () => [],
     remove: () => Promise.reject(new Error("not allowed")),

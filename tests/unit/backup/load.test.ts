@@ -114,10 +114,58 @@ test.each(range(1, 6))(
       files: files.size,
       bytes: [...files.values()].reduce((sum, { length }) => sum + length, 0),
       spans: [{ from: 3, to: 24, fromMs: timeOf(3), toMs: timeOf(24) }],
+      isAccessReadable: true,
+      restoresLatest: true,
+      encryption: { encrypted: false, recipientCount: 0 },
       problems: [],
+      warnings: [expect.stringContaining("contains no etcd users")],
     });
   },
 );
+
+test("verification and a restore agree on every revision, whichever file is damaged", async () => {
+  const { full, changes, load, target, files, expected } = compose();
+  const names = [full(2), changes(3, [4]), changes(5, [6]), changes(3, [4, 6]), full(6)];
+  names.push(changes(7, [8]), full(8), full(10));
+  const latest = [];
+  for (const name of names) {
+    const intact = files.get(name);
+    files.set(name, intact.subarray(0, -3));
+    const { spans, restoresLatest, problems, warnings } = await verifyBackup(target, {});
+    expect(problems).toHaveLength(1);
+    for (const revision of range(2, 10)) {
+      const loaded = await load(atRevision(revision)).catch(() => null);
+      const isListed = spans.some(({ from, to }) => from <= revision && revision <= to);
+      expect([name, revision, loaded?.keys]).toEqual([
+        name,
+        revision,
+        isListed ? expected(revision) : undefined,
+      ]);
+      if (loaded?.warning) expect(warnings).toContain(loaded.warning);
+    }
+    latest.push([
+      restoresLatest,
+      await load().then(
+        ({ revision }) => revision,
+        ({ details }) => details.code,
+      ),
+    ]);
+    files.set(name, intact);
+  }
+  // The changes after revision 8 are missing, so no older copy can stand in for the last one.
+  expect(latest).toEqual([...Array(7).fill([true, 10]), [false, "backup-damaged"]]);
+  files.set(names[4], files.get(names[4]).subarray(0, -3));
+  expect((await load(atRevision(7))).warning).toStartWith(`memory/${names[4]} is damaged`);
+});
+
+test("verification warns like a restore if the backup has changes that no copy leads to", async () => {
+  const { full, changes, load, target } = compose();
+  full(2);
+  changes(5, [6], { previous: 0 });
+  const { warning } = await load();
+  expect(warning).toContain("missing the changes after revision 2");
+  expect((await verifyBackup(target, {})).warnings).toContain(warning);
+});
 
 const idle =
   "the backup was not running at that time, so changes after revision 5 may have happened";

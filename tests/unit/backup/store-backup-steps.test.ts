@@ -64,7 +64,15 @@ test("a full copy is reported with its revision, key count and size", async () =
   const [bytes] = state.written;
   expect(bytes).toBeGreaterThan(5);
   expect(state.events).toEqual([
-    { kind: "full", path: target.pathOf(names("full")[0]), revision, keys: 2, bytes },
+    {
+      kind: "full",
+      path: target.pathOf(names("full")[0]),
+      revision,
+      keys: 2,
+      bytes,
+      encrypted: false,
+      recipientCount: 0,
+    },
   ]);
   expect([backup.isFullDue, backup.isCovered, backup.restorable()?.revision]).toEqual([
     false,

@@ -31,6 +31,8 @@ test("both the folder's owner and a client report node, queue and backup metrics
     expect(lines.filter((line) => line.startsWith("rusty_boat_backup_"))).toEqual([
       expect.stringMatching(/^rusty_boat_backup_lag_seconds (\+Inf|[\d.]+)$/),
       expect.stringMatching(/^rusty_boat_backup_revision \d+$/),
+      "rusty_boat_backup_encrypted 0",
+      "rusty_boat_backup_recipients 0",
     ]);
     const health = await boat.health();
     expect(health).toEqual({ isOk: true, text: expect.stringContaining("[+]leader ok\n") });

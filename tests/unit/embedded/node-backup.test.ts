@@ -86,8 +86,8 @@ test("a status request to the instance's own node times out after one second", a
 test("the backup runs only in the designated process while its node is the leader, and continues if the node stops responding", async () => {
   const app = instance(null);
   const backup = await app.start();
-  const own = { lagMs: 5, revision: 9, error: null };
-  const unknown = { lagMs: Infinity, revision: 0, error: null };
+  const own = { lagMs: 5, revision: 9, error: null, encrypted: false, recipientCount: 0 };
+  const unknown = { ...own, lagMs: Infinity, revision: 0 };
   for (const [change, runs, status] of [
     [{}, 0, unknown],
     [{ status: leader, makesBackup: false }, 0, unknown],
@@ -129,7 +129,7 @@ test("a failed backup restarts after 10 s, and each new error is logged once", a
     "error backup: it is not running: full",
     `error backup: it is not running: ${other.message}; use another target, or open an empty folder with \`restoreIfEmpty\``,
     "warn backup: down; the backup waits",
-    "info backup: following the changes from revision 2",
+    "info backup: following the changes from revision 2; the backup is not encrypted",
   ]);
   runs[3].fail(other);
   app.status = follower;

@@ -5,7 +5,12 @@
 
 import { Backup } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
-import { keyFileWarnings, readBackupKey } from "../../../backup/encryption/key-file.ts";
+import {
+  type BackupKey,
+  findBackupKey,
+  type KeySources,
+} from "../../../backup/encryption/key-file.ts";
+import { type Encryption, formatEncryption } from "../../../backup/encryption/recipients.ts";
 import { isTargetLocation } from "../../../backup/location.ts";
 import { parseStoreWord } from "../../../backup/stores.ts";
 import { BackupTarget } from "../../../backup/target.ts";
@@ -59,7 +64,10 @@ export const storeType: ValueType<StoreId> = {
 };
 
 /** The `--backup-key-file` flag of the commands that read a backup. */
-export const decryptionKeyArg = option("The key file, if the backup is encrypted", filePath());
+export const decryptionKeyArg = option(
+  "The key file, if the backup is encrypted (default: the key in RUSTY_BOAT_BACKUP_KEY)",
+  filePath(),
+);
 
 /**
  * How long `--follow` may keep running after a signal, to finish storing the changes that it has
@@ -75,7 +83,7 @@ const backupArgs = {
     durationIn({ min: 1000, max: 36_500 * dayMs, example: 7 * dayMs }),
   ),
   "backup-key-file": option(
-    "Encrypt the backup with the key in this file, from `cluster backup-key` or `age-keygen`",
+    "Encrypt the backup with the key in this file, from `cluster backup-key` or `age-keygen` (default: the key in RUSTY_BOAT_BACKUP_KEY)",
     filePath(),
   ),
   "backup-recipient": option(
@@ -100,11 +108,12 @@ export const backupCommand = command({
     const { context, args } = call;
     if (args.metrics !== undefined && args.follow !== true) throw metricsWithoutFollowError();
     const target = await targetWithKey(call);
+    const printEvent = createEventPrinter(context, target.encryption);
     for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {
       try {
         await withConnection(call, (scope) => {
           isConnected = true;
-          return runBackup(scope, { ...args, target });
+          return runBackup(scope, { ...args, target }, printEvent);
         });
       } catch (error) {
         // With `--follow`, the command keeps trying to connect to an unreachable cluster, because
@@ -114,12 +123,35 @@ export const backupCommand = command({
           error instanceof OperatorError && error.details.exitCode === exitCodes.unreachable;
         if (isConnected || args.follow !== true || !isAway) throw error;
         if (error instanceof NoClusterInFolderError) throw error;
-        if (isFirst) await printEvent(context, { kind: "failed", work: "start", error });
+        if (isFirst) await printEvent({ kind: "failed", work: "start", error });
         await sleep(backupLimits.retryMs);
       }
     }
   },
 });
+
+/**
+ * Returns the key from `--backup-key-file` or the environment, and prints the warnings about it.
+ * `target` is the location of the backup.
+ */
+export async function loadKey(
+  { environment: variables, messages }: CommandContext,
+  { file, recipients, target }: Pick<KeySources, "file" | "recipients"> & KeySources["places"],
+): Promise<{ readonly key: BackupKey | undefined; readonly warnings: readonly string[] }> {
+  const places = target === undefined ? {} : { target };
+  const found = await findBackupKey({ file, variables, recipients, places });
+  // An empty variable counts as unset, but here it probably stands for a secret that is missing.
+  const unset = [
+    ...(file === undefined ? ["RUSTY_BOAT_BACKUP_KEY_FILE"] : []),
+    ...(recipients?.length === 0 ? ["RUSTY_BOAT_BACKUP_RECIPIENT"] : []),
+  ];
+  const warnings = unset
+    .filter((name) => variables[name] === "")
+    .map((name) => `${name} is ignored, because it is empty`)
+    .concat(found.warnings);
+  for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
+  return { key: found.key, warnings };
+}
 
 async function targetWithKey({
   args,
@@ -127,19 +159,17 @@ async function targetWithKey({
 }: Pick<CommandInput<typeof backupArgs>, "args"> & {
   readonly context: CommandContext;
 }): Promise<BackupTarget> {
-  const { target, "backup-key-file": path, "backup-recipient": lists = [] } = args;
-  if (path === undefined && lists.length > 0) throw recipientWithoutKeyError();
-  if (path === undefined) return target;
+  const { target, "backup-key-file": file, "backup-recipient": lists = [] } = args;
   const recipients = lists.flatMap((list) => list.split(",").map((word) => word.trim()));
-  const key = await readBackupKey(path, recipients);
-  for (const warning of keyFileWarnings(path, { target: target.location }))
-    await context.messages.printLine(`warning: ${warning}`);
+  const { key } = await loadKey(context, { file, recipients, target: target.location });
+  if (key === undefined && recipients.length > 0) throw recipientWithoutKeyError();
   return target.with({ key });
 }
 
 async function runBackup(
   scope: OperationScope,
   { target, follow = false, keep, metrics }: CommandInput<typeof backupArgs>["args"],
+  printEvent: PrintEvent,
 ): Promise<void> {
   const { context, connection } = scope;
   const progress = createProgress(context.messages);
@@ -157,7 +187,7 @@ async function runBackup(
     // Ignore any error while printing, so that the backup continues even if its log cannot be
     // written.
     report: (event) => {
-      printed = printed.then(() => printEvent(context, event)).catch(() => undefined);
+      printed = printed.then(() => printEvent(event)).catch(() => undefined);
     },
     onWritten: (bytes, total) => progress(() => `${formatShare(bytes, total)} written`),
   });
@@ -183,19 +213,30 @@ async function runBackup(
   }
 }
 
-async function printEvent({ output }: CommandContext, event: BackupEvent): Promise<void> {
-  const time = formatTime(Date.now());
-  const { kind, ...fields } = event;
-  await output.print({
-    text: () =>
-      `${output.colors.dim(time)}  ${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`,
-    json: () => {
-      if (event.kind !== "failed") return { event: kind, time, ...fields };
-      const { code, message, reason } = event.error.details;
-      return { event: kind, time, work: event.work, code, message, reason };
-    },
-  });
-  await output.flush();
+type PrintEvent = (event: BackupEvent) => Promise<void>;
+
+/** The first line of text, and every JSON object, says whether the backup is encrypted. */
+function createEventPrinter({ output }: CommandContext, encryption: Encryption): PrintEvent {
+  let hasPrinted = false;
+  return async (event) => {
+    const time = formatTime(Date.now());
+    const { kind, ...fields } = event;
+    const needsHeading = !hasPrinted && !("encrypted" in event);
+    hasPrinted = true;
+    const lines = [
+      ...(needsHeading ? [`the backup is ${formatEncryption(encryption)}`] : []),
+      `${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`,
+    ];
+    await output.print({
+      text: () => lines.map((line) => `${output.colors.dim(time)}  ${line}`).join("\n"),
+      json: () => {
+        if (event.kind !== "failed") return { event: kind, time, ...fields, ...encryption };
+        const { code, message, reason } = event.error.details;
+        return { event: kind, time, work: event.work, code, message, reason, ...encryption };
+      },
+    });
+    await output.flush();
+  };
 }
 
 function serveMetrics(listen: Address, backup: Backup): Bun.Server<undefined> {

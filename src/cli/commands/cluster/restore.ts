@@ -6,7 +6,7 @@ import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts"
 import { formatSpan } from "../../../backup/catalog.ts";
 import type { Difference } from "../../../backup/difference.ts";
 import { BackupKeyError } from "../../../backup/encryption/errors.ts";
-import { readBackupKey } from "../../../backup/encryption/key-file.ts";
+import { formatEncryption } from "../../../backup/encryption/recipients.ts";
 import { verifyBackup } from "../../../backup/load.ts";
 import { formatAccess } from "../../../backup/restore/access.ts";
 import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
@@ -27,7 +27,7 @@ import { createProgress, formatShare } from "../../output/progress.ts";
 import { destinationOf } from "../client/backup-source.ts";
 import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
 import { atRevision } from "../client/read-commands.ts";
-import { decryptionKeyArg, storeType, targetType } from "./backup.ts";
+import { decryptionKeyArg, loadKey, storeType, targetType } from "./backup.ts";
 
 /**
  * Parses the value of `--at` into a restore point. The value can be a revision, a time, or the name
@@ -100,16 +100,21 @@ export const restoreCommand = command({
     for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", "--abandon", other]);
     if (call.args.abandon === true) return withConnection(call, abandon);
-    const { at, store, "backup-key-file": keyFile } = call.args;
-    const key = keyFile === undefined ? undefined : await readBackupKey(keyFile);
+    const { at, store, "backup-key-file": file } = call.args;
+    const { key, warnings } = await loadKey(call.context, {
+      file,
+      target: call.args.target.location,
+    });
     const moment = parseRestorePoint(at);
     if (moment.kind === "time")
       await call.context.messages.printLine(
         `--at ${shellQuote(at!)} is ${formatWithAge(moment.timeMs)}`,
       );
     const target = await chooseStore(call.args.target.with({ key }), { store, moment });
-    if (call.args.verify === true) return verify(target, call.context);
-    return withConnection(call, (scope) => restore(scope, { ...call.args, target }, moment));
+    if (call.args.verify === true) return verify(target, call.context, warnings);
+    return withConnection(call, (scope) =>
+      restore(scope, { ...call.args, target }, { moment, keyWarnings: warnings }),
+    );
   },
 });
 
@@ -120,10 +125,13 @@ const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as cons
 async function restore(
   scope: OperationScope,
   args: RestoreArgs,
-  moment: RestorePoint,
+  {
+    moment,
+    keyWarnings,
+  }: { readonly moment: RestorePoint; readonly keyWarnings: readonly string[] },
 ): Promise<void> {
   const { messages, output } = scope.context;
-  const { key } = args.target;
+  const keyFile = args["backup-key-file"];
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
   const progress = createProgress(messages);
@@ -132,14 +140,14 @@ async function restore(
       text: () => `${signs[kind]} ${formatKey(version.key)}`,
       json: () => ({ change: kind, key: keyJson(version.key) }),
     });
-  const { revision, timeMs, counts, access, warnings } = await restoreBackup({
+  const { revision, timeMs, counts, access, encryption, warnings } = await restoreBackup({
     ...destinationOf(scope, "the restore"),
     target: args.target,
     moment: { ...moment, text: args.at },
     choiceFlags: [
       ...(args.at === undefined ? [] : ["--at", shellQuote(args.at)]),
       ...(args.store === undefined ? [] : ["--store", storeWord(args.store)]),
-      ...(key === undefined ? [] : ["--backup-key-file", shellQuote(key.path)]),
+      ...(keyFile === undefined ? [] : ["--backup-key-file", shellQuote(keyFile)]),
     ],
     prefix: args.prefix,
     overwrites: args.overwrite,
@@ -159,9 +167,19 @@ async function restore(
       const result = isDryRun ? "dry run" : output.colors.green("ok");
       const auth = access?.isAuthEnabled ? "; etcd authentication is enabled" : "";
       const also = access === null ? "" : `\nwith ${formatAccess(access)}${auth}`;
-      return `${result}  revision ${revision} of ${time}: ${summary.join(", ")}  (${ms.toFixed(1)} ms)${also}`;
+      return `${result}  revision ${revision} of ${time}: ${summary.join(", ")}  (${formatEncryption(encryption)}, ${ms.toFixed(1)} ms)${also}`;
     },
-    json: () => ({ ok: true, dryRun: isDryRun, revision, time, ...counts, access, warnings, ms }),
+    json: () => ({
+      ok: true,
+      dryRun: isDryRun,
+      revision,
+      time,
+      ...counts,
+      access,
+      ...encryption,
+      warnings: [...keyWarnings, ...warnings],
+      ms,
+    }),
   });
 }
 
@@ -178,11 +196,18 @@ async function abandon(scope: OperationScope): Promise<void> {
   });
 }
 
-async function verify(target: BackupTarget, { output, messages }: CommandContext): Promise<void> {
+async function verify(
+  target: BackupTarget,
+  { output, messages }: CommandContext,
+  keyWarnings: readonly string[],
+): Promise<void> {
   const progress = createProgress(messages);
-  const { files, bytes, spans, problems } = await verifyBackup(target, {
+  const verified = await verifyBackup(target, {
     onProgress: (done, total) => progress(() => `${formatShare(done, total)} verified`),
   });
+  const { files, bytes, spans, isAccessReadable, restoresLatest, encryption, problems, warnings } =
+    verified;
+  for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
   const { green, red } = output.colors;
   await output.print({
     text: () =>
@@ -191,15 +216,19 @@ async function verify(target: BackupTarget, { output, messages }: CommandContext
           (problem) =>
             `${red(problem instanceof BackupKeyError ? "wrong key" : "damaged")}  ${problem.message}`,
         ),
-        ...(problems.length === 0
-          ? [`${green("ok")}  ${pluralize(files, "file")}, ${formatBytes(bytes)}`]
-          : []),
-        ...spans.map((span) => `can restore ${formatSpan(span)}`),
+        `${problems.length === 0 ? `${green("ok")}  ` : ""}${pluralize(files, "file")}, ${formatBytes(bytes)}, ${formatEncryption(encryption)}`,
+        ...(restoresLatest ? [] : ["cannot restore the latest state"]),
+        ...spans.map(
+          (span) =>
+            `can restore ${formatSpan(span)}${isAccessReadable ? "" : ", but only with --prefix"}`,
+        ),
       ].join("\n"),
     json: () => ({
       ok: problems.length === 0,
       files,
       bytes,
+      ...encryption,
+      restoresLatest,
       restorable: spans.map(({ from, to, fromMs, toMs }) => ({
         from,
         to,
@@ -207,6 +236,7 @@ async function verify(target: BackupTarget, { output, messages }: CommandContext
         toTime: formatTime(toMs),
       })),
       problems: problems.map(({ details: { message, reason } }) => ({ message, reason })),
+      warnings: [...keyWarnings, ...warnings],
     }),
   });
   if (problems[0] !== undefined) throw problems[0];

@@ -6,6 +6,7 @@ import { statSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { type BackupBlock, formatTime, guardFileName } from "../../../backup/backup-file.ts";
 import type { BackupKey } from "../../../backup/encryption/key-file.ts";
+import { encryptionFor, formatEncryption } from "../../../backup/encryption/recipients.ts";
 import { parseLoneMarkName } from "../../../backup/lone-marks.ts";
 import { catalogsOf, chooseCatalog } from "../../../backup/stores.ts";
 import {
@@ -71,15 +72,17 @@ export async function inspectBackups(
   pinned.pin(paths.filter(isRegularFile));
   for (const path of paths) {
     let versions = 0;
+    let encryption = encryptionFor();
     for await (const block of readBlocks(path, pinned, backupKey)) {
       if (block.kind === "header") {
+        encryption = encryptionFor(block.recipients?.count);
         if (plan.kind === "verify" || key !== null) continue;
         const { name, previous } = block;
         const cluster = formatClusterId(block.cluster);
         await output.print({
           text: () =>
             `${name}: cluster ${cluster}${previous > 0 ? `, after revision ${previous}` : ""}`,
-          json: () => ({ kind: "backup", name, cluster, previous }),
+          json: () => ({ kind: "backup", name, cluster, previous, ...encryption }),
         });
         continue;
       }
@@ -106,8 +109,8 @@ export async function inspectBackups(
     if (plan.kind === "list") continue;
     await output.print({
       text: () =>
-        `${output.colors.green("ok")}  ${basename(path)}: ${pluralize(versions, "version")}`,
-      json: () => ({ ok: true, file: path, versions }),
+        `${output.colors.green("ok")}  ${basename(path)}: ${pluralize(versions, "version")}, ${formatEncryption(encryption)}`,
+      json: () => ({ ok: true, file: path, versions, ...encryption }),
     });
   }
   return exitCodes.ok;

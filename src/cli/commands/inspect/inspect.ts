@@ -3,7 +3,6 @@
  * may be running or stopped.
  */
 
-import { readBackupKey } from "../../../backup/encryption/key-file.ts";
 import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
@@ -25,7 +24,7 @@ import {
   type CommandInput,
   command,
 } from "../../command.ts";
-import { decryptionKeyArg, storeType } from "../cluster/backup.ts";
+import { decryptionKeyArg, loadKey, storeType } from "../cluster/backup.ts";
 import { inspectBackups, isBackupPath, pathsOfStore } from "./backup.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
@@ -108,8 +107,8 @@ export const inspectCommand = command({
     if (secondFile !== undefined && !["list", "summary", "verify"].includes(plan.kind))
       throw oneFileOnlyError(plan.kind === "state" ? "--at" : `--${plan.kind}`, secondFile);
     if (rest.some(isBackupPath)) {
-      const { store, "backup-key-file": keyFile } = call.args;
-      const key = keyFile === undefined ? undefined : await readBackupKey(keyFile);
+      const { store, "backup-key-file": file } = call.args;
+      const { key } = await loadKey(context, { file });
       return inspectBackups(plan, await pathsOfStore(rest, store), context, key);
     }
     const snapshots = rest.filter(isSnapshotPath);
