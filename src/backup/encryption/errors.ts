@@ -28,7 +28,7 @@ export const wrongKeyError = (path: string, keySource: string): BackupKeyError =
     suggestions: [
       "pass the right key file, or a recovery key, with --backup-key-file",
       "if you have changed keys, add the old key or a recovery key to the end of the key file",
-      "to see which revisions this key can restore, run `rusty-boat cluster restore TARGET --verify` with it",
+      "`cluster restore TARGET --verify` lists the revisions that this key can restore",
     ],
     exitCode: exitCodes.usage,
   });

@@ -671,6 +671,8 @@ export class StoreBackup implements Disposable {
     const id = { kind: "full", from: revision, to: revision, timeMs } as const;
     const file = await this.#write(target, { ...id, previous: noRevision }, pages());
     this.#files.onWritten(file);
+    const newest = this.catalog.fulls.at(-1);
+    if (newest?.name === file.name) this.#checkedCopy = newest;
     this.#owner = { ...this.#owner, isUpgraded: false };
     this.#hasOldRecipients = false;
     if (this.#foreignCopy !== null && revision >= this.#foreignCopy.to) this.#foreignCopy = null;

@@ -447,9 +447,10 @@ test.each([
 );
 
 test("a running backup follows a copy for fewer keys with one of its own", async () => {
-  const { run, follow, restore, keyed, names, events } = await keyedWorld();
+  const { run, follow, restore, keyed, names, events, reports } = await keyedWorld();
   const { save } = follow({}, keyed(aWithRecovery));
   await save("k", "1");
+  expect(reports[0]).toEndWith("the backup is encrypted for 2 keys");
   await run("once", a);
   await until("there is a third copy", () => names(".full.age").length >= 3);
   await save("k", "2");
@@ -458,7 +459,7 @@ test("a running backup follows a copy for fewer keys with one of its own", async
 });
 
 test("a copy for as many other keys is followed only when the backup's own copy has become old", async () => {
-  const { put, run, create, keyed } = await keyedWorld();
+  const { put, run, create, keyed, faults } = await keyedWorld();
   await put("k", "1");
   await run("once", aWithRecovery);
   const target = keyed(aWithRecovery);
@@ -482,6 +483,31 @@ test("a copy for as many other keys is followed only when the backup's own copy 
   nowMs = dueAtMs - 1;
   expect(backup.isFullDue).toBe(false);
   nowMs = dueAtMs;
+  expect(backup.isFullDue).toBe(true);
+  await backup.writeFull(target);
+  // A slow listing delays the next one, so the backup does not read its own copy.
+  faults.beforeRead = (name) => expect(name).toBeNull();
+  await backup.list(target);
+  expect(backup.isFullDue).toBe(false);
+});
+
+test("a copy for fewer keys from a clock that is ahead is followed only once", async () => {
+  const { put, run, create, keyed } = await keyedWorld();
+  await put("k", "1");
+  await run("once", aWithRecovery);
+  const target = keyed(aWithRecovery);
+  const { source } = create();
+  const context = {
+    source,
+    keepMs: null,
+    report() {},
+    limits: backupLimits,
+    clock: { now: () => 0 },
+    unixMs: () => 1000,
+  };
+  using backup = await StoreBackup.open(context, target);
+  await run("once", a);
+  await backup.list(target);
   expect(backup.isFullDue).toBe(true);
   await backup.writeFull(target);
   await backup.list(target);

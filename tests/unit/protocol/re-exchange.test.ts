@@ -157,6 +157,20 @@ describe("the old keys", () => {
     expectUndisturbed();
   });
 
+  test("can be reported as unknown without closing the channel", () => {
+    const { wire, client, request, call, hold, expectUndisturbed } = connected();
+    wire.wait(exchangeMs.max);
+    const late = hold(() => request(1));
+    // The client does not hear the new keys, so only the server erases the old ones.
+    wire.deliver(({ bytes, to }) => bytes[3] === codes.accepted && to.host === client.address.host);
+    wire.wait(previousKeyMs);
+    wire.sent.push(late);
+    wire.deliver();
+    call(2);
+    expect([withCode(wire.recorded, codes.unknown).length, client.contents]).toEqual([1, [0, 2]]);
+    expectUndisturbed();
+  });
+
   test("are erased on both sides, even if the channel is silent after the exchange", () => {
     const { wire, client, server, request } = connected();
     wire.wait(exchangeMs.max);
@@ -250,6 +264,13 @@ test.each([
   }
 });
 
+test("a channel to 0.5.0 is closed before it uses more numbers than it has", () => {
+  const { wire, call } = connected({ datagramsMax: 20 }, { supportsReExchange: false });
+  for (let count = 0; count < 30; count++) call();
+  const requests = wire.recorded.filter(({ bytes }) => kindOfDatagram(bytes) === "request-batch");
+  expect(Math.max(...requests.map(({ bytes }) => bytes[10]))).toBe(20);
+});
+
 test("the exchanges of many clients wait their turn, and are computed once each", () => {
   const wire = new Wire();
   const server = wire.start(1, { node: 1 });
@@ -271,6 +292,8 @@ test("the exchanges of many clients wait their turn, and are computed once each"
   }
   expect(server.received).toHaveLength(3 * clients.length);
   expect([turn(), turn(), turn()]).toEqual([2 * exchangesPerTurn, clients.length, clients.length]);
+  // The second request of each waiting client found the first one in the queue.
+  expect(server.dropped).toEqual(Array(clients.length - exchangesPerTurn).fill("repeated"));
 });
 
 test("an incomplete burst is not mixed up with the burst that has its number after an exchange", () => {
