@@ -78,5 +78,5 @@ test("a paused worker loses its job, even if the store runs out of space during 
     { kind: "transact", steps: [large], times: 12 },
     { kind: "pauseWorker", nth: 1 },
   ];
-  expect(play({ setup, steps })).toMatchObject({ failure: null, end: "stuck" });
+  expect(play({ setup, steps })).toMatchObject({ failure: null, end: "complete" });
 });

@@ -118,7 +118,7 @@ test("a command that has no --nodes flag targets the data folder, regardless of 
 test("the library finds the cluster and its secret through RUSTY_BOAT_DATA, and respects RUSTY_BOAT_CLUSTER_ID", async () => {
   setVariables({});
   const { target, hint } = await findTarget({});
-  expect([target.cluster, hint]).toEqual([0xabc, `; nodes from ${data}/cluster.json`]);
+  expect([target.cluster, hint([])]).toEqual([0xabc, `; nodes from ${data}/cluster.json`]);
   setVariables({ URL: one, CLUSTER_ID: "000000000def" });
   expect((await findTarget({})).target.cluster).toBe(0xdef);
   expect((await findTarget({ nodes: two })).target.cluster).toBe(0);

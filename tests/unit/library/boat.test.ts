@@ -90,13 +90,13 @@ describe("a lock", () => {
   test("request fails with the same advice as other calls if no node responds", async () => {
     for (const node of [1, 2, 3]) cluster.kill(node);
     expect(await errorOf(boat.lock("k"))).toMatchObject({ name: "TimeoutError", applied: "no" });
-    // A client started in a folder that contains no cluster finds no secret.
+    // This client finds no secret, but no node has asked for one either.
     const previousFolder = process.cwd();
     process.chdir("/");
     const other = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
     process.chdir(previousFolder);
-    for (const call of [other.lock("k"), other.get("k")])
-      expect((await errorOf(call)).message).toContain("RUSTY_BOAT_SECRET_FILE");
+    for (const { message } of await Promise.all([other.lock("k"), other.get("k")].map(errorOf)))
+      expect(message).toEndWith("(127.0.0.1:1 refused); nodes from the nodes option");
     other.close();
   });
 

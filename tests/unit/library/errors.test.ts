@@ -131,14 +131,15 @@ test("the unstorage driver passes `connect` only the options that it accepts", a
   await driver.dispose();
 });
 
-test("the error hint explains how to start a cluster, or which secret to use if nodes are given", async () => {
+test("the error hint explains how to start a cluster, or which secret to use if a node asks for one", async () => {
   const [previousFolder, url] = [process.cwd(), process.env["RUSTY_BOAT_URL"]];
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   delete process.env["RUSTY_BOAT_URL"];
   process.chdir(folder);
   try {
-    expect((await findTarget({})).hint).toContain("npx rusty-boat cluster up 3");
-    expect((await findTarget({ nodes: "127.0.0.1:7101" })).hint).toContain("client-secret");
+    expect((await findTarget({})).hint([])).toContain("npx rusty-boat cluster up 3");
+    const { hint } = await findTarget({ nodes: "127.0.0.1:7101" });
+    expect(hint([{ id: null, reachability: { kind: "other-secret" } }])).toContain("client-secret");
   } finally {
     process.chdir(previousFolder);
     if (url !== undefined) process.env["RUSTY_BOAT_URL"] = url;
