@@ -210,7 +210,13 @@ export class ClientCore {
       stores: this.#stores,
       random: options.random,
     });
-    this.#splitCheck = new SplitCheck(this.#nodes, this.#transport);
+    this.#splitCheck = new SplitCheck({
+      nodes: this.#nodes,
+      transport: this.#transport,
+      mayChooseCluster: options.cluster === 0,
+      current: () => ({ id: this.#stores.current?.id ?? noStore, confirmedAt: this.#confirmedAt }),
+      onEnded: (result) => this.#storeChanges.onChecked(result),
+    });
     this.#storeChanges = new StoreChanges({
       splitCheck: this.#splitCheck,
       stores: this.#stores,
@@ -227,6 +233,7 @@ export class ClientCore {
           this.#session = null;
           this.#spareSession = null;
         },
+        moveTo: (node) => this.#moveTo(node),
         restart: (pending) => this.#restart(pending),
         reject: (pending, reason) => this.#reject(pending, reason),
         onReplyLost: (pending) => this.#onReplyLost(pending, "store-replaced"),
@@ -271,11 +278,40 @@ export class ClientCore {
     const received = this.#transport.receive(datagram, this.#now);
     if (received === null) return;
     const { node, message } = received;
-    if (message.kind === "other-cluster")
-      return this.#storeChanges.onOtherCluster(message, this.#now);
+    if (message.kind === "other-cluster") return this.#onOtherCluster(node, message);
     this.#storeChanges.onOwnCluster();
     const store = this.#stores.onDatagram(datagram.sender, storeTagIn(message), this.#now);
     this.#onMessage(node, store, message);
+  }
+
+  #onOtherCluster(node: Node, message: Extract<ServerMessage, { kind: "other-cluster" }>): void {
+    const { original } = message;
+    this.#stores.onSuccessorOf(message.parent);
+    if (original.kind === "node-response" && original.id === splitCheckRequestId) {
+      if (original.response.kind === "status")
+        this.#splitCheck.onStatus(node, original.response, this.#now);
+      return;
+    }
+    this.#splitCheck.onOtherCluster(node, this.#now);
+    this.#storeChanges.onOtherCluster(message, this.#now);
+  }
+
+  /** Sends all requests to `node`, after the client has moved to that node's cluster. */
+  #moveTo(node: Node): void {
+    this.#confirmedAt = distantPast;
+    this.#leaderFinder.moveTo(node);
+    this.#readNode = node;
+    for (const other of this.#nodes.all) {
+      if (other.otherCluster === null) continue;
+      this.#nodes.markSuspect(other, this.#now);
+      this.watches.onConnectionRefused(other, this.#now);
+      this.#resendTo(other);
+    }
+  }
+
+  /** Sets the listener for the warning that the client's addresses lead to more than one store. */
+  onOtherStore(listener: (text: string) => void): void {
+    this.#splitCheck.onWarning = listener;
   }
 
   /** The store that the client is talking to, or null until a node has identified its store. */
@@ -396,14 +432,23 @@ export class ClientCore {
 
   /** Like drainOutput(), but leaves the results of completed requests for a later call. */
   drainDatagrams(): Omit<ClientOutput, "completed"> {
-    this.#transport.fitDatagramsToNodes();
-    this.#splitCheck.advance(this.#now);
+    if (this.#nodes.hasRemoteNode !== this.#transport.fitsNetwork)
+      this.#transport.fitDatagramsToNodes();
+    const checkAt = this.#splitCheck.needsTurn ? this.#advanceCheck() : noDeadline;
     this.#sendQueued();
     const watchesAt = this.watches.step(this.#now);
     const datagrams = this.#transport.drainDatagrams(this.#now);
     const transportAt = this.#transport.routes.nextDeadline();
-    const wakeAt = Math.min(this.#requests.nextTimeoutAt, this.#resumeAt, watchesAt, transportAt);
+    const { nextTimeoutAt } = this.#requests;
+    const wakeAt = Math.min(nextTimeoutAt, this.#resumeAt, checkAt, watchesAt, transportAt);
     return { datagrams, wakeAt: millis(wakeAt) };
+  }
+
+  /** Advances the search for other stores, and returns the time at which it needs the next turn. */
+  #advanceCheck(): Millis {
+    this.#splitCheck.advance(this.#now);
+    this.#storeChanges.releaseHeld(this.#now);
+    return this.#splitCheck.nextDeadline(this.#now);
   }
 
   /**
@@ -697,14 +742,13 @@ export class ClientCore {
     const { id, response, status } = message;
     if (id === membersRequestId) this.#onShortStatus(node, response);
     else if (id === splitCheckRequestId && response.kind === "status")
-      this.#splitCheck.onStatus(node, response.text, this.#now);
+      this.#splitCheck.onStatus(node, response, this.#now);
     else this.#completeQuery(id, response);
     if (status === null) return this.#onUnreadableStatus(node);
     for (const pending of this.#waitingForLevel)
       if (pending.state === "waiting") this.#requests.enqueue(pending);
     this.#waitingForLevel.clear();
-    if (status !== undefined && status.addresses.length > 0)
-      this.#splitCheck.onMemberList(status.identity?.id, this.#now);
+    if (status !== undefined) this.#splitCheck.onMemberList(node, status, this.#now);
     if (status !== undefined) this.#storeChanges.onStatus(node, store, status, this.#now);
     this.watches.onMessage(node, message, this.#now);
   }
@@ -1124,7 +1168,7 @@ export class ClientCore {
       requestId,
       nodes,
       ...(blockedMs > 0 && { blockedMs }),
-      ...(this.#splitCheck.stores.length > 0 && { split: this.#splitCheck.stores }),
+      ...(this.#splitCheck.split !== null && { split: this.#splitCheck.split }),
     } as const;
     this.#requests.complete(pending, denial === undefined ? result : { ...result, denial });
   }
@@ -1165,8 +1209,8 @@ export class ClientCore {
    */
   explainTimeout(submittedAt: Millis, now: Millis): Rejection {
     this.#advanceTo(now);
-    const { stores } = this.#splitCheck;
-    if (stores.length > 0) return { kind: "split", stores };
+    const { split } = this.#splitCheck;
+    if (split !== null) return { kind: "split", split };
     const { target, isConfirmed } = this.#leaderFinder;
     return timeoutReason({
       nodes: this.#nodes.all,
@@ -1183,8 +1227,8 @@ export class ClientCore {
 
   #timeoutReason(pending: PendingRequest): Rejection {
     const { spec, submittedAt, wasBusy, requestId, lastAttempt } = pending;
-    const { stores } = this.#splitCheck;
-    if (stores.length > 0 && spec.kind !== "node-query") return { kind: "split", stores };
+    const { split } = this.#splitCheck;
+    if (split !== null && spec.kind !== "node-query") return { kind: "split", split };
     const { target, isConfirmed } = this.#leaderFinder;
     const stageOf = (): RequestStage => {
       if (spec.kind === "command" && requestId === null) {

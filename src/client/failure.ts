@@ -38,7 +38,6 @@ import {
   type RequestResult,
   type RequestStage,
 } from "./request.ts";
-import { explainSplit, splitAdvice } from "./split.ts";
 
 type ErrorRow = {
   /** The code that the library reports in `BoatError.code`. */
@@ -67,7 +66,6 @@ export const errorTable = {
     library: "no-leader",
     commandLine: "cluster-split",
     exitCode: notApplied,
-    advice: splitAdvice,
   },
   "no-answer": { library: "no-answer", commandLine: "no-answer", exitCode: notApplied },
   busy: {
@@ -223,7 +221,10 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         : timeout("no-quorum", report);
     }
     case "split":
-      return timeout(reason.kind, explainSplit(reason.stores));
+      return {
+        ...timeout(reason.kind, reason.split.explanation),
+        advice: reason.split.advice,
+      };
     case "busy":
       if (nodes.some(({ isRestoring }) => isRestoring))
         return {
@@ -336,7 +337,7 @@ function classifyUnknown({
   split,
 }: Extract<RequestResult, { kind: "unknown" }>): RequestFailure {
   if (split !== undefined && reason === "deadline")
-    return { ...timeout("outcome-unknown", explainSplit(split)), applied: "unknown" };
+    return { ...timeout("outcome-unknown", split.explanation), applied: "unknown" };
   if (denial !== undefined) {
     const text = `${explainDenial(denial)}; an earlier attempt may have been applied`;
     return { ...refusal("outcome-expired", text), applied: "unknown" };

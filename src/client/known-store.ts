@@ -24,13 +24,19 @@ export type KnownStore = {
   isReplaced: boolean;
   /** True if the store had already been restored or recovered when the client first saw it. */
   readonly isRestored: boolean;
+  /** True if the client has used this store before, or has found that it is the real one. */
+  readonly isTrusted?: true;
 };
 
-const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
-  id,
-  isReplaced: false,
-  isRestored: id !== noStore && unnamedUntil === noRevision,
-});
+/** The number of store IDs that each of the tracker's records keeps. */
+const recordedStoresMax = 16;
+
+function record(ids: Set<StoreId>, id: StoreId): void {
+  if (id === noStore) return;
+  ids.delete(id);
+  ids.add(id);
+  if (ids.size > recordedStoresMax) ids.delete(ids.values().next().value!);
+}
 
 /**
  * A pin ties a set of requests and watches to a single store, so that they do not carry over to a
@@ -63,6 +69,12 @@ export class StoreTracker {
    * earlier stores.
    */
   #revisionMin = 0;
+  /** The highest fencing token that the client has received from any store. */
+  #highestToken = 0;
+  /** The stores in which the client may take locks without a revision jump. */
+  readonly #trusted = new Set<StoreId>();
+  /** The stores from which another store has been restored or recovered. */
+  readonly #superseded = new Set<StoreId>();
   #doubtSince: Millis | null = null;
 
   readonly #nodeCount: () => number;
@@ -111,7 +123,7 @@ export class StoreTracker {
    */
   isCurrent({ tag, isInDoubt }: NodeStore): boolean {
     if (tag === null || isInDoubt) return false;
-    this.current ??= knownStoreOf(tag);
+    this.current ??= this.#knownStoreOf(tag);
     if (this.current.id === noStore && this.#revision <= tag.unnamedUntil) this.current.id = tag.id;
     return this.current.id === tag.id;
   }
@@ -121,9 +133,41 @@ export class StoreTracker {
     if (revision > this.#revision) this.#revision = revision;
   }
 
+  #knownStoreOf({ id, unnamedUntil }: StoreTag): KnownStore {
+    const isRestored = id !== noStore && unnamedUntil === noRevision;
+    return { id, isReplaced: false, isRestored, ...(this.#isTrusted(id) && { isTrusted: true }) };
+  }
+
+  onToken(token: number): void {
+    if (token > this.#highestToken) this.#highestToken = token;
+  }
+
+  /** Records that a node has a store that was restored or recovered from `parent`. */
+  onSuccessorOf(parent: StoreId): void {
+    record(this.#superseded, parent);
+  }
+
+  /** Records that a store is the real one, so that the client may go back to taking locks there. */
+  trust(id: StoreId): void {
+    record(this.#trusted, id);
+  }
+
+  #isTrusted(id: StoreId): boolean {
+    return this.#trusted.has(id) && !this.#superseded.has(id);
+  }
+
   /** True if the current store could issue a lower fencing token than an earlier store did. */
   get isBehindEarlierStores(): boolean {
-    return this.#revision < this.#revisionMin;
+    if (this.#revision >= this.#revisionMin) return false;
+    return !this.#isTrusted(this.current?.id ?? noStore) || this.#revision < this.#highestToken;
+  }
+
+  /** Forgets the current store, which the application has not seen yet. */
+  forget(): void {
+    this.current = null;
+    this.#revision = 0;
+    this.#endDoubt();
+    this.#byNode.clear();
   }
 
   /**
@@ -143,7 +187,10 @@ export class StoreTracker {
    * store belongs to another cluster.
    */
   replace(by: NodeStore | null): void {
-    if (this.current !== null) this.current.isReplaced = true;
+    if (this.current !== null) {
+      this.current.isReplaced = true;
+      if (!this.isBehindEarlierStores) this.trust(this.current.id);
+    }
     // The new store's revision must get past every revision of the old store. Other clients may
     // have seen higher revisions than this one has, so require a large jump, like the one that a
     // restore makes.
@@ -153,7 +200,7 @@ export class StoreTracker {
     const needsJump = this.#revision > 1 && this.current?.id !== noStore;
     const jumped = needsJump ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);
-    this.current = by?.tag == null ? null : knownStoreOf(by.tag);
+    this.current = by?.tag == null ? null : this.#knownStoreOf(by.tag);
     this.#revision = 0;
     this.#endDoubt();
     for (const [id, node] of this.#byNode) if (node !== by) this.#byNode.delete(id);
@@ -192,13 +239,15 @@ const comparesNumbers = (compare: Compare): boolean =>
     : operandsOf(compare).some(comparesNumbers);
 
 export const unrelatedStoreAdvice =
-  "if the cluster was lost, restore it with `rusty-boat cluster restore TARGET --overwrite`; if the new store is intended (for example after `cluster up --fresh`), restart this application";
+  "run `rusty-boat cluster doctor` with the addresses of all nodes, because one of them may have started with an empty folder; if all nodes have lost their data, run `rusty-boat cluster restore TARGET`; if the new store is intended (for example after `cluster up --fresh`), restart this application";
 
 /**
  * Returns the warning shown to an application whose store was replaced. `by` is the new store, or
  * null if no node has identified it yet.
  */
 export function explainNewStore(by: KnownStore | null): string {
+  if (by?.isTrusted === true)
+    return "this application has moved to the cluster's earlier store; what it has written in the meantime went to a second store, and is missing here";
   if (by?.isRestored === true)
     return "the nodes now have a different store, after a restore or a recovery; this application will continue with it, and recent writes may be missing";
   return `the nodes now have a different store, probably after a new installation. Until it is restored, locks and elections are rejected, reads will not find the earlier keys, and the restore will delete anything written in the meantime; ${unrelatedStoreAdvice}`;

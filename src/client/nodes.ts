@@ -89,6 +89,8 @@ export type Node = {
    * so the client still tries the address.
    */
   isFormer: boolean;
+  /** Whether the application gave this address, rather than a node. */
+  isGiven: boolean;
 };
 
 const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
@@ -116,6 +118,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   hasOtherSecret: false,
   lacksNamedKeys: false,
   isFormer: false,
+  isGiven: false,
 };
 
 export class Nodes {
@@ -133,7 +136,8 @@ export class Nodes {
 
   constructor(configured: readonly NodeAddress[]) {
     assert(configured.length > 0, "at least one node is configured");
-    for (const { id, address } of configured) this.getOrAdd(address).id = id;
+    for (const { id, address } of configured)
+      Object.assign(this.getOrAdd(address), { id, isGiven: true });
   }
 
   /**
@@ -380,6 +384,13 @@ export class LeaderFinder {
     this.#random = random;
     this.target = nodes.all[random.below(nodes.all.length)] ?? nodes.all[0]!;
     this.#roundRobinNode = this.target;
+  }
+
+  /** Makes a node of the cluster that the client has just moved to the target. */
+  moveTo(node: Node): void {
+    this.resumeAt = distantPast;
+    this.#roundRobinNode = node;
+    this.#setTarget(node);
   }
 
   /** Records that the target has responded as a leader with a quorum. */

@@ -27,9 +27,11 @@ import type { Operation, Reply } from "../store/operations/command.ts";
 import type { Denial } from "../store/operations/denial.ts";
 import type { InvalidOperationReason } from "../store/operations/validation.ts";
 import type { StorePin } from "./known-store.ts";
-import type { SplitStore } from "./split.ts";
 
 export type RequestHandle = number;
+
+/** Describes two stores that a client cannot keep apart (see split-check.ts). */
+export type SplitReport = { readonly explanation: string; readonly advice: string };
 
 /**
  * Identifies a write for as long as its session exists. A write that is sent twice with the same ID
@@ -134,8 +136,8 @@ export type Rejection =
   | { readonly kind: "unreachable" }
   /** None of the responding nodes is the leader, or a majority of the nodes is not responding. */
   | { readonly kind: "no-leader" }
-  /** The nodes have split into several stores that each have a quorum (see split-check.ts). */
-  | { readonly kind: "split"; readonly stores: readonly SplitStore[] }
+  /** The nodes have split into stores that the client cannot keep apart (see split-check.ts). */
+  | { readonly kind: "split"; readonly split: SplitReport }
   /** The nodes are overloaded. */
   | { readonly kind: "busy" }
   /**
@@ -213,7 +215,7 @@ export type RequestResult =
        */
       readonly blockedMs?: number;
       /** Set if the nodes have split into several stores (see split-check.ts). */
-      readonly split?: readonly SplitStore[];
+      readonly split?: SplitReport;
       readonly requestId: RequestId | null;
       readonly nodes: readonly NodeReport[];
     }

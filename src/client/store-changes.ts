@@ -16,7 +16,7 @@ import {
   type PendingRequests,
 } from "./pending-requests.ts";
 import type { Rejection } from "./request.ts";
-import type { SplitCheck } from "./split-check.ts";
+import type { CheckResult, SplitCheck } from "./split-check.ts";
 import type { StoreStatus } from "./status/node-status.ts";
 import { clientTiming } from "./timing.ts";
 import type { ClientTransport, ServerMessage } from "./transport.ts";
@@ -24,7 +24,7 @@ import type { Watches } from "./watches/watches.ts";
 
 type StoreChangesOptions = {
   readonly stores: StoreTracker;
-  readonly splitCheck: Pick<SplitCheck, "delaysSwitch">;
+  readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing">;
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly watches: Watches;
@@ -43,6 +43,7 @@ type CoreActions = {
   wakeAt(time: Millis): void;
   hasSession(): boolean;
   endSessions(): void;
+  moveTo(node: Node): void;
   restart(pending: PendingRequest): void;
   reject(pending: PendingRequest, reason: Rejection): void;
   /**
@@ -64,6 +65,10 @@ export class StoreChanges {
   readonly #stores: StoreTracker;
   /** Watch messages that are held back until their node has reported which store it has. */
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
+  /** The nodes whose watch messages are held back until a new client has chosen its cluster. */
+  readonly #awaitingChoice = new Map<Node, NodeStore>();
+  /** True once the application has seen a reply or a watch message. */
+  #hasUsedStore = false;
   /**
    * The time when the client started receiving responses only from other clusters. Null if the
    * latest response came from our own cluster.
@@ -95,7 +100,10 @@ export class StoreChanges {
     now: Millis,
   ): void {
     const { nodes, transport, watches, mayFollow } = this.#options;
-    if (this.#otherClusterSince === null) this.#askAllNodes();
+    if (this.#otherClusterSince === null && now >= addMs(this.#askedAt, clientTiming.membersMs)) {
+      this.#askedAt = now;
+      this.#askAllNodes();
+    }
     this.#otherClusterSince ??= now;
     const isSuccessor = parent !== noStore && parent === this.#stores.current?.id;
     const waitMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
@@ -111,14 +119,51 @@ export class StoreChanges {
     this.#askAllNodes();
   }
 
-  onStatus(node: Node, store: NodeStore, status: StoreStatus, now: Millis): void {
+  /** Acts on the result of a search for other stores (split-check.ts). */
+  onChecked({ real, move }: CheckResult): void {
+    if (real !== null) this.#stores.trust(real);
+    if (move === null) return;
     const { nodes, transport, core } = this.#options;
+    for (const node of nodes.all) {
+      const hasResponded = node.lastResponseAt !== distantPast;
+      if (move.nodes.includes(node)) node.otherCluster = null;
+      else if (hasResponded) node.otherCluster ??= transport.cluster;
+    }
+    transport.changeCluster(move.cluster);
+    this.#otherClusterSince = null;
+    this.#awaitingChoice.clear();
+    if (this.#hasUsedStore) this.#replace(null);
+    else {
+      this.#stores.forget();
+      core.endSessions();
+    }
+    core.moveTo(move.nodes[0]!);
+    for (const node of move.nodes) transport.requestMembers(node);
+  }
+
+  /** Delivers the watch messages that have waited for a new client to choose its cluster. */
+  releaseHeld(now: Millis): void {
+    if (this.#awaitingChoice.size === 0 || this.#options.splitCheck.isChoosing(now)) return;
+    for (const [node, store] of this.#awaitingChoice) this.#release(node, store, now);
+    this.#awaitingChoice.clear();
+  }
+
+  #release(node: Node, store: NodeStore, now: Millis): void {
     const held = this.#held.get(store) ?? [];
     this.#held.delete(store);
-    if (!this.#stores.isCurrent(store)) return this.#probe(now);
+    for (const message of held) this.onWatchMessage(node, store, message, now);
+  }
+
+  onStatus(node: Node, store: NodeStore, status: StoreStatus, now: Millis): void {
+    const { nodes, transport, core } = this.#options;
+    this.#stores.onSuccessorOf(status.identity?.parent ?? noStore);
+    if (!this.#stores.isCurrent(store)) {
+      this.#held.delete(store);
+      return this.#probe(now);
+    }
     this.#stores.onRevision(status.revision ?? 0);
     this.#reportedAt = now;
-    for (const message of held) this.onWatchMessage(node, store, message, now);
+    this.#release(node, store, now);
     // The client may have just learned about more nodes from this status. If it still needs a
     // response from a second node to identify the store, query all the other nodes now.
     if (core.hasSession() && this.#stores.needsSecondNode)
@@ -171,21 +216,29 @@ export class StoreChanges {
    * the revisions in watch messages must not be passed to `onRevision`.
    */
   onWatchMessage(node: Node, store: NodeStore, message: ServerMessage, now: Millis): void {
-    const { watches, transport } = this.#options;
-    if (this.#stores.isCurrent(store)) return watches.onMessage(node, message, now);
+    const { watches, transport, splitCheck } = this.#options;
+    const isCurrent = this.#stores.isCurrent(store);
+    if (isCurrent && !splitCheck.isChoosing(now)) {
+      this.#hasUsedStore = true;
+      if (this.#awaitingChoice.delete(node)) this.#release(node, store, now);
+      return watches.onMessage(node, message, now);
+    }
     this.#held.set(store, [...(this.#held.get(store) ?? []), message].slice(0, heldMessagesMax));
-    transport.requestMembers(node);
+    if (isCurrent) this.#awaitingChoice.set(node, store);
+    else transport.requestMembers(node);
   }
 
   onReply(attempt: Attempt, store: NodeStore, reply: Reply, now: Millis): ReplyVerdict {
     if (!this.#stores.isCurrent(store)) return this.#onOtherStore(attempt, store, reply, now);
-    this.#noteRevision(reply);
+    this.#noteRevision(attempt, reply);
     return "counts";
   }
 
-  #noteRevision(reply: Reply): void {
-    if ("revision" in reply && reply.kind !== "revision-unavailable")
-      this.#stores.onRevision(reply.revision);
+  #noteRevision({ pending }: Attempt, reply: Reply): void {
+    if (pending.spec.kind === "read" || pending.spec.kind === "command") this.#hasUsedStore = true;
+    if (!("revision" in reply) || reply.kind === "revision-unavailable") return;
+    this.#stores.onRevision(reply.revision);
+    if (pending.takesToken) this.#stores.onToken(reply.revision);
   }
 
   #onOtherStore(attempt: Attempt, store: NodeStore, reply: Reply, now: Millis): ReplyVerdict {
@@ -209,7 +262,7 @@ export class StoreChanges {
       if (!knowsSession && this.#options.splitCheck.delaysSwitch(pending, now))
         return "ask-another-node";
       this.#replace(store);
-      this.#noteRevision(reply);
+      this.#noteRevision(attempt, reply);
       return spec.kind !== "command" || isOwnReply ? "counts" : "ignored";
     }
     if (isLate && isOwnReply) return "counts";

@@ -93,7 +93,12 @@ export type ServerMessage =
    * Any message from a node of another cluster. If the message says that the sender's store was
    * restored or recovered from another store, `parent` is the ID of that other store.
    */
-  | { readonly kind: "other-cluster"; readonly cluster: number; readonly parent: StoreId }
+  | {
+      readonly kind: "other-cluster";
+      readonly cluster: number;
+      readonly parent: StoreId;
+      readonly original: ServerMessage;
+    }
   | {
       readonly kind: "node-response";
       readonly id: number;
@@ -123,6 +128,8 @@ export class ClientTransport {
   readonly #nodes: Nodes;
   #bodyBytes: number;
   readonly #remoteBodyBytes: number;
+  /** False while the datagrams may have a size that only loopback can carry. */
+  fitsNetwork: boolean;
   readonly routes: Routes<Node, number>;
   #datagrams: DatagramToSend[] = [];
   /** The nodes that already have a member list request queued in `#datagrams`. */
@@ -142,9 +149,8 @@ export class ClientTransport {
     this.#nodes = nodes;
     this.#cluster = options.cluster;
     this.#bodyBytes = bodyBytesMax(options.datagramBytesMax);
-    this.#remoteBodyBytes = nodes.hasRemoteNode
-      ? this.#bodyBytes
-      : bodyBytesMax(remoteDatagramBytes(options.datagramBytesMax));
+    this.#remoteBodyBytes = bodyBytesMax(remoteDatagramBytes(options.datagramBytesMax));
+    this.fitsNetwork = nodes.hasRemoteNode;
     this.routes = new Routes({
       group: "client",
       bodyBytesMax: this.#bodyBytes,
@@ -160,6 +166,11 @@ export class ClientTransport {
     });
   }
 
+  /** The ID of the cluster that requests are addressed to, or 0 if it is not known yet. */
+  get cluster(): number {
+    return this.#cluster;
+  }
+
   /** Sets the cluster ID to use in all subsequent requests. */
   changeCluster(cluster: number): void {
     this.#cluster = cluster;
@@ -167,7 +178,8 @@ export class ClientTransport {
 
   /** Switches to datagrams that fit a network, once the client knows a node beyond loopback. */
   fitDatagramsToNodes(): void {
-    if (!this.#nodes.hasRemoteNode || this.#bodyBytes === this.#remoteBodyBytes) return;
+    if (this.fitsNetwork || !this.#nodes.hasRemoteNode) return;
+    this.fitsNetwork = true;
     this.#bodyBytes = this.#remoteBodyBytes;
     this.routes.setBodyBytesMax(this.#bodyBytes);
   }
@@ -279,7 +291,7 @@ export class ClientTransport {
     if (cluster !== this.#cluster) {
       node.otherCluster = cluster;
       const parent = statusIn(message)?.identity?.parent ?? noStore;
-      return { node, message: { kind: "other-cluster", cluster, parent } };
+      return { node, message: { kind: "other-cluster", cluster, parent, original: message } };
     }
     this.#nodes.onDatagram(node, id, now);
     this.#prefersIpv6 ??= from.host.includes(":");
@@ -327,10 +339,11 @@ export class ClientTransport {
     if (now - since >= clientTiming.membersMs) this.refreshMembers(node, now);
   }
 
-  #decodeMessage(node: Node, datagram: TransferMessage, now: Millis): ServerMessage {
+  #decodeMessage(node: Node, datagram: ReceivedDatagram, now: Millis): ServerMessage {
     if (datagram.kind === "response-batch") return decodeResponses(datagram.body);
     const received = this.routes.receive(node, datagram, now);
-    if (received.kind === "message") return decodeServerMessage(received.message, this.#cluster);
+    if (received.kind === "message")
+      return decodeServerMessage(received.message, datagram.sender.cluster);
     return received.kind === "incomplete" ? { kind: "chunk" } : dropped;
   }
 
@@ -346,7 +359,7 @@ export class ClientTransport {
       hasNames ||= numericHosts[0] !== host;
       for (const numeric of numericHosts)
         if (this.#nodes.all.length < clientLimits.nodesMax)
-          this.#nodes.getOrAdd({ host: numeric, port });
+          this.#nodes.getOrAdd({ host: numeric, port }).isGiven = true;
     }
     // Schedule another lookup only if there are host names, because numeric addresses never change.
     this.#namesDueAt = hasNames ? addMs(now, clientTiming.namesMs) : noDeadline;

@@ -198,6 +198,11 @@ export class Client {
     this.#core.watches.onUnserved = () => listener(ownReports(this.report(), this.#keyInfo));
   }
 
+  /** Sets the listener for the warning that the client's addresses lead to more than one store. */
+  onOtherStore(listener: (text: string) => void): void {
+    this.#core.onOtherStore(listener);
+  }
+
   /** Submits a request. `onResult` is called exactly once, no later than the request's deadline. */
   submit(request: Request, onResult: OnResult): void {
     const { now } = this;

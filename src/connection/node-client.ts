@@ -18,6 +18,7 @@ import {
   type ClusterStatus,
   clusterStatus,
   hasOtherStore,
+  judgeReports,
   type NodeStatusReport,
   type NodeTarget,
   type StatusResult,
@@ -224,7 +225,8 @@ export async function queryCluster(
     reports = [...reports, ...added];
   }
   if (reports.some(({ id }) => id === null)) reports = await withIdsByName(reports);
-  return clusterStatus(deduplicateReports(withMemberIds(reports)));
+  const judged = judgeReports(reports, nodes);
+  return { ...judged, ...clusterStatus(deduplicateReports(withMemberIds(judged.nodes))) };
 }
 
 /** Gives IDs to the host names that stand for a member that has not responded either. */

@@ -167,6 +167,7 @@ export class Boat {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
+    client.onOtherStore((text) => warn("other-store", text));
     client.onWatchUnserved((nodes) => warn("watch-unserved", explainUnservedWatch(nodes)));
     const deadline = addMs(client.now, timeoutMs);
     // Request each node's status now, because the reply lists all cluster members. If the

@@ -33,5 +33,8 @@ export const momentsLevel: FeatureLevel = featureLevel(4);
  */
 export const noiseLevel: FeatureLevel = featureLevel(6);
 
+/** The first level at which a store records how it began, and where its members have run. */
+export const lineageLevel: FeatureLevel = featureLevel(7);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(7);

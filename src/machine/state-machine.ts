@@ -8,7 +8,7 @@
  */
 
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
-import type { Entry } from "../raft/types.ts";
+import type { Configuration, Entry } from "../raft/types.ts";
 import type { MachineAccess } from "./access.ts";
 import type { SessionId } from "./sessions.ts";
 
@@ -38,6 +38,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
 
   /** Sets the feature level. Called at startup and after each "level" entry (feature-level.ts). */
   setLevel?(level: FeatureLevel): void;
+  /** Called for each committed entry that changes the cluster's members. */
+  onConfiguration?(configuration: Configuration): void;
   /** Returns whether the query requires a higher feature level than the current one. */
   isQueryTooNew?(query: Query): boolean;
   /**

@@ -3,12 +3,18 @@
  * *bootstraps* when it starts on an empty folder without `--join`, and so creates a new cluster.
  *
  * - `--no-bootstrap` rules that out.
- * - A node that would bootstrap alone first listens for members that know it (member-search.ts).
- * - If the members turn up later, their leader rejects the node (replica/rejection-monitor.ts).
+ * - A node that bootstraps alone searches for members that know it (client/member-search.ts), once
+ *   before it creates its journal, and again whenever another node contacts it.
  */
+
+import type { Address } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import { formatNodes } from "../client/status/diagnosis.ts";
+import { searchTiming } from "../client/member-search.ts";
+import { findBootstrappingMembers, formatBootstrapNote } from "../client/status/diagnosis.ts";
+import { formatNodes } from "../client/status/format-nodes.ts";
+import { parseNodeStatus } from "../client/status/node-status.ts";
+import { queryStatus } from "../connection/node-client.ts";
 import { listFolder } from "../platform/disk.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -23,7 +29,7 @@ import {
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import type { NodeConfig } from "./config.ts";
 import type { Logger } from "./logger.ts";
-import { listenForMembers } from "./member-search.ts";
+import { listenForMembers } from "./search-driver.ts";
 
 type BootstrapOptions = Parameters<typeof listenForMembers>[1] & {
   readonly disk: Disk;
@@ -86,6 +92,37 @@ function recordMark(disk: Disk, mark: RejectionMark, log: Logger): void {
   if (error !== null)
     log.warn(`n${mark.node} cannot record that it was rejected, so do not restart it: ${error}`);
 }
+
+/**
+ * Returns a function to call after each turn of the replica. That function warns once if the node is
+ * a member of a larger cluster, but would create a cluster of its own after losing its disk.
+ */
+export function warnOfBootstrap(config: NodeConfig, replica: Replica, log: Logger): () => void {
+  let isDue = bootstrapsAlone(config);
+  return () => {
+    if (!isDue) return;
+    const { voters, learners } = replica.state.membership.current;
+    if (voters.length + learners.length < 2) return;
+    isDue = false;
+    log.warn(formatBootstrapNote(config.id));
+  };
+}
+
+/** Repeats that warning in the log of a node that has just joined, where the operator is looking. */
+export async function warnOfBootstrappingMembers(
+  nodes: readonly Address[],
+  { keys, log }: { readonly keys: RoleKeys; readonly log: Logger },
+): Promise<void> {
+  const results = await queryStatus({ nodes, keys, timeoutMs: searchTiming.responseMs });
+  const statuses = results.flatMap((result) =>
+    result.kind === "answered" ? (parseNodeStatus(result.text) ?? []) : [],
+  );
+  for (const id of new Set(findBootstrappingMembers(statuses))) log.warn(formatBootstrapNote(id));
+}
+
+/** Returns true if the node's flags would create a single-node cluster on an empty folder. */
+export const bootstrapsAlone = ({ bootstrap, join, peers, isSupervised }: NodeConfig): boolean =>
+  bootstrap && join === null && peers.size === 1 && isSupervised !== true;
 
 /** Returns the warning for a running node that members without a leader have contacted. */
 export const formatMembersWarning = (node: NodeId, members: readonly NodeId[]): string =>

@@ -47,6 +47,8 @@ export type NodeConfig = {
   readonly join: JoinOptions | null;
   /** Whether the node may create a new cluster if it has no journal and `join` is null. */
   readonly bootstrap: boolean;
+  /** Set under `cluster up`, which chooses the flags of its nodes and starts them together. */
+  readonly isSupervised?: boolean;
   readonly dataFolder: string;
   /**
    * The cluster ID, from 1 to 2^48 - 1, or 0 to use the ID in the node's journal. If the value is 0

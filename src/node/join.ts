@@ -20,6 +20,7 @@ import type { MemberInfo } from "../raft/types.ts";
 import { releaseTooOldError } from "../replica/errors.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { JournalIdentity } from "../storage/record.ts";
+import { warnOfBootstrappingMembers } from "./bootstrap-guard.ts";
 import type { JoinOptions, NodeConfig } from "./config.ts";
 import type { Logger } from "./logger.ts";
 
@@ -72,6 +73,8 @@ export async function updateMembership(options: MembershipOptions): Promise<void
     options.onMember();
   }
   if (join.as === "voter") await requestPromotion(options, join);
+  if (start.isLogEmpty && !options.signal.aborted)
+    await warnOfBootstrappingMembers(targetAddresses(options), options);
 }
 
 async function requestPromotion(

@@ -10,7 +10,8 @@ import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { FeatureLevel, NodeId } from "../base/ids.ts";
-import { formatNodes } from "../client/status/diagnosis.ts";
+import { statusIfAlone } from "../client/member-search.ts";
+import { formatNodes } from "../client/status/format-nodes.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred, sleep } from "../platform/deferred.ts";
@@ -46,7 +47,13 @@ import { readRejectionMark } from "../storage/rejection-mark.ts";
 import { storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
-import { checkBootstrap, formatMembersWarning, guardRejection } from "./bootstrap-guard.ts";
+import {
+  bootstrapsAlone,
+  checkBootstrap,
+  formatMembersWarning,
+  guardRejection,
+  warnOfBootstrap,
+} from "./bootstrap-guard.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig, snapshotModeOf } from "./config.ts";
 import type { NodeClaim } from "./data-folder.ts";
@@ -56,10 +63,10 @@ import { discoverClusterId, type StartState, updateMembership } from "./join.ts"
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
 import type { Logger } from "./logger.ts";
-import { MemberWatch } from "./member-search.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
+import { createMemberSearch, observeHellos } from "./search-driver.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 import { logMemory, outgrownWarning } from "./surroundings.ts";
 
@@ -254,16 +261,25 @@ async function serve(
   const failed = deferred<never>();
   const checkRejection = guardRejection(replica, { disk, incarnation: identity.incarnation, log });
   checkRejection();
-  const memberWatch = new MemberWatch({
+  const checkBootstrapFlag = warnOfBootstrap(config, replica, log);
+  let hasWarnedOfMembers = false;
+  const search = createMemberSearch({
     config,
     keys,
     cluster: identity.cluster,
-    isFounderAlone: () => replica.isFounderAlone,
-    onRejected: (by) => driver.push({ kind: "rejected", by }),
-    onLeaderless: (members) => log.warn(formatMembersWarning(config.id, members)),
+    status: () => statusIfAlone(replica),
+    onResult({ ids, leader }) {
+      if (leader !== null) driver.push({ kind: "rejected", by: leader });
+      else if (ids.length > 0 && !hasWarnedOfMembers)
+        log.warn(formatMembersWarning(config.id, ids));
+      hasWarnedOfMembers ||= ids.length > 0;
+    },
     onError: (error) => log.warn(`n${config.id} cannot ask the nodes that contact it: ${error}`),
   });
-  defer(() => memberWatch.stop());
+  defer(() => search.stop());
+  const onPeer = (from: Address): void => {
+    if (replica.isFounderAlone) search.onPeer(from);
+  };
   const locationRecorder: LocationRecorder = new LocationRecorder({
     // The location recorder gets its own `Disk` instance, because its syncs must not block the
     // event loop or be mistaken for journal syncs.
@@ -286,7 +302,7 @@ async function serve(
   let stopWatching: (() => void) | null = null;
   defer(() => stopWatching?.());
   const { socket, driver, close }: ServedReplica<UdpSocket> = await serveReplica({
-    machine: memberWatch.observe(machine),
+    machine: replica.isFounderAlone ? observeHellos(machine, onPeer) : machine,
     listen: config.listen,
     log,
     socket: {
@@ -297,7 +313,7 @@ async function serve(
       isMtuFixed: config.isMtuFixed,
       clientBytesMax: monitor.budgets.pendingBytes,
       onDatagram: ({ sender, from }) => {
-        if (sender.role === "peer") memberWatch.onPeer(from);
+        if (sender.role === "peer") onPeer(from);
       },
       onConnectionRefused: (address) => {
         if (address !== undefined) driver.push({ kind: "port-refused", address });
@@ -317,6 +333,7 @@ async function serve(
       },
       afterTurn() {
         checkRejection();
+        checkBootstrapFlag();
         locationRecorder.onTurn();
         if (replica.isAsleep === (stopWatching !== null)) return;
         stopWatching?.();
@@ -621,7 +638,7 @@ const replicaSettings = (
   legacyHandshake: config.legacyHandshake,
   startFlags: {
     initialMembers: config.peers.size > 1 ? initialConfiguration(config).voters : [],
-    bootstrapsAlone: config.bootstrap && config.join === null && config.peers.size === 1,
+    bootstrapsAlone: bootstrapsAlone(config),
   },
   preVote: true,
   idles: true,

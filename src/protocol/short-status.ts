@@ -23,6 +23,8 @@ export type ShortStatus = {
   readonly id: NodeId;
   /** The member addresses that the node knows, by node ID. */
   readonly addresses: ReadonlyMap<NodeId, string>;
+  /** The members from which the node has not received anything for a while, if there are any. */
+  readonly unheard?: readonly number[];
   /** The release that the node is running. Null for a simulated node. */
   readonly release: string | null;
   /** The highest feature level that the node's release supports. */
@@ -47,9 +49,12 @@ export const replayingRole = "replaying";
 export function formatShortStatus(
   status: ShortStatus,
 ): Record<"addresses" | "software" | "level" | "slowdown", readonly Sexp[]> {
-  const { addresses, release, supportedLevel, level, slowdown } = status;
+  const { addresses, release, supportedLevel, level, slowdown, unheard = [] } = status;
   return {
-    addresses: [tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address)))],
+    addresses: [
+      tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address))),
+      ...(unheard.length === 0 ? [] : [tagged("unheard", ...unheard)]),
+    ],
     software: [
       ...(release === null ? [] : [tagged("release", release)]),
       tagged("supported-level", supportedLevel),
@@ -75,8 +80,12 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
   const level = parseLevel(value, "level");
   if (supportedLevel === null || level === null) return null;
   const hasLevels = getField(value, "supported-level") !== null;
+  const unheard = (getField(value, "unheard") ?? []).flatMap((item) =>
+    item.kind === "integer" ? item.value : [],
+  );
   return {
     id: id.value,
+    ...(unheard.length > 0 && { unheard }),
     addresses: parseAddresses(value),
     release: hasLevels ? getTextField(value, "release") : releaseWithoutLevels,
     supportedLevel,

@@ -146,6 +146,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
       reply = this.#machine.apply(entry.body, entry, listener.decodedCommand(entry));
       if (reply === null) return false;
     } else if (entry.kind === "level") this.#setLevel(entry.body);
+    else if (entry.kind === "configuration") this.#machine.onConfiguration?.(entry.body);
     this.#complete(entry, reply, listener);
     return true;
   }
@@ -189,6 +190,7 @@ export const replayOptions = <Machine extends StateMachine>(
       while (machine.pacing?.hasWork === true) machine.pacing.advance();
       return reply !== null;
     }
+    if (entry.kind === "configuration") machine.onConfiguration?.(entry.body);
     if (entry.kind !== "level") return true;
     if (entry.body <= supportedLevel) machine.setLevel?.(entry.body);
     while (machine.pacing?.hasWork === true) machine.pacing.advance();

@@ -5,7 +5,8 @@
  *     (node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))
  */
 
-import { indexAfter, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
+import { type Address, formatAddress, isWildcard } from "../base/address.ts";
+import { formatClusterId, indexAfter, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
@@ -46,6 +47,9 @@ export function describeElectionTimer(state: RaftState, startedAt: Millis): read
 
 export function describeReplica(options: {
   short: ShortStatus;
+  cluster: number;
+  /** The address that this server gives to the other members. */
+  advertised: Address | null;
   state: RaftState;
   applier: Applier;
   journal: Journal;
@@ -74,7 +78,7 @@ export function describeReplica(options: {
   gatewayProblems: readonly string[];
 }): string {
   const { state, applier, journal, snapshots, waiting, service } = options;
-  const { counters, unconfirmed, rejecting, gatewayProblems } = options;
+  const { counters, unconfirmed, rejecting, gatewayProblems, advertised } = options;
   const short = formatShortStatus(options.short);
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
   return formatSexp(
@@ -85,6 +89,10 @@ export function describeReplica(options: {
       ...describeSilentFollowers(state),
       ...short.addresses,
       tagged("secrets", ...options.secrets),
+      tagged("cluster-id", formatClusterId(options.cluster)),
+      ...(advertised === null || isWildcard(advertised.host) || advertised.port === 0
+        ? []
+        : [tagged("advertises", formatAddress(advertised))]),
       ...describeStartFlags(options.startFlags),
       ...short.software,
       ...short.level,

@@ -53,6 +53,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   ): boolean;
   /** Returns the fields to add to the node's status. */
   describe?(machine: Machine): readonly Sexp[];
+  /** Returns further fields, which are left out of the short status that clients poll. */
+  describeInFull?(machine: Machine): readonly Sexp[];
   /**
    * Creates a meter that measures usage of the cluster's shared limits, so that the node can warn
    * when one is nearly reached.

@@ -1,10 +1,10 @@
 /**
  * Tells a server that the cluster knows its ID by a different data folder. The members ignore such
- * a server (peers.ts), but it would still answer clients from its own store. If it was the
- * cluster's first node, it would even accept writes as the only member of a new cluster.
+ * a server (peers.ts), but it would still answer stale reads from its empty store.
  *
- * A server whose incarnation has not been confirmed sends a `check` to any leader that sends it
- * heartbeats. If the leader has a different incarnation on record, it responds with a `rejection`.
+ * An initial member whose incarnation has not been confirmed sends a `check` to any leader that
+ * sends it heartbeats. If the leader has a different incarnation on record, it responds with a
+ * `rejection`. In release 0.5.0, a node that runs alone sends a `check` too.
  *
  * A rejection is permanent, so a stale peer must not be able to cause one:
  *

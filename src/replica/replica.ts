@@ -21,6 +21,7 @@ import { unreachable } from "../base/assert.ts";
 import type { OperatorError } from "../base/error.ts";
 import {
   addMs,
+  distantPast,
   type FeatureLevel,
   indexAfter,
   type LogIndex,
@@ -166,7 +167,7 @@ export type ReplicaInput =
    * earlier terms.
    */
   | { readonly kind: "raise-level" }
-  /** A leader with a quorum knows this server by a different data folder (node/member-search.ts). */
+  /** A leader with a quorum knows this server by a different data folder (client/member-search.ts). */
   | { readonly kind: "rejected"; readonly by: NodeId }
   /**
    * The last step before the process stops. The replica notifies its clients, ignores further
@@ -227,6 +228,9 @@ const reclaimMs = 1;
  * send it together with a heartbeat instead of waking up twice.
  */
 const periodicSlackMs = 250;
+
+/** A member counts as unheard once two of its link probes are overdue. */
+const unheardMs = 2500;
 
 /**
  * Returns true if handling the message requires a fully loaded state machine. While the state
@@ -694,7 +698,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       waiting,
       snapshots: this.snapshots,
       machine: this.#describeMachine(),
+      cluster: this.cluster,
+      advertised: this.#settings.addresses.get(this.#settings.me) ?? null,
       service: [
+        ...(applier.isLoading ? [] : (this.#definition.describeInFull?.(applier.machine) ?? [])),
         ...(this.#service?.describe() ?? []),
         ...this.#facts.flatMap((fact) => fact.describe()),
         ...this.backupServer.describe(this.#now),
@@ -729,6 +736,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return {
       id: this.#settings.me,
       addresses: this.#transport.peers.memberAddresses(),
+      unheard: this.#otherMembers().filter((id) => {
+        const heardAt = this.#transport.peers.addresses.lastHeardAt(id) ?? distantPast;
+        return this.#now - heardAt > unheardMs;
+      }),
       ...softwareOf(this.#settings),
       level: this.applier.level,
       slowdown: this.snapshots.backlog.slowdown,
@@ -870,7 +881,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { from, sender } = datagram;
     if (sender.role === "peer") {
       for (const message of this.#transport.receiveFromPeer(this.#now, datagram)) {
-        if (message.kind === "message" && message.message.kind === "heartbeat")
+        // A server that runs alone leaves the decision to client/member-search.ts.
+        const isHeartbeat = message.kind === "message" && message.message.kind === "heartbeat";
+        if (isHeartbeat && !this.isFounderAlone)
           this.#rejection.onHeartbeat(this.#now, message.message.from);
         if (!this.#strangers.admits(sender, message)) this.counters.add("dropped-from-stranger");
         else if (this.#canHandle(message)) this.#onPeerMessage(message);
@@ -1139,7 +1152,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   /**
    * Returns the time from which this server probes the other members more often, because it has
    * lost its leader. A first node that restarts on an empty disk listens only briefly for members
-   * (node/member-search.ts). If they have a leader, it hears the heartbeats instead.
+   * (client/member-search.ts). If they have a leader, it hears the heartbeats instead.
    */
   #hurryProbesFrom(): Millis {
     const { role, membership, lastLeaderContactAt, settings } = this.state;

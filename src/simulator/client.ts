@@ -12,8 +12,10 @@ import {
 import { datagramBytesDefault } from "../base/network.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { ClientCore } from "../client/client-core.ts";
+import type { KnownStore } from "../client/known-store.ts";
 import type {
   CompletedRequest,
+  NodeResponse,
   ReadConsistency,
   RequestHandle,
   RequestId,
@@ -39,13 +41,14 @@ export type SimClientOptions = {
   readonly network: SimNetwork;
   readonly random: Random;
   readonly address: Address;
-  readonly nodes: readonly { readonly id: NodeId; readonly address: Address }[];
+  readonly nodes: readonly { readonly id: NodeId | null; readonly address: Address }[];
   readonly cluster: number;
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   readonly storeLimits: StoreLimits;
   /** Whether to behave like a client from an older release that does not support streams. */
   readonly isOld?: boolean;
+  readonly mayFollow?: (cluster: number) => boolean;
 };
 
 type SimSocket = {
@@ -117,6 +120,7 @@ export type SimRequestOptions = {
   /** The request ID of an earlier attempt whose outcome is unknown. */
   readonly retryOf?: RequestId | null;
   readonly onBehalfOf?: string | undefined;
+  readonly takesToken?: boolean;
   /**
    * Called with the request's result. If the operation is invalid, this happens before `submit`
    * returns.
@@ -139,7 +143,7 @@ export class SimClient {
   readonly #clock: SimClock;
   readonly #core: ClientCore;
   readonly #socket: SimSocket;
-  readonly #pending = new Map<RequestHandle, SimRequest>();
+  readonly #pending = new Map<RequestHandle, Omit<SimRequest, "operation" | "startedAt">>();
   readonly #consumers = new Map<Watch, SimWatchConsumer & { isReadScheduled: boolean }>();
   #cancelAlarm: () => void = () => {};
   #isClosed = false;
@@ -180,12 +184,12 @@ export class SimClient {
    */
   submit(operation: Operation, options: SimRequestOptions = {}): SimRequest {
     const { consistency = "linearizable", timeoutMs = 10_000, retryOf = null, ageMsMax } = options;
-    const { onResult = () => {}, onBehalfOf } = options;
+    const { onResult = () => {}, onBehalfOf, takesToken } = options;
     const startedAt = this.#clock.now();
     const request = { operation, startedAt, onResult, completedAt: null, result: null };
     const deadline = addMs(startedAt, timeoutMs);
     const handle = this.#core.submit(
-      { operation, consistency, deadline, retryOf, ageMsMax, onBehalfOf },
+      { operation, consistency, deadline, retryOf, ageMsMax, onBehalfOf, takesToken },
       startedAt,
     );
     this.#pending.set(handle, request);
@@ -208,6 +212,37 @@ export class SimClient {
       this.#flushSoon();
     };
     return { close };
+  }
+
+  /** Requests one node's status. `onResponse` gets null if the node does not respond in time. */
+  requestStatus(
+    address: Address,
+    timeoutMs: number,
+    onResponse: (response: Extract<NodeResponse, { kind: "status" }> | null) => void,
+  ): void {
+    const now = this.#clock.now();
+    const request = {
+      address,
+      deadline: addMs(now, timeoutMs),
+      query: { kind: "status" },
+    } as const;
+    const onResult = (result: RequestResult): void =>
+      onResponse(
+        result.kind === "node-response" && result.response.kind === "status"
+          ? result.response
+          : null,
+      );
+    const handle = this.#core.submitToNode(request, now);
+    this.#pending.set(handle, { onResult, completedAt: null, result: null });
+    this.#flush();
+  }
+
+  get store(): KnownStore | null {
+    return this.#core.store;
+  }
+
+  onOtherStore(listener: (text: string) => void): void {
+    this.#core.onOtherStore(listener);
   }
 
   get levelMax(): number {

@@ -11,11 +11,13 @@ import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "
 import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
+import type { MemberSearch } from "../client/member-search.ts";
 import { firstLevel, latestLevel, noiseLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
+import { isPeerHello } from "../protocol/peer-hello.ts";
 import { type DropReason, SecureChannels } from "../protocol/secure-channels.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
@@ -42,6 +44,7 @@ import { chooseStoreId } from "../store/operations/jump.ts";
 import type { Store } from "../store/store.ts";
 import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
+import { createSimSearch } from "./member-search.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 
 /** The address settings that a real node receives from its command-line flags. */
@@ -110,6 +113,9 @@ const shutdownTiming = {
   lastSyncMs: 1000,
   pollMs: 10,
 } as const;
+
+/** The ports from which servers request the status of other nodes. */
+const searchPorts = { first: 50_000, perServer: 256 } as const;
 
 /** A datagram as delivered by the network. The server decrypts it in its next step. */
 type EncryptedDatagram = {
@@ -190,6 +196,9 @@ export class SimServer {
   readonly #network: SimNetwork;
   readonly #random: Random;
   #running: RunningProcess | null = null;
+  /** The search for members, which starts when another node contacts a server that runs alone. */
+  #search: MemberSearch | null = null;
+  #searchSocketCount = 0;
   #startCount = 0;
   #inbox: (ReplicaInput | EncryptedDatagram)[] = [];
   #isStepScheduled = false;
@@ -246,6 +255,11 @@ export class SimServer {
    * server's own address.
    */
   changeAddresses(flags: AddressFlags): void {
+    this.#settings = { ...this.#settings, ...flags };
+  }
+
+  /** Sets the cluster that the server creates or joins the next time it starts on an empty disk. */
+  changeCluster(flags: Pick<SimServerSettings, "cluster" | "configuration">): void {
     this.#settings = { ...this.#settings, ...flags };
   }
 
@@ -309,6 +323,27 @@ export class SimServer {
   #rejectionError(): OperatorError | null {
     const by = this.replica?.isFounderAlone === true ? this.replica.rejectedBy : null;
     return by === null ? null : rejectedError(this.disk, { node: this.id, by });
+  }
+
+  #onPeer(from: Address): void {
+    const { replica } = this;
+    if (replica?.isFounderAlone !== true) return;
+    const { host } = must(this.#settings.addresses.get(this.id), "a server has an address");
+    const { first, perServer } = searchPorts;
+    this.#search ??= createSimSearch({
+      ...this.#settings,
+      clock: this.#clock,
+      network: this.#network,
+      localClock: this.localClock,
+      isOld: this.supportedLevel < noiseLevel,
+      replica,
+      nextAddress: () => ({
+        host,
+        port: first + this.id * perServer + (this.#searchSocketCount++ % perServer),
+      }),
+      onRejected: (by) => this.push({ kind: "rejected", by }),
+    });
+    this.#search.onPeer(from);
   }
 
   #onRejected(by: NodeId): void {
@@ -505,6 +540,8 @@ export class SimServer {
   #closeProcess(): void {
     this.#running?.network.close();
     this.#running = null;
+    this.#search?.stop();
+    this.#search = null;
     this.#diskQueue = null;
     this.#locationRecorder?.stop();
     this.#locationRecorder = null;
@@ -604,7 +641,9 @@ export class SimServer {
     const inputs: ReplicaInput[] = [];
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
+        if (isPeerHello(input.bytes)) this.#onPeer(input.from);
         for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes)) {
+          if (datagram.sender.role === "peer") this.#onPeer(input.from);
           // Releases that only support feature level 1 do not recognize "level-exchange" datagrams.
           const isUnknown =
             datagram.kind === "level-exchange" && this.supportedLevel === firstLevel;

@@ -9,13 +9,16 @@
  * (jump.ts).
  */
 
+import { formatAddress } from "../base/address.ts";
 import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
+import { lineageLevel } from "../machine/feature-level.ts";
 import { removeSessions, type Sessions } from "../machine/sessions.ts";
+import type { Configuration } from "../raft/types.ts";
 import type { Keyspace } from "./keys/keyspace.ts";
 import { resumeQuota } from "./keys/quota.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { removeLease } from "./leases/leases.ts";
-import type { Reply } from "./operations/command.ts";
+import { emptyRevision, type Reply } from "./operations/command.ts";
 import {
   type IdentityOperation,
   type IdentityReply,
@@ -23,9 +26,29 @@ import {
   type StoreIdentity,
   suspendsQuota,
 } from "./operations/identity.ts";
-import type { JumpOperation } from "./operations/jump.ts";
+import { type JumpOperation, unixMsOfJump } from "./operations/jump.ts";
+import { type Lineage, type Origin, withMembers } from "./operations/lineage.ts";
 
-type Store = Keyspace & { readonly sessions: Sessions<Reply>; identity: StoreIdentity };
+type Store = Keyspace & {
+  readonly sessions: Sessions<Reply>;
+  identity: StoreIdentity;
+  lineage: Lineage;
+};
+
+/** `jump` is the revision or lease ID that the sender of the command derived from its clock. */
+function recordOrigin(store: Store, kind: Origin["kind"], jump: number): void {
+  if (store.level < lineageLevel) return;
+  store.lineage = { ...store.lineage, origin: { kind, unixMs: unixMsOfJump(jump) } };
+}
+
+/** Keeps the members' addresses, which the configuration drops when a member is removed. */
+export function recordMembers(store: Store, { memberInfo = [] }: Configuration): void {
+  if (store.level < lineageLevel) return;
+  const members = memberInfo.flatMap(({ id, address }) =>
+    address === null ? [] : { id, address: formatAddress(address) },
+  );
+  store.lineage = withMembers(store.lineage, members);
+}
 
 export function setIdentity(store: Store, identity: StoreIdentity): void {
   store.identity = identity;
@@ -43,6 +66,9 @@ export function applyStoreId(
   const unnamedUntil = isRecovery ? noRevision : keys.revision;
   setIdentity(store, { ...identity, id, parent: identity.id, unnamedUntil });
   leases.idOffset = Math.max(leases.idOffset, leasesAbove - index);
+  // A store that gets its ID in an upgrade began at an unknown time.
+  if (unnamedUntil <= emptyRevision)
+    recordOrigin(store, isRecovery ? "recovered" : "founded", leasesAbove);
   // A recovery drops all sessions. The lost log entries may have contained requests from those
   // sessions. If the sessions were kept, a client could retry such a request and have it take
   // effect twice.
@@ -66,17 +92,19 @@ export function applyRestoreStep(
   if (operation.kind === "restore-end") resumeQuota(store);
   const restoreMark = operation.kind === "restore-begin" ? operation.mark : null;
   const restored = operation.kind === "restore-end" && isSame ? operation.parent : undefined;
-  if (restored !== undefined)
+  if (restored !== undefined) {
     setIdentity(store, {
       id: identity.id,
       parent: restored,
       unnamedUntil: noRevision,
       restoreMark,
     });
-  else if (successor === null) setIdentity(store, { ...identity, restoreMark });
+    recordOrigin(store, "restored", leases.idOffset + context.index);
+  } else if (successor === null) setIdentity(store, { ...identity, restoreMark });
   else {
     const { id, parent, revision } = successor;
     setIdentity(store, { id, parent, unnamedUntil: noRevision, restoreMark });
+    recordOrigin(store, "restored", revision);
     applyJump(store, context, { kind: "jump", revision, compactsAlways: true });
     for (const lease of leases.byId.values()) removeLease(leases, lease);
     // The session that sent this request is kept, because the reply must be cached in that session

@@ -16,7 +16,7 @@ import type {
   SectionReader,
   StateMachine,
 } from "../machine/state-machine.ts";
-import type { Entry } from "../raft/types.ts";
+import type { Configuration, Entry } from "../raft/types.ts";
 import type { CommandSummary, MachineDefinition } from "../replica/machine-definition.ts";
 import { StoreAccess } from "./access/store-access.ts";
 import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
@@ -26,6 +26,7 @@ import { clientUrlsFact } from "./facts/client-urls.ts";
 import { type CapacityFallback, fallbackCapacityFact } from "./facts/fallback-capacity.ts";
 import { StoreUses } from "./facts/limit-uses.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
+import { recordMembers } from "./identity.ts";
 import { addToHash } from "./keys/content-hash.ts";
 import { fillsUpAt } from "./keys/level-room.ts";
 import { storedBytes, surcharge } from "./keys/quota.ts";
@@ -40,6 +41,7 @@ import { identityToSexp, type StoreIdCommand, type StoreIdentity } from "./opera
 import { chooseStoreId } from "./operations/jump.ts";
 import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operations/levels.ts";
 import { isLockEntry } from "./operations/limits.ts";
+import { lineageToSexps } from "./operations/lineage.ts";
 import { encodeStoreTag, storeCodec } from "./operations/messages.ts";
 import { decodePutKey, viewPlainPut } from "./operations/plain-put.ts";
 import { mustDropPayloads } from "./queues/payloads.ts";
@@ -139,6 +141,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     responseTrailer: (machine) => machine.tag,
     fillsUpAt: ({ store }, raise) => fillsUpAt(store, raise, capacity),
     describe: (machine) => machine.describe(),
+    describeInFull: ({ store }) => lineageToSexps(store.lineage),
     createLimitMeter: () => {
       const uses = new StoreUses();
       return {
@@ -318,6 +321,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   setLevel(level: FeatureLevel): void {
     this.#summaryBefore = this.#summary();
     beginLevel(this.store, level, this.#limitsAt(level));
+  }
+
+  onConfiguration(configuration: Configuration): void {
+    recordMembers(this.store, configuration);
   }
 
   /** The encoded store identity that is appended to responses to clients (messages.ts). */

@@ -80,6 +80,9 @@
  * QUEUE TURNS BLOCK (kind 36, level 5): the round-robin order in which groups start their jobs. See
  * queues/turn-blocks.ts.
  *
+ * LINEAGE BLOCK (kind 37, level 7): one if the store has recorded its origin or a member's address.
+ * See `lineageSchema` in operations/lineage.ts.
+ *
  * To add new state to the store, append a section to the list, with a kind that has never been
  * used. Its `serialize` function runs between two log entries and must not copy large amounts of
  * data. Readers reject unknown kinds.
@@ -127,6 +130,7 @@ import {
 import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
 import { identitySchema, noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { withLeaseTag } from "./operations/lease-tags.ts";
+import { lineageSchema, noLineage } from "./operations/lineage.ts";
 import { queuesPrefix } from "./operations/queue-keys.ts";
 import { withExpiry } from "./operations/times.ts";
 import { isValidTtl } from "./operations/validation.ts";
@@ -198,6 +202,20 @@ function deserializeIdentity(store: Store, block: Uint8Array): boolean {
   const identity = store.identity === noIdentity ? identitySchema.decode(block) : null;
   if (identity !== null) setIdentity(store, identity);
   return identity !== null;
+}
+
+// Lineage block
+
+const serializeLineage = ({ lineage }: Store): Iterator<Uint8Array> =>
+  (lineage.origin === null && lineage.members.length === 0
+    ? []
+    : [lineageSchema.encode(lineage)]
+  ).values();
+
+function deserializeLineage(store: Store, block: Uint8Array): boolean {
+  const lineage = store.lineage === noLineage ? lineageSchema.decode(block) : null;
+  if (lineage !== null) store.lineage = lineage;
+  return lineage !== null;
 }
 
 // Jump block
@@ -592,6 +610,7 @@ const sections: readonly SnapshotSection[] = [
   },
   { kind: 26, name: "owners", serialize: serializeOwners, deserialize: deserializeOwners },
   { kind: 36, name: "queue-turns", serialize: serializeTurns, deserialize: deserializeTurns },
+  { kind: 37, name: "lineage", serialize: serializeLineage, deserialize: deserializeLineage },
 ];
 
 /**

@@ -89,6 +89,7 @@ import { canChangeStore, isReadOperation } from "./operations/declarations.ts";
 import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
+import { type Lineage, noLineage } from "./operations/lineage.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
 import { affectsSlots } from "./operations/queue-keys.ts";
 import { queueRulesAt } from "./operations/queue-rules.ts";
@@ -129,6 +130,7 @@ export type Store = Keyspace & {
   clientUrls: ClientUrls;
   readonly access: AccessTable;
   identity: StoreIdentity;
+  lineage: Lineage;
 };
 
 /**
@@ -150,6 +152,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     clientUrls: [],
     access: new AccessTable(keyspace.keys.sizes, keyspace.authors),
     identity: noIdentity,
+    lineage: noLineage,
   };
   store.keys.expiryOf = (lease) => {
     const ttl = store.leases.ttls.get(lease);

@@ -7,6 +7,7 @@ import { pathToFileURL } from "node:url";
 import { buildSimulatorPage, simulatorPage } from "../../scripts/build/pages.ts";
 import { integer, parseCommandLine, text, toggle } from "../../scripts/shared/command-line.ts";
 import { shortRunEnvironment } from "../../scripts/shared/programs.ts";
+import { errorMessage } from "../../src/base/error.ts";
 import { RaftRecorder } from "../spec/raft-recorder.ts";
 import { prepareTlc } from "../spec/tlc.ts";
 import { checkTraces } from "../spec/traces.ts";
@@ -20,6 +21,7 @@ import {
   stepsDefault,
 } from "./plan.ts";
 import { type MinimalFailure, runAndVerify, type SimulationFailure, shrink } from "./run.ts";
+import { checkStores } from "./stores/scenario.ts";
 import type { World } from "./world.ts";
 
 const { flags, usageError } = parseCommandLine({
@@ -35,6 +37,7 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     workers: integer("number of processes", { default: 2, min: 0 }),
     trace: toggle("print every event (one seed only)"),
     coverage: toggle("print how often each situation occurred"),
+    "only-stores": toggle("run only the scenario of lost disks, restores and recoveries (I33)"),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
   },
@@ -143,19 +146,40 @@ function runOneSeed(
   options: Options,
   { shouldShrink, observe = () => {} }: { shouldShrink: boolean; observe?: (world: World) => void },
 ): SeedResult {
+  if (flags["only-stores"]) return runStoreScenario(seed);
   const { without, trace, steps } = options;
   const { run, failure, extraChecks } = runAndVerify(seed, {
     ...{ without, steps, observe },
     ...(trace ? { onLine: print } : {}),
   });
   const reports = failure === null ? [] : [describeFailure(run.plan, failure)];
-  if (failure !== null && shouldShrink && !trace && without.size === 0)
+  if (
+    failure !== null &&
+    failure.invariant !== "I33" &&
+    shouldShrink &&
+    !trace &&
+    without.size === 0
+  )
     reports.push(describeMinimalFailure(shrink(seed, { failure, steps })));
   return {
     ...{ seed, steps: run.steps, simulatedMs: run.simulatedMs, extraChecks },
     coverage: run.coverage.entries(),
     failure: failure === null ? null : reports.join("\n"),
   };
+}
+
+function runStoreScenario(seed: number): SeedResult {
+  const result = { seed, steps: 0, simulatedMs: 0, coverage: [], extraChecks: ["stores"] };
+  try {
+    checkStores(seed);
+    return { ...result, failure: null };
+  } catch (error) {
+    const replay = `bun run simulate --only-stores --seed ${seed}`;
+    return {
+      ...result,
+      failure: `seed ${seed} failed: ${errorMessage(error)}\n  replay: ${replay}`,
+    };
+  }
 }
 
 /** Runs every `workers`th seed and prints a line of JSON for each. */
@@ -205,7 +229,7 @@ class Summary {
   printExtraChecks(): void {
     const count = (name: string) => this.#extraChecks.filter((check) => check === name).length;
     print(
-      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}`,
+      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}`,
     );
   }
 }
@@ -289,7 +313,8 @@ async function main(): Promise<void> {
     summary.add(runOneSeed(options.from, options, { shouldShrink: true }));
   } else await runWorkers(options, summary);
   if (summary.failed > 0) await buildSimulatorPage();
-  const isDefault = options.without.size === 0 && options.steps === stepsDefault;
+  const isDefault =
+    !flags["only-stores"] && options.without.size === 0 && options.steps === stepsDefault;
   const missing = isDefault ? summary.coverage.missing(summary.seeds) : [];
   if (options.coverage || missing.length > 0) printCoverage(summary.coverage);
   summary.printThroughput();

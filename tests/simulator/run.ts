@@ -22,6 +22,7 @@ import {
   type SimulationPlan,
 } from "./plan.ts";
 import { StoreWorld } from "./store-world.ts";
+import { checkStores } from "./stores/scenario.ts";
 import type { SimulatedClients } from "./workload/clients.ts";
 import { Workload } from "./workload/workload.ts";
 import type { World } from "./world.ts";
@@ -148,7 +149,7 @@ function collectCoverage(world: World, { watches }: Workload): void {
 }
 
 /** How often each extra check runs. An interval of N means every Nth seed. */
-const extraCheckIntervals = { twice: 100, linearizability: 10 } as const;
+const extraCheckIntervals = { twice: 100, linearizability: 10, stores: 4 } as const;
 type ExtraCheck = keyof typeof extraCheckIntervals;
 
 export type VerifiedRun = {
@@ -167,6 +168,7 @@ export function runAndVerify(seed: number, options: RunOptions = {}): VerifiedRu
   try {
     if (extraChecks.includes("twice")) checkReproducible(run, options);
     if (extraChecks.includes("linearizability")) checkLinearizable(run);
+    if (extraChecks.includes("stores")) checkStores(seed);
     return { run, extraChecks, failure: null };
   } catch (error) {
     const where = { phase: "liveness", step: run.steps, at: run.simulatedMs } as const;

@@ -53,7 +53,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   process.on("SIGINT", () => stop(true));
   const screen = { columns: process.stderr.columns || defaultColumns, colors };
   process.on("SIGUSR1", () => log.print(formatSnapshot(node.describe(), screen)));
-  if (process.send !== undefined) {
+  const isSupervised = process.send !== undefined;
+  if (isSupervised) {
     process.on("message", (message) => {
       if (isStopRequest(message)) stop(true);
       if (isBlockedLinks(message)) node.blockLinks(message);
@@ -63,10 +64,10 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   }
   // We install the signal handlers before starting the node. Otherwise, a signal could kill the
   // process while the node is reading its journal.
-  const node = startNode({ ...config, gatewayProblems }, log, processHost);
+  const node = startNode({ ...config, gatewayProblems, isSupervised }, log, processHost);
   const address = await Promise.race([node.listening, node.stopped]);
   // The nodes of `cluster up` are meant to be on loopback.
-  if (address && process.send === undefined && isInContainer()) warnIfOnlyOnLoopback(config, log);
+  if (address && !isSupervised && isInContainer()) warnIfOnlyOnLoopback(config, log);
   if (address && stoppingSince === null) gateways = startGateways(config, log);
   try {
     await node.stopped;

@@ -7,7 +7,7 @@ import { latestLevel } from "../../machine/feature-level.ts";
 import { queueRulesAt } from "../../store/operations/queue-rules.ts";
 import type { ClusterSpace } from "./cluster-space.ts";
 import { mostUpToDate } from "./cluster-status.ts";
-import { formatNodes } from "./diagnosis.ts";
+import { formatNodes } from "./format-nodes.ts";
 import type { NodeStatus } from "./node-status.ts";
 
 export type ClusterLevel = {

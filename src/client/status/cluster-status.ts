@@ -5,8 +5,9 @@
 import { addressesEqual } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import type { NodeAddress } from "../nodes.ts";
-import { findSplit } from "./confirmed-leaders.ts";
 import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-status.ts";
+import { type Conflict, judgeStores } from "./store-verdict.ts";
+import { findSplit, type StoreReport } from "./stores.ts";
 
 /** The result of a status request to one node. */
 export type StatusResult =
@@ -35,6 +36,8 @@ export type NodeStatusReport = NodeTarget & {
   readonly snapshot?: string;
   /** The ID of the node's cluster, if the node responded. */
   readonly cluster?: number;
+  /** Set if a node responded at the address, but is not the expected node or cluster. */
+  readonly other?: { readonly status: NodeStatus; readonly cluster: number };
   /** The reason that `status` is missing, or null on success. */
   readonly error: string | null;
 };
@@ -59,13 +62,15 @@ export function toNodeStatusReport(
   if (result.kind === "denied") return { ...failed, error: result.reason };
   if (result.kind === "unresolved") return { ...failed, error: "the host name has no address" };
   if (result.kind === "silent") return { ...failed, error: `silent for ${result.ms} ms` };
-  if (clusterId !== 0 && result.cluster !== clusterId) {
-    return { ...failed, error: `cluster ${formatClusterId(result.cluster)} answers there` };
-  }
+  const { cluster } = result;
   const status = parseNodeStatus(result.text);
+  const unexpected = { ...failed, ...(status !== null && { other: { status, cluster } }) };
+  if (clusterId !== 0 && cluster !== clusterId) {
+    return { ...unexpected, error: `cluster ${formatClusterId(cluster)} answers there` };
+  }
   if (status === null) return { ...failed, error: "the response is not a status" };
   if (target.id !== null && status.id !== target.id) {
-    return { ...failed, error: `node${status.id} answers there` };
+    return { ...unexpected, error: `node${status.id} answers there` };
   }
   return {
     ...target,
@@ -89,7 +94,35 @@ export type ClusterStatus = {
    */
   readonly quorum: "yes" | "no" | "unknown";
   readonly nodes: readonly NodeStatusReport[];
+  /** Set if the nodes hold more than one store. */
+  readonly conflict?: Conflict;
 };
+
+/**
+ * Judges the stores that the nodes hold. If a store at one of the `given` addresses has superseded
+ * another, the result omits the nodes of that predecessor, which then only gets a note.
+ */
+export function judgeReports(
+  reports: readonly NodeStatusReport[],
+  given: readonly NodeTarget[],
+): { readonly nodes: readonly NodeStatusReport[]; readonly conflict?: Conflict } {
+  const stores = reports.flatMap(({ status, cluster, other, address }): readonly StoreReport[] => {
+    const answer = status === null ? other : { status, cluster };
+    return answer === undefined ? [] : [{ ...answer, addresses: [address] }];
+  });
+  const nodesOf = (store: Conflict["earlier"]): readonly NodeStatusReport[] =>
+    reports.filter((node) => store.reports.some(({ status }) => status === node.status));
+  const conflict = judgeStores(stores, (store) => nodesOf(store).length > 0);
+  if (conflict.kind === "single") return { nodes: reports };
+  const earlier = nodesOf(conflict.earlier);
+  const later = nodesOf(conflict.later);
+  if (conflict.kind === "unrelated" && (earlier.length === 0 || later.length === 0))
+    return { nodes: reports };
+  const isGiven = (node: NodeTarget): boolean =>
+    given.some(({ address }) => address === node.address);
+  const isReplaced = conflict.kind === "superseded" && later.some(isGiven);
+  return { conflict, nodes: reports.filter((node) => !isReplaced || !earlier.includes(node)) };
+}
 
 export const clusterStatus = (nodes: readonly NodeStatusReport[]): ClusterStatus => ({
   ...combineStatuses(nodes.flatMap(({ status }) => status ?? [])),

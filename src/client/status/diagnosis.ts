@@ -7,16 +7,18 @@ import { formatSlowdown } from "../../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
 import { explainRestore } from "../restore-mark.ts";
-import { explainSplit, splitAdvice } from "../split.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, unreachedLeader } from "./cluster-status.ts";
-import { findSplit } from "./confirmed-leaders.ts";
+import { formatNodes } from "./format-nodes.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import type { NodeStatus } from "./node-status.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
+import { formatConflict } from "./store-conflict.ts";
+import { isDisputed, judgeStores, type Verdict } from "./store-verdict.ts";
+import { findSplit } from "./stores.ts";
 
 export type Diagnosis = {
   /**
@@ -58,18 +60,20 @@ type ObservedNode = {
 /**
  * Diagnoses the cluster from `messages`, the latest message from each node. `earlier` optionally
  * holds the messages from a poll a few seconds before. With `earlier`, the check for slow disks
- * only considers the syncs between the two polls.
+ * only considers the syncs between the two polls. A caller that has also asked the nodes of other
+ * clusters passes its own `verdict`.
  */
 export function diagnoseCluster(
   messages: readonly FeedMessage[],
   earlier: readonly FeedMessage[] = [],
+  verdict?: Verdict,
 ): Diagnosis {
   const nodes = messages.map(observe);
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   if (statuses.length === 0) return broken(`No node responds: ${formatErrors(nodes)}.`);
-  const split = findSplit(statuses);
-  if (split.length > 0)
-    return broken(`T${explainSplit(split).slice(1)}. S${splitAdvice.slice(1)}.`);
+  const stores = verdict ?? judgeStores(statuses.map((status) => ({ status })));
+  if (stores.kind !== "single" && findSplit(statuses).length > 0)
+    return broken(formatConflict(stores));
   const { leader: leaderId, quorum } = combineStatuses(statuses);
   const leader = nodes.find(({ id }) => id === leaderId);
   const [lost] = combineLostCommits(statuses);
@@ -81,6 +85,8 @@ export function diagnoseCluster(
     const text = quorum === "unknown" ? explainUnreachedLeader(nodes, earlier) : null;
     return text === null ? broken(explainNoLeader(nodes)) : { state: "degraded", text };
   }
+  if (stores.kind !== "single" && isDisputed(stores, leader.status))
+    return { state: "degraded", text: formatConflict(stores) };
   const { voters, learners } = leader.status.members;
   const members = nodes.filter(({ id }) => voters.includes(id) || learners.includes(id));
   const problem = findProblem(leader.status, members, earlier) ?? findRemovedNode(statuses);
@@ -276,7 +282,7 @@ export const findBootstrappingMembers = (statuses: readonly NodeStatus[]): reado
     .map(({ id }) => id);
 
 export const formatBootstrapNote = (node: number): string =>
-  `If node ${node} loses its data folder while the other nodes are unreachable, it will create a second cluster. Start it with --no-bootstrap (\`bootstrap: false\` if embedded).`;
+  `If node ${node} loses its data folder while the other nodes are unreachable, it will create a second cluster. Restart it with --no-bootstrap (\`bootstrap: false\` if embedded, which disables \`restoreIfEmpty\`).`;
 
 /**
  * Explains what happens when the store reaches its quota, and what the operator can do about it.
@@ -384,13 +390,6 @@ function formatCuts(cuts: readonly CutLink[]): string {
 }
 
 // Formatting helpers.
-
-/** Formats node IDs as `node 2`, `nodes 2 and 3` or `nodes 2, 3 and 4`. */
-export function formatNodes(ids: readonly number[]): string {
-  const sorted = ids.toSorted((a, b) => a - b);
-  if (sorted.length === 1) return `node ${sorted[0]}`;
-  return `nodes ${sorted.slice(0, -1).join(", ")} and ${sorted.at(-1)}`;
-}
 
 const verb = (ids: readonly number[], singular: string, plural: string): string =>
   ids.length === 1 ? singular : plural;

@@ -1,6 +1,6 @@
 /** Finds the nodes and clients that only support the legacy handshake. Shown by `doctor`. */
 import { noiseLevel } from "../../machine/feature-level.ts";
-import { formatNodes } from "./diagnosis.ts";
+import { formatNodes } from "./format-nodes.ts";
 import type { NodeStatus } from "./node-status.ts";
 
 export type LegacyHandshakeUse = {

@@ -25,6 +25,7 @@ import {
 } from "../../protocol/activity.ts";
 import type { FeedMessage } from "./cluster-activity.ts";
 import { clusterSpace } from "./cluster-space.ts";
+import { findBootstrappingMembers } from "./diagnosis.ts";
 import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
@@ -271,6 +272,12 @@ export const metrics: readonly Metric[] = [
       status.limits.flatMap(({ limit, top }) =>
         top === null ? [] : { labels: { limit, user: top.name }, value: top.used },
       ),
+  },
+  {
+    names: ["rusty_boat_bootstraps_alone"],
+    type: "gauge",
+    help: "1 if the node is a member of a larger cluster, but would create its own after losing its disk.",
+    samples: ({ status }) => findBootstrappingMembers([status]).length,
   },
   {
     names: ["rusty_boat_disk_full"],

@@ -23,6 +23,7 @@ import type { Slowdown } from "../../machine/slowdown.ts";
 import { type LostCommits, lostCommitsOfSexp } from "../../protocol/lost-commits.ts";
 import { parseShortStatus, type ShortStatus } from "../../protocol/short-status.ts";
 import { identityOfSexp, type StoreIdentity } from "../../store/operations/identity.ts";
+import { type Lineage, lineageOfStatus } from "../../store/operations/lineage.ts";
 import type { NodeAddress } from "../nodes.ts";
 import { type ClockJump, type ClockSkew, clockJumpOf, clockSkewsOf } from "./cluster-clocks.ts";
 
@@ -57,6 +58,15 @@ export type NodeStatus = {
    * its members.
    */
   readonly members: ReportedMembers;
+  /** The IDs of members that were removed, if there are any. */
+  readonly formerMembers?: readonly number[];
+  /** Set once the membership has changed. */
+  readonly hasGrown?: true;
+  /** The node's cluster ID, and the address that it gives to its peers. Reported since 0.6.0. */
+  readonly cluster?: number;
+  readonly advertised?: string;
+  /** How the store began, and where its members have run. Absent below feature level 7. */
+  readonly lineage?: Lineage;
   /** The member addresses known to this node. */
   readonly addresses: readonly NodeAddress[];
   /** The URLs at which each member serves etcd clients, as far as this node knows. */
@@ -226,6 +236,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     ...(legacyClients.length === 0 ? {} : { legacyClients }),
     ...(refusedLegacyClients.length === 0 ? {} : { refusedLegacyClients }),
     ...(slowdown === null ? {} : { slowdown }),
+    ...recordsOf(value),
     id: short.id,
     role: getField(value, "removed") === null ? role : "removed",
     term,
@@ -269,6 +280,24 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     space: spaceOf(value),
     limits: (getField(value, "limits") ?? []).flatMap((use) => limitUseOfSexp(use) ?? []),
     backup: backupOf(getListField(value, "backup")),
+  };
+}
+
+/** Reads the fields that show which store a node holds (stores.ts). */
+function recordsOf(
+  status: Sexp,
+): Pick<NodeStatus, "formerMembers" | "hasGrown" | "cluster" | "advertised" | "lineage"> {
+  const members = getListField(status, "members");
+  const formerMembers = integersIn(members, "former");
+  const cluster = Number.parseInt(getTextField(status, "cluster-id") ?? "", 16);
+  const advertised = getTextField(status, "advertises");
+  const lineage = lineageOfStatus(status);
+  return {
+    ...(formerMembers.length > 0 && { formerMembers }),
+    ...(getField(members, "member-info") !== null && { hasGrown: true }),
+    ...(Number.isInteger(cluster) && { cluster }),
+    ...(advertised !== null && { advertised }),
+    ...((lineage.origin !== null || lineage.members.length > 0) && { lineage }),
   };
 }
 

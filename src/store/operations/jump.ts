@@ -78,6 +78,10 @@ export function chooseJump(source: {
   return { kind: "jump", revision, compactsAlways: false };
 }
 
+/** Returns the wall-clock time from which `chooseJump` derives this revision. */
+export const unixMsOfJump = (revision: number): number =>
+  originMs + Math.floor(revision / revisionsPerMs);
+
 export const randomStoreId = (random: Random): StoreId => between(random, storeIdRange);
 
 /** Returns the command that assigns a random ID to a store that has none. */

@@ -11,6 +11,8 @@ import type { Testbed } from "./testbed.ts";
 const skipped = new Set([
   // These hold statistics or one entry per node.
   ...["SecureChannels", "Nodes", "AddressMap", "StoreTracker.#byNode", "Stalls", "Schema"],
+  // These records keep at most 16 store IDs.
+  ...["StoreTracker.#trusted", "StoreTracker.#superseded"],
   // This is only cleared by the next write.
   "BusyLeader.#inflight",
   // This array keeps empty slots, so the map's size is checked instead.

@@ -32,6 +32,7 @@ export const invariants = {
   I30: "a named key reads and writes only within its rights, and not after its revocation or expiry; a version names its author",
   I31: "real time follows true time, also with one wrong clock, so no TTL, delay or window ends early or much too late",
   I32: "a wiped server stops serving once a leader with a quorum reaches it, also after a restart; no other server is rejected",
+  I33: "clients that reach two stores use the real one or are told; no healthy or recovered node is disabled",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",

@@ -177,6 +177,7 @@ test("the JSON has the documented fields", () => {
     restore: null,
     quorumProblems: [],
     split: [],
+    otherStore: null,
     lostCommits: [],
     nodes: [
       {

@@ -128,7 +128,7 @@ test("a node counts as silent if a different cluster responds at its address", (
     const datagram = { from: node!.address, sender, kind: "status-response", body } as const;
     return transport.receive(datagram, at(10));
   };
-  expect(receive(6)?.message).toEqual({ kind: "other-cluster", cluster: 6, parent: 0 });
+  expect(receive(6)?.message).toMatchObject({ kind: "other-cluster", cluster: 6, parent: 0 });
   expect(node).toMatchObject({ lastResponseAt: distantPast, otherCluster: 6 });
   expect(receive(5)?.message.kind).toBe("node-response");
   expect(node).toMatchObject({ lastResponseAt: 10, otherCluster: null });

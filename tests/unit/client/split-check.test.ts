@@ -4,9 +4,9 @@ import { distantPast, nodeId } from "../../../src/base/ids.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
 import { SplitCheck } from "../../../src/client/split-check.ts";
 import { combineStatuses } from "../../../src/client/status/cluster-status.ts";
-import { findSplit } from "../../../src/client/status/confirmed-leaders.ts";
 import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { findSplit } from "../../../src/client/status/stores.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { GrownCluster } from "../../harness/grown-cluster.ts";
@@ -48,20 +48,26 @@ test.each([180, 300])("a client finds the split over a round trip of %d ms", (ro
 
 /** Returns a check of three nodes, of which the first member list omits the last two. */
 function bareCheck() {
-  const all = [false, true, true].map((isFormer) => ({
+  const all = [false, true, true].map((isFormer, at) => ({
+    address: { host: "127.0.0.1", port: 7101 + at },
     isFormer,
     refusedAt: distantPast,
     otherCluster: null,
   }));
-  const check = new SplitCheck({ all }, { sendNodeQuery() {}, requestMembers() {} });
+  const check = new SplitCheck({
+    nodes: { all },
+    transport: { sendNodeQuery() {}, requestMembers() {}, cluster: 1 },
+    current: () => ({ id: 1, confirmedAt: distantPast }),
+    onEnded() {},
+  });
   return { all, check, read: { spec: { kind: "read" }, deadline: 60_000 } };
 }
 
 test("the check waits half as long again as the first request took, for a distant node's handshake", () => {
-  const { check, read } = bareCheck();
+  const { all, check, read } = bareCheck();
   check.advance(1000);
   check.advance(1300);
-  check.onMemberList(1, 1600);
+  check.onMemberList(all[0], { addresses: [{ id: 1 }], revision: 1 }, 1600);
   const holds = [2499, 2500].map((now) => {
     check.advance(now);
     return check.holds(read, now);
@@ -73,9 +79,10 @@ test("a client does not switch stores after the check has ended with a split", (
   const grown = split();
   const { all, check, read } = bareCheck();
   check.delaysSwitch(read, 0);
-  for (const [at, node] of all.entries()) check.onStatus(node, textOf(grown, at + 1), 1);
+  for (const [at, node] of all.entries())
+    check.onStatus(node, { text: textOf(grown, at + 1), cluster: 1 }, 1);
   check.advance(1);
-  expect([check.stores.length, check.delaysSwitch(read, 2)]).toEqual([2, true]);
+  expect([check.split !== null, check.delaysSwitch(read, 2)]).toEqual([true, true]);
 });
 
 test("a client whose leader comes back empty fails, names both stores, and continues once that node stops", () => {

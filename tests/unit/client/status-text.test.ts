@@ -176,6 +176,8 @@ test.each([
       error === null
         ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith(), cluster: 0xab }
         : { status: null };
+    if (result === answered && error !== null)
+      found.other = { status: parseNodeStatus(textWith()), cluster: 0xab };
     expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
   },
 );
@@ -194,6 +196,7 @@ const statusesOf = (members: object, ...nodes: string[]) =>
       leader: leader || null,
       commit,
       role,
+      addresses: [],
       members: { ...noMembers, ...members },
     };
   });

@@ -99,7 +99,12 @@ const node = (id, port = id) => ({ id, address: address(port) });
 test("the cluster status has one report for each member, sorted by ID", async () => {
   stub(statuses, "parseNodeStatus", (status) => status);
   const addresses = [node(1, 11), node(2, 12), node(3)];
-  const running = (id) => ({ kind: "answered", cluster: 7, text: { id, term: 1, addresses } });
+  const members = { voters: [1, 2, 3], outgoing: [], learners: [] };
+  const running = (id) => ({
+    kind: "answered",
+    cluster: 7,
+    text: { id, term: 1, addresses, members },
+  });
   const ports = { 3: running(3), 11: running(1), 9: { kind: "denied", reason: "revoked" } };
   const nodes = [node(null, 8), node(3), node(1), node(null, 9), node(2)];
   const status = await queryCluster({ nodes, clusterId: 7 }, 70, async ({ nodes }) =>

@@ -84,13 +84,15 @@ test("a join request is retried until it succeeds, and the reason is logged when
   stub(nodeClients, "runAdminRequest", async () =>
     reasons.length > 0 ? { kind: "timed-out", reason: reasons.shift() } : { kind: "done" },
   );
+  stub(nodeClients, "queryStatus", async () => []);
+  const configuration = { voters: [], outgoing: [], learners: [] };
   const lines = [];
   const join = { addresses: [], as: "learner", replaces: null };
   await updateMembership({
-    config: { id: 4, join, advertise: { host: "127.0.0.1", port: 1 } },
+    config: { id: 4, join, peers: new Map(), advertise: { host: "127.0.0.1", port: 1 } },
     identity: {},
     start: { isFirstStart: true, isLogEmpty: true },
-    replica: { cluster: 7 },
+    replica: { cluster: 7, state: { membership: { current: configuration } } },
     log: { info: (line) => lines.push(line.split(": ")[1]) },
     signal,
     onMember: () => lines.push("member"),

@@ -6,13 +6,14 @@ import { join } from "node:path";
 import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
 import { scanLog } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { findStartError } from "../../../src/cli/commands/inspect/verify.ts";
+import { statusOfFounder } from "../../../src/client/member-search.ts";
 import { findBootstrappingMembers } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { toNodeConfig } from "../../../src/embedded/config.ts";
 import { connect } from "../../../src/index.ts";
 import { derivedClusterId } from "../../../src/node/config.ts";
-import { findMembers } from "../../../src/node/member-search.ts";
 import { processHost } from "../../../src/node/process-host.ts";
+import { createMemberSearch } from "../../../src/node/search-driver.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { freePorts } from "../../harness/ports.ts";
@@ -33,6 +34,10 @@ function statusOf(id, { leader = 2, voters = [1, 2, 3], first = "10.0.0.1:7101",
 const rejected = { ids: [2, 3], leader: 2 };
 const unrelated = { ids: [], leader: null };
 const otherId = { own: 0 };
+const began = (kind) => ({
+  identity: { id: 2 ** 45, parent: 0, unnamedUntil: kind === "founded" ? 1 : 0 },
+  ...(kind && { lineage: { origin: { kind, unixMs: 5000 }, members: [] } }),
+});
 
 test.each([
   ["the members have a leader", {}, rejected],
@@ -44,6 +49,23 @@ test.each([
   ["the node has moved", { all: { first: "10.0.0.9:7101" } }, rejected],
   ["the node generates its cluster ID", otherId, rejected],
   ["the node derives its cluster ID", { own: derivedClusterId(peersOf(1)) }, rejected],
+  ["the node was recovered", { ...otherId, self: began("recovered") }, unrelated],
+  ["the node has restored a backup", { ...otherId, self: began("restored") }, rejected],
+  [
+    "the node has restored a backup, and one member is left",
+    { ...otherId, self: began("restored"), down: 3, sender: 2, all: { leader: null } },
+    { ids: [2], leader: null },
+  ],
+  [
+    "an earlier release has recovered or restored the node",
+    { ...otherId, self: { ...began(), cluster: 8 } },
+    unrelated,
+  ],
+  [
+    "the node's clock was far behind",
+    { ...otherId, self: began("founded"), all: { more: "(origin founded 9000)" } },
+    rejected,
+  ],
   ["the operator has chosen another cluster ID", { own: 8 }, unrelated],
   [
     "another cluster lists the ID at another address",
@@ -70,8 +92,13 @@ test.each([
     });
   const listen = addressOf(1);
   const config = { id: 1, listen, advertise: listen, peers: peersOf(1), clusterId: own };
-  const options = { config, keys: wellKnownKeys, cluster: own, query };
-  expect(await findMembers([addressOf(sender)], options)).toEqual(expected);
+  const { promise, resolve: onResult, reject: onError } = Promise.withResolvers();
+  const status = () => ({ ...statusOfFounder(1), ...given.self });
+  const options = { config, keys: wellKnownKeys, cluster: own, query, status, onResult, onError };
+  const search = createMemberSearch(options);
+  search.onPeer(addressOf(sender));
+  search.searchAfter(0);
+  expect(await promise).toEqual(expected);
 });
 
 const basePort = await freePorts();
@@ -110,6 +137,9 @@ test("a first node that has lost its folder never runs next to its cluster", asy
   const hasGrown = ({ members }) => members.voters.length === 3 && !members.isChanging;
   await until(() => statusesOf([first, ...others]).filter(hasGrown).length === 3);
   expect(findBootstrappingMembers(statusesOf([first, ...others]))).toEqual([1]);
+  const isBootstrapWarning = (text) => /^If node 1 loses .* --no-bootstrap/.test(text);
+  await until(() => [first, ...others].every(({ warnings }) => warnings.some(isBootstrapWarning)));
+  expect([first, ...others].map(({ warnings }) => warnings.length)).toEqual([1, 1, 1]);
   await first.stop();
 
   // The members are running, with and then without a leader.
@@ -148,6 +178,7 @@ test("a first node that has lost its folder never runs next to its cluster", asy
   const original = startFirst("n1", { bootstrap: false });
   await until(() => statusesOf([original]).some(({ leader }) => leader !== null));
   expect(statusesOf([original])).toMatchObject([{ rejectedBy: [], bootstrapsAlone: false }]);
+  expect(original.warnings.filter(isBootstrapWarning)).toEqual([]);
   await Promise.all([original, ...others].map((node) => node.stop({ transfersLeadership: false })));
 
   // It applies to its own files, even without a port.

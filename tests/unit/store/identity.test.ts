@@ -77,6 +77,60 @@ test("two stores with identical logs do not recognize each other's sessions or l
   expect(second.write({ kind: "lease-revoke", lease: old }).kind).toBe("lease-unknown");
 });
 
+describe("the lineage", () => {
+  const named = (level) => {
+    const store = new TestStore(level);
+    store.apply(chooseStoreId(seededRandom(1), monday));
+    return store;
+  };
+  const lineageOf = (store) => {
+    store.restart();
+    return store.machine.store.lineage;
+  };
+  const configure = ({ machine }, ...ids) =>
+    machine.onConfiguration({
+      memberInfo: ids.map((id) => ({ id, address: id > 0 ? { host: `db-${id}`, port: 1 } : null })),
+    });
+
+  test("records how and when the store began", () => {
+    const store = named(7);
+    expect(lineageOf(store).origin).toEqual({ kind: "founded", unixMs: monday });
+    store.write(begin("m", successor(2)));
+    store.write({ kind: "restore-end", mark: "m" });
+    expect(lineageOf(store).origin).toEqual({ kind: "restored", unixMs: monday + 5000 });
+    store.apply({ ...chooseStoreId(seededRandom(3), monday + 9000), isRecovery: true });
+    expect(lineageOf(store).origin).toEqual({ kind: "recovered", unixMs: monday + 9000 });
+    store.write(begin("n"));
+    store.write({ kind: "restore-end", mark: "n", parent: 2 ** 45 });
+    expect(lineageOf(store).origin).toEqual({ kind: "restored", unixMs: monday + 9000 });
+  });
+
+  test("has no origin if the store had keys before it had an ID", () => {
+    const store = new TestStore(2);
+    store.write(put("k", 1));
+    store.machine.setLevel(featureLevel(7));
+    store.apply(chooseStoreId(seededRandom(1), monday));
+    expect(lineageOf(store).origin).toBeNull();
+  });
+
+  test("keeps the founder's address and the 31 latest others", () => {
+    const store = named(7);
+    for (let id = 2; id <= 40; id++) configure(store, 0, id - 1, id);
+    const { members } = lineageOf(store);
+    expect(members.map(({ id }) => id)).toEqual([
+      1,
+      ...Array.from({ length: 31 }, (_, at) => at + 10),
+    ]);
+    expect(members[0].address).toBe("db-1:1");
+  });
+
+  test("is empty at level 6, whose snapshots 0.5.0 must be able to read", () => {
+    const store = named(6);
+    configure(store, 1, 2);
+    expect(store.machine.store.lineage).toEqual({ origin: null, members: [] });
+  });
+});
+
 test("two stores issue different lease IDs even if the clock is wrong", () => {
   const [first, second] = [TestStore.named(1, 0), TestStore.named(2, 0)];
   expect(first.write(grant).lease).not.toBe(second.write(grant).lease);

@@ -18,7 +18,7 @@ import type { SignalName } from "../../signals.ts";
 
 /** The part of `Client` that the commands use. */
 export type ClusterClient = Pick<Client, "now" | "submit" | "levelMax" | "timeOutAll" | "close"> &
-  Partial<Pick<Client, "store">>;
+  Partial<Pick<Client, "store" | "onOtherStore">>;
 
 export type CommandConnection = {
   readonly cluster: Connection<ClusterClient>;

@@ -23,6 +23,7 @@ import {
 } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
+import { escapeControl } from "../../output/format-values.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
 import type { ClientContext, CommandConnection } from "./connection.ts";
 
@@ -147,6 +148,9 @@ export async function withConnection<T>(
   work: (scope: OperationScope) => Promise<T>,
 ): Promise<T> {
   const connection = await clientOf({ context }).connect(args);
+  connection.cluster.client.onOtherStore?.(
+    (text) => void context.messages.printLine(`warning: ${escapeControl(text)}`),
+  );
   try {
     return await work({ context, connection, timeoutMs: args.timeout });
   } finally {

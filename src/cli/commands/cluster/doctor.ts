@@ -8,6 +8,7 @@ import { join, resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
+import { noStore } from "../../../base/ids.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
 import { type FeedMessage, statusOf } from "../../../client/status/cluster-activity.ts";
 import {
@@ -17,7 +18,7 @@ import {
 } from "../../../client/status/cluster-clocks.ts";
 import { clusterLevel, stuckJobLines } from "../../../client/status/cluster-level.ts";
 import { clusterSpace } from "../../../client/status/cluster-space.ts";
-import { mostUpToDate } from "../../../client/status/cluster-status.ts";
+import { type ClusterStatus, mostUpToDate } from "../../../client/status/cluster-status.ts";
 import {
   type Diagnosis,
   diagnoseCluster,
@@ -30,6 +31,8 @@ import {
   legacyHandshakeUse,
 } from "../../../client/status/legacy-handshake.ts";
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
+import type { NodeStatus } from "../../../client/status/node-status.ts";
+import { conflictJson, formatConflict } from "../../../client/status/store-conflict.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
@@ -81,10 +84,14 @@ export const doctorCommand = command({
     const target = await resolveTarget(args);
     const observer = new ClusterObserver({ ...target, timeoutMs: args.timeout });
     const earlier = await observer.observe();
-    if (earlier.some(({ activity }) => activity !== null)) await Bun.sleep(observedMs);
-    const messages = await observer.observe();
+    // Unlike the observer's requests, status requests are answered by other clusters too.
+    const [status] = earlier.some(({ activity }) => activity !== null)
+      ? await Promise.all([queryCluster(target, args.timeout), Bun.sleep(observedMs)])
+      : [];
+    const conflict = status?.conflict;
+    const messages = (await observer.observe()).filter((one) => !isOfPredecessor(one, status));
     observer.close();
-    const diagnosis = diagnoseCluster(messages, earlier);
+    const diagnosis = diagnoseCluster(messages, earlier, conflict);
     const stopped = checkStoppedNodes(resolve(args.data), messages);
     const statuses = messages.flatMap((message) => statusOf(message) ?? []);
     const level = clusterLevel(statuses);
@@ -107,6 +114,9 @@ export const doctorCommand = command({
       text: () =>
         [
           escapeControl(diagnosis.text),
+          ...(conflict === undefined ? [] : [formatConflict(conflict)])
+            .filter(isNew)
+            .map((line) => escapeControl(line)),
           ...lostCommitLines(lostCommits).filter(isNew),
           ...notReady
             .map(formatFailedCheck)
@@ -143,6 +153,7 @@ export const doctorCommand = command({
         suspects,
         legacyHandshake,
         bootstrapping,
+        otherStore: conflict === undefined ? null : conflictJson(conflict),
       }),
     });
     const isAnyResolved = messages.some(({ error }) => error !== unresolvedError);
@@ -151,6 +162,15 @@ export const doctorCommand = command({
     return exitCodeOf(diagnosis, messages);
   },
 });
+
+/** Returns true for a node that `status` has left out because its store was superseded. */
+function isOfPredecessor(message: FeedMessage, status: ClusterStatus | undefined): boolean {
+  if (status?.conflict?.kind !== "superseded") return false;
+  const { id } = status.conflict.earlier;
+  const hasStore = (node: NodeStatus | null): boolean =>
+    node !== null && (node.identity?.id ?? noStore) === id;
+  return hasStore(statusOf(message)) && !status.nodes.some((node) => hasStore(node.status));
+}
 
 function exitCodeOf({ state }: Diagnosis, messages: readonly FeedMessage[]): ExitCode {
   if (messages.every(({ activity }) => activity === null)) return exitCodes.unreachable;

@@ -9,7 +9,6 @@ import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { errorTable } from "../../../client/failure.ts";
 import { otherSecretText } from "../../../client/request.ts";
 import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
-import { explainSplit, type SplitStore, splitAdvice } from "../../../client/split.ts";
 import {
   type ClusterLevel,
   clusterLevel,
@@ -24,7 +23,6 @@ import {
 } from "../../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
 import { mostUpToDate, unreachedLeader } from "../../../client/status/cluster-status.ts";
-import { findSplit } from "../../../client/status/confirmed-leaders.ts";
 import { formatSpaceAdvice } from "../../../client/status/diagnosis.ts";
 import { formatRemovedNode } from "../../../client/status/health-checks.ts";
 import {
@@ -39,6 +37,15 @@ import {
   formatQuorumProblem,
   type QuorumProblem,
 } from "../../../client/status/quorum-problems.ts";
+import {
+  adviseOnConflict,
+  conflictJson,
+  explainConflict,
+  formatConflict,
+  storeIdJson,
+} from "../../../client/status/store-conflict.ts";
+import { isDisputed } from "../../../client/status/store-verdict.ts";
+import { findSplit, type StoreFacts } from "../../../client/status/stores.ts";
 import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind, remedyOf } from "../../../machine/shared-limits.ts";
 import {
@@ -115,13 +122,13 @@ export function throwWithoutQuorum(
 ): void {
   if (status.quorum === "yes") return;
   throwIfDenied(status);
-  const split = splitOf(status);
-  if (split.length > 0)
+  const { conflict } = status;
+  if (conflict !== undefined && splitOf(status).length > 0)
     throw new OperatorError({
       code: errorTable.split.commandLine,
       message: "the nodes have more than one leader",
-      reason: explainSplit(split),
-      suggestions: [splitAdvice],
+      reason: explainConflict(conflict),
+      suggestions: [adviseOnConflict(conflict)],
       exitCode: errorTable.split.exitCode,
     });
   const unreachable = status.nodes.filter((node) => node.status === null);
@@ -236,7 +243,11 @@ function statusJson({ status, clusterId }: StatusView): object {
     restore: restoreJson(markOf(status)),
     lostCommits: lostCommitsOf(status),
     quorumProblems: quorumProblemsOf(status),
-    split: splitOf(status),
+    split: splitOf(status).map((store) => {
+      const { leader, voters, revision } = store;
+      return { store: storeIdJson(store), leader, voters, revision };
+    }),
+    otherStore: status.conflict === undefined ? null : conflictJson(status.conflict),
     nodes: status.nodes.map((node) => ({
       id: node.id,
       address: formatAddress(node.address),
@@ -273,7 +284,7 @@ function quorumProblemsOf({ nodes, leader }: ClusterStatus): readonly QuorumProb
   return findQuorumProblems(statuses, statuses.find(({ id }) => id === leader) ?? null);
 }
 
-const splitOf = ({ nodes }: ClusterStatus): readonly SplitStore[] =>
+const splitOf = ({ nodes }: ClusterStatus): readonly StoreFacts[] =>
   findSplit(nodes.flatMap(({ status }) => status ?? []));
 
 const lostCommitsOf = ({ nodes }: ClusterStatus): readonly LostCommits[] =>
@@ -391,6 +402,7 @@ function statusText(view: StatusView): string {
     return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
   const warnings = [
+    ...conflictLines(status),
     ...lostCommitLines(lostCommitsOf(status)),
     ...problems.map((problem) => `N${formatQuorumProblem(problem).slice(1)}.`),
     ...removedLines(status),
@@ -425,6 +437,17 @@ function statusTable(
   );
   if (formatColumns(rows)[0]!.length <= columns || versions.size > 1) return { rows, footer: [] };
   return { rows: rows.map((row) => row.slice(0, at)), footer: [...versions] };
+}
+
+/** Describes a second store, unless the command is going to fail with that description. */
+const conflictLines = (status: ClusterStatus): readonly string[] =>
+  status.conflict === undefined || splitOf(status).length > 0
+    ? []
+    : [escapeControl(formatConflict(status.conflict))];
+
+function isLeaderDisputed({ conflict, nodes, leader }: ClusterStatus): boolean {
+  const status = nodes.find((node) => node.id === leader && node.status?.role === "leader")?.status;
+  return conflict !== undefined && status != null && isDisputed(conflict, status);
 }
 
 /** Returns a warning line for each removed node that is still running. */
@@ -486,5 +509,6 @@ function formatHeadline(status: ClusterStatus, clusterId: number): string {
   const nodes = `${reachable} of ${members.length} nodes reachable${caveat}`;
   const stores = splitOf(status).length;
   if (stores > 0) return `${cluster}: split into ${stores} stores, ${nodes}`;
-  return `${cluster}: ${formatLeader(status)}, term ${status.term}, ${quorumLabels[status.quorum]}, ${nodes}${formatMemberChange(status.members)}`;
+  const dispute = isLeaderDisputed(status) ? "in conflict with another store, " : "";
+  return `${cluster}: ${dispute}${formatLeader(status)}, term ${status.term}, ${quorumLabels[status.quorum]}, ${nodes}${formatMemberChange(status.members)}`;
 }

@@ -40,6 +40,7 @@ function play(embedded?) {
     submitToNode: mock(),
     onStoreReplaced() {},
     onWatchUnserved() {},
+    onOtherStore() {},
     submit: (request, respond) => requests.push({ ...request, respond }),
   };
   const target = {

@@ -1,0 +1,97 @@
+/**
+ * Describes a conflict between two stores (store-verdict.ts) for people and for `--json`. The advice
+ * never includes a step that deletes data.
+ */
+import { formatBytes } from "../../base/byte-size.ts";
+import { formatClusterId, formatStoreId, noStore } from "../../base/ids.ts";
+import { formatNodes } from "./format-nodes.ts";
+import type { Conflict } from "./store-verdict.ts";
+import type { StoreFacts } from "./stores.ts";
+
+const nameOf = ({ id }: StoreFacts): string =>
+  id === noStore ? "a store without an id" : `store ${formatStoreId(id)}`;
+
+const nodesOf = ({ nodes }: StoreFacts): string => formatNodes(nodes.map(({ id }) => id));
+
+/** Names the nodes with their addresses, because both stores can have a node with the same ID. */
+function locate(store: StoreFacts): string {
+  const addresses = store.nodes.flatMap(({ addresses }) => addresses[0] ?? []);
+  return addresses.length === 0 ? nodesOf(store) : `${nodesOf(store)} (${addresses.join(", ")})`;
+}
+
+function describeStore(store: StoreFacts): string {
+  const { leader, voters, revision } = store;
+  const position = `at revision ${revision ?? "unknown"}`;
+  if (leader === null) return `${nameOf(store)} is on ${nodesOf(store)}, ${position}`;
+  const members = voters.length === 1 ? "alone" : `with voters ${voters.join(", ")}`;
+  return `node ${leader} leads ${nameOf(store)} ${members}, ${position}`;
+}
+
+function compareAge({ earlier, later, isOrdered }: Conflict): string {
+  if (isOrdered) return `${nameOf(earlier)} is older`;
+  if (earlier.beganAt === null || later.beganAt === null) return "their ages were not recorded";
+  return `${nameOf(earlier.beganAt <= later.beganAt ? earlier : later)} is older`;
+}
+
+function compareSize({ earlier, later }: Conflict): string {
+  if (earlier.usedBytes === null || later.usedBytes === null) return "their sizes are unknown";
+  if (earlier.usedBytes === later.usedBytes) return "both have the same amount of data";
+  const [more, less] = earlier.usedBytes > later.usedBytes ? [earlier, later] : [later, earlier];
+  const sizes = `${formatBytes(more.usedBytes ?? 0)} against ${formatBytes(less.usedBytes ?? 0)}`;
+  return `${nameOf(more)} has more data (${sizes})`;
+}
+
+function summarize({ kind, earlier, later, claim }: Conflict): string {
+  if (kind === "split" || kind === "unrelated")
+    return "the nodes have split into separate clusters that each accept writes";
+  if (kind === "superseded") return `${nameOf(later)} was ${later.origin} after ${nameOf(earlier)}`;
+  const tense = claim?.kind === "member" ? "has" : "once had";
+  return `node ${claim?.node} holds a second store, at an address where ${nameOf(earlier)} ${tense} a member`;
+}
+
+/** Says what the conflict is, which store is older, and which has more data. */
+export function explainConflict(conflict: Conflict): string {
+  const stores = [conflict.earlier, conflict.later].sort(
+    (a, b) => (a.leader ?? Infinity) - (b.leader ?? Infinity),
+  );
+  const details = [...stores.map(describeStore), compareAge(conflict), compareSize(conflict)];
+  return `${summarize(conflict)}: ${details.join("; ")}`;
+}
+
+export function adviseOnConflict({ kind, earlier, later, real }: Conflict): string {
+  if (real === later)
+    return `stop ${locate(earlier)}, and keep the data folders until you are sure`;
+  if (real === earlier)
+    return `stop ${locate(later)}, and keep the data folder, which has the writes that ${nameOf(later)} has accepted`;
+  if (kind === "contested")
+    return `to keep ${nameOf(earlier)}, stop ${locate(later)} and start its other members; to keep ${nameOf(later)}, stop ${locate(earlier)}; in both cases, keep the data folders`;
+  return "if the clusters are meant to be separate, pass the addresses of only one; otherwise stop the nodes of one store, and keep their data folders";
+}
+
+/** Returns the explanation and the advice as two sentences. */
+export const formatConflict = (conflict: Conflict): string =>
+  [explainConflict(conflict), adviseOnConflict(conflict)]
+    .map((text) => `${text[0]!.toUpperCase()}${text.slice(1)}.`)
+    .join(" ");
+
+/** Returns the warning for a client that has found a conflict, and continues with `used`. */
+export const formatClientWarning = (conflict: Conflict, used: StoreFacts): string =>
+  `this client uses ${nameOf(used)}, but reaches another store too. ${formatConflict(conflict)}`;
+
+export const storeIdJson = ({ id }: StoreFacts): string | null =>
+  id === noStore ? null : formatStoreId(id);
+
+export const conflictJson = ({ kind, earlier, later, real }: Conflict): object => ({
+  verdict: kind,
+  stores: [earlier, later].map((store) => ({
+    store: storeIdJson(store),
+    cluster: store.cluster === 0 ? null : formatClusterId(store.cluster),
+    origin: store.origin,
+    beganAt: store.beganAt,
+    nodes: store.nodes.map(({ id }) => id),
+    leader: store.leader,
+    revision: store.revision,
+    usedBytes: store.usedBytes,
+    isReal: real === null ? null : real === store,
+  })),
+});

@@ -1,0 +1,138 @@
+/** Connects the search for members (client/member-search.ts) to a node's sockets and flags. */
+import type { Address } from "../base/address.ts";
+import {
+  type FoundMembers,
+  MemberSearch,
+  type MemberSearchOptions,
+  searchTiming,
+  statusOfFounder,
+} from "../client/member-search.ts";
+import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
+import type { StoreReport } from "../client/status/stores.ts";
+import { type QueryStatus, queryStatus } from "../connection/node-client.ts";
+import { deferred } from "../platform/deferred.ts";
+import { type Machine, openSecureSocket } from "../platform/secure-socket.ts";
+import { randomId, systemClock } from "../platform/system.ts";
+import type { UdpSocket } from "../platform/udp-socket.ts";
+import type { RoleKeys } from "../protocol/encryption.ts";
+import { isPeerHello } from "../protocol/peer-hello.ts";
+import { derivedClusterId, electionMsMaxFor, type NodeConfig, nodeDefaults } from "./config.ts";
+import { isOwnAddress } from "./own-address.ts";
+
+export type SearchOptions = {
+  readonly config: NodeConfig;
+  readonly keys: RoleKeys;
+  /** The node's cluster ID, or 0 if it has not been generated yet. */
+  readonly cluster: number;
+  /** Returns the node's status, or null if the node is not running alone. */
+  readonly status: () => NodeStatus | null;
+  readonly onResult: MemberSearchOptions["onResult"];
+  readonly onError: (error: unknown) => void;
+  readonly query?: QueryStatus;
+};
+
+export function createMemberSearch(options: SearchOptions): MemberSearch {
+  const { config, keys, cluster, onResult, onError, query = queryStatus } = options;
+  /** The addresses at which the members list this node, and which lead to its socket. */
+  let aliases: readonly Address[] = [];
+  const ask = async (nodes: readonly Address[]): Promise<readonly StoreReport[]> => {
+    const results = await query({ nodes, keys, timeoutMs: searchTiming.responseMs });
+    const reports = results.flatMap((result) => {
+      const status = result.kind === "answered" ? parseNodeStatus(result.text) : null;
+      return result.kind === "answered" && status !== null
+        ? { status, cluster: result.cluster }
+        : [];
+    });
+    const found = await findAliases(config, reports);
+    if (found.length > 0) aliases = found;
+    return reports;
+  };
+  return new MemberSearch({
+    clock: systemClock,
+    self() {
+      const status = options.status();
+      const addresses = [config.advertise, config.advertiseClient ?? config.advertise, ...aliases];
+      return status && { status, cluster, addresses };
+    },
+    ask(addresses, onReports) {
+      const onFailure = (error: unknown): readonly StoreReport[] => {
+        onError(error);
+        return [];
+      };
+      ask(addresses).catch(onFailure).then(onReports).catch(onError);
+    },
+    mayBeMemberOf: (other) => mayBeMemberOf(config, other),
+    onResult,
+  });
+}
+
+async function findAliases(
+  { id, listen }: NodeConfig,
+  reports: readonly StoreReport[],
+): Promise<readonly Address[]> {
+  const listed = reports.flatMap(({ status }) => status.addresses.filter((one) => one.id === id));
+  const areOwn = await Promise.all(listed.map(({ address }) => isOwnAddress(listen, address)));
+  return listed.filter((_, at) => areOwn[at]).map(({ address }) => address);
+}
+
+function mayBeMemberOf(config: NodeConfig, { status, cluster }: StoreReport): boolean {
+  // An operator who has chosen a cluster ID wants a different cluster.
+  if (config.clusterId !== 0 && config.clusterId !== derivedClusterId(config.peers)) return false;
+  // An initial member of a larger cluster would have been started with `--peers`. Releases before
+  // 0.5.0 do not report that flag, but it shows in their cluster ID.
+  const peers = new Map(status.addresses.map(({ id, address }) => [id!, address]));
+  return !status.initialMembers.includes(config.id) && cluster !== derivedClusterId(peers);
+}
+
+/** Returns a machine whose sockets report the hellos of other nodes. */
+export function observeHellos(
+  machine: Machine<UdpSocket>,
+  onHello: (from: Address) => void,
+): Machine<UdpSocket> {
+  const openSocket: typeof machine.openSocket = (listen, events) =>
+    machine.openSocket(listen, {
+      ...events,
+      onDatagram: (from, bytes) => {
+        if (isPeerHello(bytes)) onHello(from);
+        events.onDatagram(from, bytes);
+      },
+    });
+  return { ...machine, openSocket };
+}
+
+/** Scales the time for listening with the election timeout, which the members probably share. */
+function listenMsFor(electionMsMin: number): number {
+  const scaledMs = (searchTiming.listenMs * electionMsMin) / nodeDefaults.electionMsMin;
+  const usualMs = Math.min(searchTiming.listenMs, electionMsMaxFor(electionMsMin));
+  return Math.max(usualMs, Math.min(scaledMs, searchTiming.listenMsMax));
+}
+
+/** Listens on the node's address, and searches once, before the node creates a cluster. */
+export async function listenForMembers(
+  options: Pick<SearchOptions, "config" | "keys" | "cluster">,
+  { machine, stopRequested }: { machine: Machine<UdpSocket>; stopRequested: Promise<unknown> },
+): Promise<FoundMembers | "stopped"> {
+  const { id, listen, electionMsMin, datagramBytesMax } = options.config;
+  const found = deferred<FoundMembers>();
+  const search = createMemberSearch({
+    ...options,
+    status: () => statusOfFounder(id),
+    onResult: found.resolve,
+    onError: found.reject,
+  });
+  const { openDirectRoute: _, ...observed } = observeHellos(machine, (from) => search.onPeer(from));
+  // The members send a hello only after this socket has told them that their old channel is gone.
+  const socket = await openSecureSocket(observed, listen, {
+    me: { cluster: options.cluster || randomId(), node: id, incarnation: randomId() },
+    keys: options.keys,
+    datagramBytesMax,
+    onDatagram: () => undefined,
+  });
+  search.searchAfter(listenMsFor(electionMsMin));
+  try {
+    return await Promise.race([found.promise, stopRequested.then(() => "stopped" as const)]);
+  } finally {
+    search.stop();
+    socket.close();
+  }
+}

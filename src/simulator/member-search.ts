@@ -1,0 +1,55 @@
+/** Runs a node's search for members (client/member-search.ts) on the simulated network. */
+import type { Address } from "../base/address.ts";
+import type { Clock } from "../base/clock.ts";
+import type { NodeId } from "../base/ids.ts";
+import { seededRandom } from "../base/random.ts";
+import { MemberSearch, searchTiming, statusIfAlone } from "../client/member-search.ts";
+import { parseNodeStatus } from "../client/status/node-status.ts";
+import type { StoreReport } from "../client/status/stores.ts";
+import type { Replica } from "../replica/replica.ts";
+import { SimClient, type SimClientOptions } from "./client.ts";
+
+type SimSearchOptions = Pick<
+  SimClientOptions,
+  "clock" | "network" | "keys" | "datagramBytesMax" | "storeLimits" | "isOld"
+> & {
+  readonly localClock: Pick<Clock, "now" | "scheduleAt">;
+  readonly replica: Replica;
+  /** Returns an unused address on the server's machine. */
+  readonly nextAddress: () => Address;
+  readonly onRejected: (by: NodeId) => void;
+};
+
+export function createSimSearch(options: SimSearchOptions): MemberSearch {
+  const { replica, nextAddress, onRejected } = options;
+  const askOne = (target: Address, onReport: (report: StoreReport | null) => void): void => {
+    const address = nextAddress();
+    const nodes = [{ id: null, address: target }];
+    const random = seededRandom(address.port);
+    const client = new SimClient({ ...options, address, nodes, random, cluster: 0 });
+    client.requestStatus(target, searchTiming.responseMs, (response) => {
+      options.clock.defer(() => client.close());
+      const status = response && parseNodeStatus(response.text);
+      onReport(status && { status, cluster: response?.cluster });
+    });
+  };
+  return new MemberSearch({
+    clock: options.localClock,
+    self() {
+      const status = statusIfAlone(replica);
+      return status && { status };
+    },
+    ask(addresses, onReports) {
+      const reports: (StoreReport | null)[] = [];
+      for (const address of addresses)
+        askOne(address, (report) => {
+          reports.push(report);
+          if (reports.length === addresses.length) onReports(reports.filter((one) => one !== null));
+        });
+    },
+    mayBeMemberOf: () => true,
+    onResult({ leader }) {
+      if (leader !== null) onRejected(leader);
+    },
+  });
+}

@@ -1,0 +1,48 @@
+/** Runs the scenario with several stores (I33), and shows that it finds the faults of 0.5.0. */
+import { expect, spyOn, test } from "bun:test";
+import { StoreTracker } from "../../../src/client/known-store.ts";
+import { SplitCheck } from "../../../src/client/split-check.ts";
+import { Replica } from "../../../src/replica/replica.ts";
+import { checkStores } from "../../simulator/stores/scenario.ts";
+
+function ignoreOtherClusters() {
+  const { onStatus } = SplitCheck.prototype;
+  return [
+    spyOn(SplitCheck.prototype, "onStatus").mockImplementation(function (node, ...rest) {
+      if (node.otherCluster === null) onStatus.call(this, node, ...rest);
+    }),
+  ];
+}
+
+const neverTrustAgain = () => [spyOn(StoreTracker.prototype, "trust").mockImplementation(() => {})];
+
+function forgetRecoveries() {
+  const { describe } = Replica.prototype;
+  return [
+    spyOn(Replica.prototype, "describe").mockImplementation(function (...args) {
+      return describe.apply(this, args).replace("(origin recovered", "(origin restored");
+    }),
+  ];
+}
+
+test.each([
+  ["clients ignore nodes of another cluster", ignoreOtherClusters, /used store \d instead of/],
+  ["a client never trusts a store again", neverTrustAgain, /cannot take a lock/],
+  ["a recovered node looks like a restored one", forgetRecoveries, /rejected, .* the recovered/],
+])("the scenario notices if %s", (_, plant, violation) => {
+  const spies = plant();
+  let found = null;
+  try {
+    for (let seed = 1; seed <= 100 && found === null; seed++) {
+      try {
+        checkStores(seed);
+      } catch ({ message }) {
+        if (violation.test(message.split("\n")[0])) found = seed;
+      }
+    }
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+  }
+  expect(found).not.toBeNull();
+  checkStores(found);
+});

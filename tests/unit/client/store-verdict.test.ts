@@ -1,0 +1,283 @@
+/** Tests the verdicts in "Which store is the real one" (architecture.md), and how they are reported. */
+import { describe, expect, test } from "bun:test";
+import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/cluster/status.ts";
+import { noColors } from "../../../src/cli/output/output.ts";
+import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { formatConflict } from "../../../src/client/status/store-conflict.ts";
+import { judgeStores } from "../../../src/client/status/store-verdict.ts";
+import { queryCluster } from "../../../src/connection/node-client.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+
+const [oldId, newId] = ["100000000001", "100000000002"];
+const at = (machine) => `10.0.0.${machine}:7101`;
+
+/** Returns the answers of the store's running nodes. A node runs on the machine with its number. */
+function answersOf(store) {
+  const { id, cluster, voters, running = voters, leader = running[0], origin, beganAt } = store;
+  const { former = [], history = former, parent, bytes, isReleased, machines = {} } = store;
+  const listed = (ids) => ids.map((one) => `(${one} "${at(machines[one] ?? one)}")`).join(" ");
+  const hasGrown = voters.length + former.length > 1;
+  const records = `(cluster-id "00000000000${cluster}") (member-history ${listed(history)})
+    ${beganAt === null ? "" : `(origin ${origin} ${beganAt})`}`;
+  return running.map((node) => ({
+    machine: machines[node] ?? node,
+    cluster,
+    text: `(node ${node} (role ${node === leader ? "leader" : "follower"}) (term 4) (commit 9)
+      (leader ${leader ?? "none"}) (log (last 9)) (addresses ${listed(voters)}) (store (revision 9))
+      (members (voters ${voters.join(" ")}) ${hasGrown ? "(member-info)" : ""} (former ${former.join(" ")}))
+      (space (used ${bytes}) (capacity (memory 1000000) (disk 1000000000)))
+      ${id === null ? "" : `(identity (id "${id}") ${parent ? `(parent "${parent}")` : ""} (unnamed-until ${origin === "founded" ? 1 : 0}))`}
+      ${isReleased ? "" : records})`,
+  }));
+}
+
+const older = { id: oldId, cluster: 1, origin: "founded", beganAt: 1000, bytes: 5000 };
+const newer = { id: newId, cluster: 2, origin: "founded", beganAt: 2000, bytes: 100, voters: [1] };
+const listing = { ...older, voters: [1, 2, 3], running: [2, 3] };
+const replaced = { ...older, voters: [2, 3], former: [1] };
+const leftover = { ...listing, running: [2], leader: null };
+const recovered = { ...newer, origin: "recovered", parent: oldId };
+const restored = { ...recovered, origin: "restored" };
+const elsewhere = { machines: { 1: 7, 2: 8 } };
+
+const reportsOf = (...stores) =>
+  stores
+    .flatMap(answersOf)
+    .map(({ text, cluster }) => ({ status: parseNodeStatus(text), cluster }));
+
+test.each([
+  ["a founder at a present member's address", listing, newer, "stray", "older"],
+  ["a founder at a former member's address", replaced, newer, "stray", "older"],
+  [
+    "a founder with another ID",
+    replaced,
+    { ...newer, voters: [5], machines: { 5: 1 } },
+    "stray",
+    "older",
+  ],
+  ["a founder that has grown", listing, { ...newer, voters: [1, 4] }, "stray", "older"],
+  ["members that are electing", { ...listing, leader: null }, newer, "stray", "older"],
+  [
+    "one member that follows a leader",
+    { ...listing, running: [2], leader: 3 },
+    newer,
+    "stray",
+    "older",
+  ],
+  ["half of the members", { ...leftover, voters: [1, 2] }, newer, "contested", null],
+  ["one member without a quorum", leftover, newer, "contested", null],
+  ["the same cluster ID", listing, { ...newer, cluster: 1 }, "split", "older"],
+  [
+    "the same cluster ID and no record",
+    { ...older, voters: [2] },
+    { ...newer, cluster: 1 },
+    "split",
+    null,
+  ],
+  ["a founder whose clock is behind", listing, { ...newer, beganAt: 1 }, "stray", "older"],
+  [
+    "a cluster that is older than the one that lists it",
+    listing,
+    { ...newer, voters: [1, 4], beganAt: 1 },
+    "contested",
+    null,
+  ],
+  ["a store that had the address first", replaced, { ...newer, beganAt: 1 }, "unrelated", null],
+  ["a store of unknown age", { ...replaced, beganAt: null }, newer, "stray", "older"],
+  ["a member that 0.5.0 removed", { ...replaced, isReleased: true }, newer, "stray", "older"],
+  [
+    "a former member's ID at another address",
+    replaced,
+    { ...newer, ...elsewhere },
+    "unrelated",
+    null,
+  ],
+  [
+    "a former member's ID in a larger cluster",
+    { ...replaced, isReleased: true },
+    { ...newer, voters: [1, 4] },
+    "unrelated",
+    null,
+  ],
+  [
+    "two single nodes that both call themselves the same",
+    { ...older, voters: [1] },
+    newer,
+    "unrelated",
+    null,
+  ],
+  [
+    "an unrelated node without a quorum",
+    listing,
+    { ...newer, voters: [7, 8], running: [7], leader: null },
+    "single",
+  ],
+  ["a recovered node", listing, recovered, "superseded", "newer"],
+  ["a recovered node elsewhere", listing, { ...recovered, ...elsewhere }, "superseded", "newer"],
+  [
+    "a node that was recovered twice",
+    listing,
+    { ...recovered, parent: "100000000009" },
+    "superseded",
+    "newer",
+  ],
+  [
+    "a recovered cluster before its first election",
+    listing,
+    { ...newer, id: null, leader: null, voters: [1, 4] },
+    "single",
+  ],
+  [
+    "the same, with its parent's snapshot",
+    listing,
+    { ...older, cluster: 2, leader: null, voters: [1, 4], running: [1] },
+    "contested",
+    null,
+  ],
+  ["a restore on the founder alone", listing, restored, "stray", "older"],
+  ["a restore on a former founder alone", replaced, restored, "stray", "older"],
+  ["a restore on the founder, next to one old member", leftover, restored, "superseded", "newer"],
+  [
+    "a restored cluster in a member's place",
+    listing,
+    { ...restored, voters: [1, 4] },
+    "superseded",
+    "newer",
+  ],
+  ["a restored copy", listing, { ...restored, ...elsewhere }, "superseded", null],
+  ["a successor that runs 0.5.0", listing, { ...recovered, isReleased: true }, "stray", "older"],
+  [
+    "a successor that 0.5.0 created",
+    listing,
+    { ...recovered, beganAt: null },
+    "superseded",
+    "newer",
+  ],
+  [
+    "followers that lag behind a restore",
+    { ...listing, leader: 1 },
+    { ...restored, cluster: 1, voters: [1, 2, 3], running: [1] },
+    "single",
+  ],
+  [
+    "a node that is joining",
+    listing,
+    { ...newer, cluster: 1, voters: [], running: [1], leader: null },
+    "single",
+  ],
+])("the verdict on %s", (_, one, other, kind, real = undefined) => {
+  for (const reports of [reportsOf(one, other), reportsOf(other, one)]) {
+    const verdict = judgeStores(reports);
+    const name =
+      verdict.real && (verdict.real.id === Number.parseInt(oldId, 16) ? "older" : "newer");
+    expect([verdict.kind, name]).toEqual([kind, real]);
+    if (kind !== "single") expect(formatConflict(verdict)).not.toMatch(/overwrite|delete|replace/);
+  }
+});
+
+test("nodes that do not report their cluster ID count as members of their store's cluster", () => {
+  const mixed = [
+    { ...listing, running: [2] },
+    { ...listing, running: [3], leader: 2, isReleased: true },
+  ];
+  const reports = reportsOf(newer, ...mixed).map(({ status }) => ({ status }));
+  expect(judgeStores(reports)).toMatchObject({ kind: "stray", earlier: { leader: 2 } });
+});
+
+test("a conflict that the observer's store loses comes before one that it wins", () => {
+  const stray = { ...newer, id: "100000000003", cluster: 3, voters: [4] };
+  const reports = reportsOf({ ...listing, former: [4] }, recovered, stray);
+  expect(judgeStores(reports, ({ cluster }) => cluster === 1).kind).toBe("superseded");
+  expect(judgeStores(reports).kind).toBe("stray");
+});
+
+describe("status and doctor", () => {
+  async function examine(stores, { given = [1, 2], clusterId = 0 } = {}) {
+    const answers = stores.flatMap(answersOf);
+    const query = async ({ nodes }) =>
+      nodes.map(({ host }) => {
+        const answer = answers.find(({ machine }) => host === `10.0.0.${machine}`);
+        return answer === undefined ? { kind: "refused" } : { ...answer, kind: "answered" };
+      });
+    const nodes = given.map((one) => ({
+      id: null,
+      address: { host: `10.0.0.${one}`, port: 7101 },
+      pid: null,
+    }));
+    const status = await queryCluster({ nodes, clusterId, keys: wellKnownKeys }, 100, query);
+    const result = statusResult({ status, clusterId, colors: noColors });
+    const messages = status.nodes.flatMap(({ id, snapshot }) =>
+      snapshot === undefined
+        ? []
+        : { node: id, error: null, activity: { status: snapshot, links: [], durations: {} } },
+    );
+    const { state } = diagnoseCluster(messages, [], status.conflict);
+    let error = null;
+    try {
+      throwWithoutQuorum(status, {});
+    } catch ({ details }) {
+      error = details;
+    }
+    return { state, error, text: result.text(), json: result.json() };
+  }
+
+  test.each([0, 2])(
+    "report a member without a quorum, with the cluster ID %d",
+    async (clusterId) => {
+      const { state, error, text, json } = await examine([leftover, newer], { clusterId });
+      expect([state, error]).toEqual(["degraded", null]);
+      expect(text).toContain(": in conflict with another store, leader node1");
+      expect(text).toContain(
+        `store ${oldId} is older; store ${oldId} has more data (4.9 KiB against 100 bytes)`,
+      );
+      expect(text).toContain(`To keep store ${oldId}, stop node 1 (10.0.0.1:7101)`);
+      expect(json.otherStore).toMatchObject({
+        verdict: "contested",
+        stores: [
+          { store: oldId, nodes: [2], isReal: null },
+          { store: newId, leader: 1 },
+        ],
+      });
+    },
+  );
+
+  test("fail if both stores have a quorum, and name the stray one", async () => {
+    const { state, error, json } = await examine([replaced, newer]);
+    expect([state, error.code]).toEqual(["broken", "cluster-split"]);
+    expect(error.suggestions).toEqual([
+      expect.stringMatching(/^stop node 1 .* keep the data folder/),
+    ]);
+    expect(json.split).toEqual([
+      { store: newId, leader: 1, voters: [1], revision: 9 },
+      { store: oldId, leader: 2, voters: [2, 3], revision: 9 },
+    ]);
+  });
+
+  test.each([
+    ["a predecessor with a quorum", [listing, recovered], {}, 1],
+    ["a predecessor without one", [leftover, restored], {}, 1],
+    ["a stray store at a former address", [replaced, newer], { clusterId: 1 }, 2],
+    [
+      "a store that had a member with another ID here",
+      [replaced, { ...newer, voters: [5], machines: { 5: 1 } }],
+      { clusterId: 2 },
+      5,
+    ],
+  ])("add only a note for %s", async (_, stores, options, leader) => {
+    const { state, error, text, json } = await examine(stores, options);
+    expect([state, error, json.leader]).toEqual(["well", null, leader]);
+    expect(text).toContain(`store ${oldId} is older`);
+    expect(text).not.toContain("in conflict");
+  });
+
+  test("do not describe a successor in place of the cluster that was asked for", async () => {
+    const { error } = await examine([listing, recovered], { given: [2] });
+    expect(error.suggestions).toEqual([expect.stringMatching(/^stop nodes 2 and 3/)]);
+  });
+
+  test("say nothing about an unrelated cluster if a cluster ID is given", async () => {
+    const { state, json } = await examine([{ ...older, voters: [2] }, newer], { clusterId: 1 });
+    expect([state, json.otherStore]).toEqual(["well", null]);
+  });
+});

@@ -1,0 +1,190 @@
+/** Tests what a client does if its addresses lead to two clusters with different IDs. */
+import { expect, test } from "bun:test";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { explainNewStore } from "../../../src/client/known-store.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { SimClient } from "../../../src/simulator/client.ts";
+import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { founderId, Site } from "../../simulator/stores/site.ts";
+
+/** A cluster that grew from an embedded node 1 to three nodes. */
+class Grown {
+  site = new Site(1, { isEmbedded: true });
+  original = this.site.prepareFounder();
+  nodes = [1, 2, 3].map((id) => this.site.cluster.server(id));
+  #count = 0;
+
+  constructor() {
+    this.site.start(this.nodes[0]);
+    for (const server of this.nodes.slice(1)) this.site.join(server, this.original);
+    for (let count = 0; count < 5; count++) this.put(this.client());
+  }
+
+  client(ids = [1, 2, 3], cluster = 0) {
+    const { clock, network, random } = this.site.cluster;
+    const client = new SimClient({
+      ...{ clock, network, random, cluster, storeLimits, keys: wellKnownKeys },
+      address: { host: "127.0.0.1", port: 30_000 + this.#count++ },
+      nodes: ids.map((id) => ({ id: null, address: this.site.cluster.addressOf(id) })),
+      datagramBytesMax: 1200,
+      mayFollow: () => cluster === 0,
+    });
+    client.warnings = [];
+    client.onOtherStore((text) => client.warnings.push(text));
+    return client;
+  }
+
+  /** Returns the kind of the store that has the write, or the reason for the failure. */
+  put(client, options = {}) {
+    const key = `key/${this.#count++}`;
+    const request = client.submit(putOperation(key, encodeUtf8("v")), options);
+    this.site.cluster.runUntil(() => request.result !== null, 20_000);
+    return this.site.storeWith(key)?.kind ?? request.result.reason.kind ?? request.result.kind;
+  }
+
+  lock = (client) => this.put(client, { takesToken: true });
+  wait = (ms) => this.site.cluster.clock.advance(ms);
+
+  removeFounder() {
+    this.site.change(this.original, { kind: "remove", id: founderId });
+    this.wait(2000);
+  }
+
+  loseFounder() {
+    this.site.loseDisk(this.nodes[0]);
+    const stray = this.site.prepareFounder();
+    this.site.start(this.nodes[0]);
+    this.wait(1000);
+    return stray;
+  }
+
+  stop = (...ids) => ids.map((id) => this.site.stop(this.nodes[id - 1]));
+
+  start(...ids) {
+    for (const id of ids) this.site.start(this.nodes[id - 1]);
+    this.wait(3000);
+  }
+
+  recover() {
+    this.stop(1, 2, 3);
+    this.site.recover(this.nodes[0]);
+    this.start(1);
+  }
+}
+
+const times = (count, run) => Array.from({ length: count }, run);
+
+test("new clients use the older store, take locks there, and warn once", () => {
+  const grown = new Grown();
+  grown.removeFounder();
+  const stray = grown.loseFounder();
+  grown.put(grown.client([1]));
+  for (const client of times(6, () => grown.client([1, 2]))) {
+    const startedAt = grown.site.cluster.clock.now();
+    expect([grown.put(client), grown.lock(client)]).toEqual(["original", "original"]);
+    expect(grown.site.cluster.clock.now() - startedAt).toBeLessThan(100);
+    grown.wait(5000);
+    grown.put(client);
+    grown.wait(100);
+    expect(client.warnings).toEqual([expect.stringContaining("once had a member")]);
+    client.close();
+  }
+  const bound = grown.client([1, 2], stray.cluster);
+  expect([grown.put(bound), bound.warnings.length]).toEqual(["accidental", 1]);
+});
+
+test("a new client's watch reports the older store's changes", () => {
+  const grown = new Grown();
+  grown.removeFounder();
+  grown.loseFounder();
+  grown.put(grown.client([1]));
+  const seen = times(6, () => {
+    const events = [];
+    const onEvents = (changes) => events.push(...changes.map(({ key }) => key));
+    const onEnded = ({ kind }) => events.push(kind);
+    grown.client().watch({ prefix: "", from: 1 }, { onEvents, onEnded });
+    return events;
+  });
+  grown.wait(200);
+  expect(seen).toEqual(times(6, () => ["key/1", "key/3", "key/5", "key/7", "key/9"]));
+});
+
+test("a client that has started on the stray store moves once the older one is back", () => {
+  const grown = new Grown();
+  grown.removeFounder();
+  grown.stop(2, 3);
+  grown.loseFounder();
+  const client = grown.client();
+  expect([grown.put(client), grown.lock(client)]).toEqual(["accidental", "accidental"]);
+  const first = client.store;
+  grown.start(2, 3);
+  grown.put(client);
+  grown.wait(500);
+  expect([grown.lock(client), first.isReplaced]).toEqual(["original", true]);
+  expect(explainNewStore(client.store)).toContain("earlier store");
+});
+
+test("the same holds if the stray node has already stopped, unless it has issued higher tokens", () => {
+  const grown = new Grown();
+  grown.stop(2, 3);
+  grown.loseFounder();
+  const [modest, greedy] = [grown.client(), grown.client()];
+  grown.lock(modest);
+  times(20, () => grown.lock(greedy));
+  grown.put(modest);
+  grown.start(2, 3);
+  expect(grown.nodes[0].failure.details.code).toBe("node-rejected");
+  for (const client of [modest, greedy]) times(2, () => grown.put(client));
+  expect([grown.lock(modest), grown.lock(greedy)]).toEqual(["original", "store-replaced"]);
+});
+
+test("a client takes no lock in a stray store, and takes locks again after its return", () => {
+  const grown = new Grown();
+  const client = grown.client();
+  grown.lock(client);
+  grown.stop(2, 3);
+  grown.loseFounder();
+  times(2, () => grown.put(client));
+  times(20, () => grown.put(client));
+  expect([grown.put(client), grown.lock(client)]).toEqual(["accidental", "store-replaced"]);
+  grown.start(2, 3);
+  times(2, () => grown.put(client));
+  expect(grown.lock(client)).toBe("original");
+});
+
+test("a client that has seen a successor takes no lock in the predecessor", () => {
+  const grown = new Grown();
+  const client = grown.client();
+  grown.lock(client);
+  grown.recover();
+  grown.put(client);
+  expect(grown.put(client)).toBe("recovered");
+  grown.stop(1);
+  grown.start(2, 3);
+  grown.put(client);
+  expect([grown.put(client), grown.lock(client)]).toEqual(["original", "store-replaced"]);
+});
+
+test("clients use a recovered node next to the old members, unless they were not given its address", () => {
+  const grown = new Grown();
+  grown.recover();
+  grown.start(2, 3);
+  grown.wait(10_000);
+  expect(times(8, () => grown.put(grown.client()))).toEqual(times(8, () => "recovered"));
+  expect(grown.put(grown.client([2, 3]))).toBe("original");
+  expect(grown.put(grown.client([1, 2, 3], grown.original.cluster))).toBe("original");
+});
+
+test("a member that is down delays a new client's first write by no more than 50 ms", () => {
+  const grown = new Grown();
+  grown.stop(3);
+  grown.wait(5000);
+  const { clock } = grown.site.cluster;
+  const durations = times(8, () => {
+    const startedAt = clock.now();
+    grown.put(grown.client());
+    return clock.now() - startedAt;
+  });
+  // Clients that try the silent node first also wait for a timeout.
+  expect(Math.min(...durations)).toBeWithin(50, 80);
+});
