@@ -63,8 +63,11 @@ export function judgeStores(
       .filter((other) => isOwn(one) || isOwn(other))
       .flatMap((other) => judgePair(one, other) ?? []),
   );
-  const isWon = ({ kind, earlier, later, real }: Conflict): boolean =>
-    kind !== "split" && real !== null && !isOwn(real === earlier ? later : earlier);
+  const isWon = ({ kind, earlier, later, real }: Conflict): boolean => {
+    if (kind === "split" || real === null || !isOwn(real)) return false;
+    const loser = real === earlier ? later : earlier;
+    return !isOwn(loser) || loser.leader === null;
+  };
   const rankOf = (conflict: Conflict): number =>
     conflictKinds.indexOf(conflict.kind) + (isWon(conflict) ? conflictKinds.length : 0);
   return conflicts.sort((a, b) => rankOf(a) - rankOf(b))[0] ?? { kind: "single" };

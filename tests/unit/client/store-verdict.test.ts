@@ -190,6 +190,9 @@ test("a conflict that the observer's store loses comes before one that it wins",
   const reports = reportsOf({ ...listing, former: [4] }, recovered, stray);
   expect(judgeStores(reports, ({ cluster }) => cluster === 1).kind).toBe("superseded");
   expect(judgeStores(reports).kind).toBe("stray");
+  const leftover = { ...stray, cluster: 1, voters: [4, 5], running: [4], leader: null };
+  const inOneCluster = reportsOf({ ...listing, former: [4] }, recovered, leftover);
+  expect(judgeStores(inOneCluster, ({ cluster }) => cluster === 1).kind).toBe("superseded");
 });
 
 describe("status and doctor", () => {
