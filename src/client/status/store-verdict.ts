@@ -110,8 +110,9 @@ function judgeOrdered(direction: Direction): Conflict {
     return earlier.isLive
       ? { ...ordered, kind: "stray", real: earlier }
       : { ...ordered, kind: "contested", real: null };
-  // A restored store that has not taken a member's place may be only a copy, for example for tests.
-  const isReplacement = later.origin === "recovered" || claim?.kind === "member";
+  // A restored store may be only a copy, and a predecessor that is still live may have newer data.
+  const isReplacement =
+    later.origin === "recovered" || (claim?.kind === "member" && !earlier.isLive);
   return { ...ordered, kind: "superseded", real: isReplacement ? later : null };
 }
 

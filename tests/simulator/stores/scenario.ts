@@ -231,7 +231,9 @@ export class StoreScenario {
         throw new Violation("I33", `${name} used one of two stores without a warning`);
     }
     const [one, other] = live;
-    const mustWork = real !== null && one?.cluster !== other?.cluster;
+    // A client that finds a third store, which has lost its quorum, may rightly wait for that one.
+    const hasThird = site.servers().some(({ id }) => !live.includes(site.storeOn(id)!));
+    const mustWork = real !== null && one?.cluster !== other?.cluster && !hasThird;
     if (mustWork && used.includes(undefined))
       throw new Violation("I33", `a new client could not use ${real.name}`);
   }
@@ -242,8 +244,7 @@ export class StoreScenario {
     const earlier = live.find((store) => store !== later);
     if (live.length !== 2 || later === undefined || earlier === undefined) return null;
     if (later.kind === "recovered") return later;
-    if (later.kind === "accidental" || later.machines.size === 1) return earlier;
-    return [...later.machines].some((id) => this.site.lists(earlier, id)) ? later : null;
+    return later.kind === "accidental" || later.machines.size === 1 ? earlier : null;
   }
 }
 

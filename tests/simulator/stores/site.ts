@@ -6,7 +6,7 @@ import { must } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { type NodeId, nodeId } from "../../../src/base/ids.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
-import { emptyConfiguration, memberIds } from "../../../src/raft/membership.ts";
+import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import {
@@ -86,12 +86,6 @@ export class Site {
 
   liveStores(): readonly TrueStore[] {
     return [...new Set(this.#stores.values())].filter((store) => this.leaderOf(store));
-  }
-
-  /** Returns true if the store's leader has the machine as a present member. */
-  lists(store: TrueStore, id: NodeId): boolean {
-    const state = this.leaderOf(store)?.replica?.state;
-    return state !== undefined && memberIds(state.membership.current).includes(id);
   }
 
   /** Returns the store that has the key. */

@@ -143,7 +143,7 @@ test.each([
     listing,
     { ...restored, voters: [1, 4] },
     "superseded",
-    "newer",
+    null,
   ],
   ["a restored copy", listing, { ...restored, ...elsewhere }, "superseded", null],
   ["a successor that runs 0.5.0", listing, { ...recovered, isReleased: true }, "stray", "older"],
