@@ -292,6 +292,11 @@ export class ClientCore {
         this.#splitCheck.onStatus(node, original.response, this.#now);
       return;
     }
+    if (
+      original.kind === "responses" &&
+      original.responses.some(({ outcome }) => isUnknownKey(outcome))
+    )
+      this.#splitCheck.onUnknownKey(node, undefined, this.#now);
     this.#splitCheck.onOtherCluster(node, this.#now);
     this.#storeChanges.onOtherCluster(message, this.#now);
   }
@@ -761,11 +766,20 @@ export class ClientCore {
 
   #onResponse(node: Node, store: NodeStore, { id, outcome }: ClientResponse): void {
     if (id === membersRequestId && outcome.kind === "denied") {
+      if (isUnknownKey(outcome) && this.#splitCheck.onUnknownKey(node, undefined, this.#now))
+        return;
       for (const pending of [...this.#waitingForLevel, ...this.#shortStatusQueriesTo(node)])
         if (pending.state !== "completed") this.#reject(pending, outcome);
       return;
     }
     const attempt = this.#requests.finishAttempt(id);
+    if (outcome.kind === "denied" && isUnknownKey(outcome)) {
+      const pending = attempt?.pending;
+      const isRetried = this.#splitCheck.onUnknownKey(node, pending, this.#now);
+      // A write that may have been applied needs the usual handling.
+      if (isRetried && pending?.state === "waiting" && pending.requestId === null)
+        return this.#retryLater(pending);
+    }
     if (attempt === null) return;
     if (outcome.kind === "replied" || outcome.kind === "stale-read") {
       this.#rtt.addSample(this.#now - attempt.sentAt);
@@ -1253,6 +1267,9 @@ export class ClientCore {
     });
   }
 }
+
+const isUnknownKey = (outcome: RequestOutcome): boolean =>
+  outcome.kind === "denied" && outcome.denial.kind === "unknown";
 
 function addToBatch({ groups }: SendBatch, node: Node, request: OutgoingRequest): void {
   let at = 0;

@@ -26,6 +26,8 @@ export type KnownStore = {
   readonly isRestored: boolean;
   /** True if the client has used this store before, or has found that it is the real one. */
   readonly isTrusted?: true;
+  /** Set if the client has seen a store that was restored or recovered from this one. */
+  readonly isSuperseded?: true;
 };
 
 /** The number of store IDs that each of the tracker's records keeps. */
@@ -135,7 +137,13 @@ export class StoreTracker {
 
   #knownStoreOf({ id, unnamedUntil }: StoreTag): KnownStore {
     const isRestored = id !== noStore && unnamedUntil === noRevision;
-    return { id, isReplaced: false, isRestored, ...(this.#isTrusted(id) && { isTrusted: true }) };
+    return {
+      id,
+      isReplaced: false,
+      isRestored,
+      ...(this.#isTrusted(id) && { isTrusted: true }),
+      ...(this.#superseded.has(id) && { isSuperseded: true }),
+    };
   }
 
   onToken(token: number): void {
@@ -239,7 +247,7 @@ const comparesNumbers = (compare: Compare): boolean =>
     : operandsOf(compare).some(comparesNumbers);
 
 export const unrelatedStoreAdvice =
-  "run `rusty-boat cluster doctor` with the addresses of all nodes, because one of them may have started with an empty folder; if all nodes have lost their data, run `rusty-boat cluster restore TARGET`; if the new store is intended (for example after `cluster up --fresh`), restart this application";
+  "run `rusty-boat cluster doctor` with the addresses of all nodes, because one of them may have started with an empty folder; if all nodes have lost their data, run `rusty-boat cluster restore TARGET`; if the nodes have the store that you want to keep, restart this application, which then accepts lower fencing tokens";
 
 /**
  * Returns the warning shown to an application whose store was replaced. `by` is the new store, or
@@ -247,7 +255,9 @@ export const unrelatedStoreAdvice =
  */
 export function explainNewStore(by: KnownStore | null): string {
   if (by?.isTrusted === true)
-    return "this application has moved to the cluster's earlier store; what it has written in the meantime went to a second store, and is missing here";
+    return "this application has left a second store for the cluster's own; what it wrote in the meantime is missing here";
+  if (by?.isSuperseded === true)
+    return `the nodes now have the store from which another one was restored or recovered, so recent writes may be missing, and locks and elections are rejected; ${unrelatedStoreAdvice}`;
   if (by?.isRestored === true)
     return "the nodes now have a different store, after a restore or a recovery; this application will continue with it, and recent writes may be missing";
   return `the nodes now have a different store, probably after a new installation. Until it is restored, locks and elections are rejected, reads will not find the earlier keys, and the restore will delete anything written in the meantime; ${unrelatedStoreAdvice}`;

@@ -1,12 +1,13 @@
 /**
  * Looks for a second store at a client's addresses. The check requests the full status of the nodes,
- * and acts on the verdict of status/store-verdict.ts. It runs for one of three reasons:
+ * and acts on the verdict of status/store-verdict.ts. It runs for one of these reasons:
  *
  * - "outsiders": the first member list omits an address that the client knows.
+ * - "unknown-key": the first node to respond does not know the client's named key.
  * - "switch": a node with a quorum reports a different store, which the client would switch to.
  * - "doubt": a member list omits such an address later, or says that its member has gone silent.
  *
- * Reads and writes wait while one of the first two checks runs. They also wait for as long as the
+ * Reads and writes wait while a check runs, except for a "doubt". They also wait for as long as the
  * client cannot keep two stores apart. If one of the stores stops in time, the requests succeed.
  */
 import { exponentialBackoff } from "../base/duration.ts";
@@ -24,7 +25,12 @@ import type { Node, Nodes } from "./nodes.ts";
 import type { PendingRequest } from "./pending-requests.ts";
 import type { SplitReport } from "./request.ts";
 import { parseNodeStatus, type StoreStatus } from "./status/node-status.ts";
-import { adviseOnConflict, explainConflict, formatClientWarning } from "./status/store-conflict.ts";
+import {
+  adviseOnConflict,
+  explainConflict,
+  formatClientWarning,
+  formatUnknownKeyWarning,
+} from "./status/store-conflict.ts";
 import { type Conflict, judgeStores } from "./status/store-verdict.ts";
 import { findStores, type StoreFacts, type StoreReport } from "./status/stores.ts";
 import type { ClientTransport } from "./transport.ts";
@@ -46,13 +52,13 @@ const timing = {
   /** How long the result of a check is used before the check is repeated. */
   validMs: 1000,
   /** The delay between checks for a "doubt". It doubles with each one. */
-  repeatMs: { min: 1000, max: 60_000 },
+  repeatMs: { min: 1000, max: 10_000 },
   /** A store counts as live for this long after a reply that required a quorum. */
   servingMs: 2000,
 } as const;
 
 type RunningCheck = {
-  readonly reason: "outsiders" | "switch" | "doubt";
+  readonly reason: "outsiders" | "unknown-key" | "switch" | "doubt";
   /** True if the check began with the client's first member list. */
   readonly isFirst: boolean;
   readonly startedAt: Millis;
@@ -78,7 +84,9 @@ type SplitCheckOptions = {
 export type CheckResult = {
   /** A store that has proved to be the real one, next to one that began by accident. */
   readonly real: StoreId | null;
-  readonly move: { readonly cluster: number; readonly nodes: readonly Node[] } | null;
+  /** A store that has proved not to be the real one. */
+  readonly wrong: StoreId | null;
+  readonly move: { readonly store: StoreFacts; readonly nodes: readonly Node[] } | null;
 };
 
 export class SplitCheck {
@@ -138,6 +146,28 @@ export class SplitCheck {
     const reason = isFirst && outsiders.length > 0 ? "outsiders" : "doubt";
     const own = addresses.length <= 1 ? [sender] : [];
     this.#start(now, { reason, isFirst, nodes: [...outsiders, ...silent, ...own] });
+  }
+
+  /**
+   * Called when a node denies a request because it does not know the client's named key, as a stray
+   * store would. Returns true if the request should be retried, because another store may know it.
+   */
+  onUnknownKey(node: Node, pending: PendingRequest | undefined, now: Millis): boolean {
+    const { nodes, mayChooseCluster } = this.#options;
+    if (!this.#hasMemberList && mayChooseCluster && nodes.all.length > 1) {
+      this.#hasMemberList = true;
+      this.#firstRequestMs = now - (this.#firstTurnAt ?? now);
+      this.#start(now, { reason: "unknown-key", isFirst: true, nodes: null });
+    }
+    const check = this.#running;
+    if (check === null) return false;
+    if (!check.reports.has(node)) check.reports.set(node, null);
+    return check.reason === "unknown-key" && (pending === undefined || this.#canWait(pending, now));
+  }
+
+  /** Starts over with short delays between doubts, because the client has a different store now. */
+  onStoreReplaced(): void {
+    this.#doubtCount = 0;
   }
 
   /** Called when a node of another cluster has responded to a request that the check did not send. */
@@ -273,7 +303,7 @@ export class SplitCheck {
   }
 
   #end(check: RunningCheck, now: Millis): void {
-    const { transport, onEnded } = this.#options;
+    const { onEnded } = this.#options;
     this.#running = null;
     this.#endedAt = now;
     this.#hasAskedAll = check.nodes === null;
@@ -289,11 +319,11 @@ export class SplitCheck {
         : null;
     this.#mustStay = isOwnReal;
     if (conflict !== null && this.split === null && used !== undefined) this.#warn(conflict, used);
-    const cluster = target?.cluster ?? transport.cluster;
     const nodes = [...check.reports].flatMap(([node, report]) =>
-      report?.cluster === cluster ? node : [],
+      report?.cluster === target?.cluster ? node : [],
     );
-    onEnded({ real, move: target === null ? null : { cluster, nodes } });
+    const wrong = conflict?.real == null ? null : otherThan(conflict.real, conflict).id;
+    onEnded({ real, wrong, move: target && { store: target, nodes } });
   }
 
   /**
@@ -309,6 +339,14 @@ export class SplitCheck {
       node.isGiven && report !== null ? report.cluster : [],
     );
     const visited = [transport.cluster];
+    if (check.reason === "unknown-key") {
+      const isUsable = ({ cluster, isLive }: StoreFacts) => isLive && given.includes(cluster);
+      const target = findStores(reports).find(isUsable);
+      if (target === undefined || target.cluster === transport.cluster)
+        return { conflict: null, target: null };
+      this.onWarning(formatUnknownKeyWarning(target));
+      return { conflict: null, target };
+    }
     let chosen: { conflict: Conflict | null; target: StoreFacts | null } | null = null;
     for (;;) {
       const own = visited.at(-1);
@@ -318,7 +356,7 @@ export class SplitCheck {
       const verdict = judgeStores(remaining, ({ cluster }) => cluster === own);
       if (verdict.kind === "single") return chosen ?? { conflict: null, target: null };
       const target = preferredStore(verdict, check);
-      const mayMove = mayChooseCluster && target?.isLive === true && target.cluster !== own;
+      const mayMove = mayChooseCluster && target !== null && target.cluster !== own;
       if (!mayMove || !given.includes(target.cluster))
         return chosen ?? { conflict: verdict, target: null };
       chosen = { conflict: verdict, target };
@@ -360,17 +398,22 @@ export class SplitCheck {
   }
 }
 
+const otherThan = (store: StoreFacts, { earlier, later }: Conflict): StoreFacts =>
+  store === earlier ? later : earlier;
+
 const switchCheck = { reason: "switch", isFirst: false, nodes: null } as const;
 
 /**
- * Returns the store that a client should use. A new client also leaves a predecessor that is no
- * longer live for its successor.
+ * Returns the store that a client should move to, or null if it should stay. A client that is at
+ * work moves only to a store that is live and certain to be the real one. A new client has nothing
+ * to lose, and all new clients must choose alike, so it also goes by the likelier answer.
  */
-function preferredStore(
-  { kind, real, earlier, later }: Conflict,
-  { isFirst }: RunningCheck,
-): StoreFacts | null {
-  return real ?? (kind === "superseded" && isFirst && !earlier.isLive ? later : null);
+function preferredStore(conflict: Conflict, { isFirst }: RunningCheck): StoreFacts | null {
+  const { kind, real, earlier, later, isOrdered } = conflict;
+  if (real !== null) return real.isLive || isFirst ? real : null;
+  if (!isFirst) return null;
+  if (kind === "contested") return isOrdered ? earlier : null;
+  return kind === "superseded" && !earlier.isLive ? later : null;
 }
 
 /**
@@ -382,6 +425,5 @@ function blocks(conflict: Conflict, { reason }: RunningCheck, isOwnReal: boolean
   const { kind, earlier, later, real } = conflict;
   if (earlier.cluster !== later.cluster) return false;
   if (kind === "split" && reason !== "doubt") return true;
-  const other = real === earlier ? later : earlier;
-  return real?.isLive === true && !isOwnReal && other.leader !== null;
+  return real?.isLive === true && !isOwnReal && otherThan(real, conflict).leader !== null;
 }

@@ -4,8 +4,9 @@
  * switches to that store. It does not acquire fencing tokens from the new store if they could be
  * lower than the tokens that an earlier store issued.
  */
-import { addMs, distantPast, type Millis, noStore } from "../base/ids.ts";
+import { addMs, distantPast, type Millis, noStore, type StoreId } from "../base/ids.ts";
 import type { Reply } from "../store/operations/command.ts";
+import type { StoreTag } from "../store/operations/identity.ts";
 import { type NodeStore, refersToStore, type StoreTracker } from "./known-store.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import {
@@ -19,12 +20,12 @@ import type { Rejection } from "./request.ts";
 import type { CheckResult, SplitCheck } from "./split-check.ts";
 import type { StoreStatus } from "./status/node-status.ts";
 import { clientTiming } from "./timing.ts";
-import type { ClientTransport, ServerMessage } from "./transport.ts";
+import { type ClientTransport, type ServerMessage, storeTagIn } from "./transport.ts";
 import type { Watches } from "./watches/watches.ts";
 
 type StoreChangesOptions = {
   readonly stores: StoreTracker;
-  readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing">;
+  readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing" | "onStoreReplaced">;
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly watches: Watches;
@@ -67,6 +68,8 @@ export class StoreChanges {
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
   /** The nodes whose watch messages are held back until a new client has chosen its cluster. */
   readonly #awaitingChoice = new Map<Node, NodeStore>();
+  /** The store that the last verdict has spoken against. */
+  #wrongStore: StoreId | null = null;
   /** True once the application has seen a reply or a watch message. */
   #hasUsedStore = false;
   /**
@@ -96,7 +99,7 @@ export class StoreChanges {
    * switch clusters, so the client first gives the remaining nodes time to respond.
    */
   onOtherCluster(
-    { cluster, parent }: Extract<ServerMessage, { kind: "other-cluster" }>,
+    { cluster, parent, original }: Extract<ServerMessage, { kind: "other-cluster" }>,
     now: Millis,
   ): void {
     const { nodes, transport, watches, mayFollow } = this.#options;
@@ -106,7 +109,9 @@ export class StoreChanges {
     }
     this.#otherClusterSince ??= now;
     const isSuccessor = parent !== noStore && parent === this.#stores.current?.id;
-    const waitMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
+    const isWrong = storeTagIn(original)?.id === this.#wrongStore;
+    const usualMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
+    const waitMs = isWrong ? clientTiming.wrongStoreMs : usualMs;
     if (now < addMs(this.#otherClusterSince, waitMs)) return;
     watches.endAll({ kind: "other-cluster", cluster });
     const kinds = nodes.reports(now).map(({ reachability }) => reachability.kind);
@@ -115,12 +120,13 @@ export class StoreChanges {
     if (!hasTakenOver || mayFollow?.(cluster) !== true) return;
     this.#otherClusterSince = null;
     transport.changeCluster(cluster);
-    this.#replace(null);
+    this.#replace(storeOfOtherCluster(storeTagIn(original)));
     this.#askAllNodes();
   }
 
   /** Acts on the result of a search for other stores (split-check.ts). */
-  onChecked({ real, move }: CheckResult): void {
+  onChecked({ real, wrong, move }: CheckResult): void {
+    this.#wrongStore = wrong ?? this.#wrongStore;
     if (real !== null) this.#stores.trust(real);
     if (move === null) return;
     const { nodes, transport, core } = this.#options;
@@ -129,10 +135,11 @@ export class StoreChanges {
       if (move.nodes.includes(node)) node.otherCluster = null;
       else if (hasResponded) node.otherCluster ??= transport.cluster;
     }
-    transport.changeCluster(move.cluster);
+    transport.changeCluster(move.store.cluster);
     this.#otherClusterSince = null;
     this.#awaitingChoice.clear();
-    if (this.#hasUsedStore) this.#replace(null);
+    if (this.#hasUsedStore)
+      this.#replace(storeOfOtherCluster(move.store.reports[0]?.status.identity));
     else {
       this.#stores.forget();
       core.endSessions();
@@ -304,6 +311,7 @@ export class StoreChanges {
     const { nodes, watches, core } = this.#options;
     const wasUnnamed = this.#stores.current?.id === noStore;
     this.#stores.replace(by);
+    this.#options.splitCheck.onStoreReplaced();
     this.#reportedAt = distantPast;
     nodes.levelMax = Number.POSITIVE_INFINITY;
     watches.onStoreReplaced();
@@ -331,6 +339,10 @@ export class StoreChanges {
     }
   }
 }
+
+/** Stands in for a node of the cluster that the client moves to, so that its store is known at once. */
+const storeOfOtherCluster = (tag: StoreTag | null | undefined): NodeStore | null =>
+  tag == null || tag.id === noStore ? null : { incarnation: 0, tag, isInDoubt: false };
 
 type ReplyVerdict = "counts" | "ignored" | "ask-another-node";
 

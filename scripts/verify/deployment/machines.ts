@@ -124,6 +124,12 @@ const growth: Scenario = {
       for id in 1 2 3; do tar -c rusty-boat secret | ssh db-$id 'tar -x; mv rusty-boat /usr/local/bin'; done
       export RUSTY_BOAT_NODES=db-1:7101 RUSTY_BOAT_SECRET_FILE=secret`,
     ),
+    step(
+      "run the first node alone, and stop it",
+      `ssh db-1 'rusty-boat node --id 1 --listen 10.0.0.1:7101 --secret-file secret & node=$!
+        rusty-boat client put color blue --nodes 10.0.0.1:7101 --secret-file secret --timeout 60s
+        kill $node; wait $node'`,
+    ),
     ...startCommands.map((command, index) =>
       step(`${growing}, on db-${index + 1}`, `ssh db-${index + 1} '${command}' &`),
     ),

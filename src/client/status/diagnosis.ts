@@ -3,6 +3,7 @@
  * leader, or which node needs attention. Shown by `cluster doctor` and the web UI.
  */
 
+import { formatAddress } from "../../base/address.ts";
 import { formatSlowdown } from "../../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
@@ -10,7 +11,7 @@ import { explainRestore } from "../restore-mark.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
-import { combineStatuses, unreachedLeader } from "./cluster-status.ts";
+import { combineStatuses, type NodeStatusReport, unreachedLeader } from "./cluster-status.ts";
 import { formatNodes } from "./format-nodes.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
@@ -281,8 +282,24 @@ export const findBootstrappingMembers = (statuses: readonly NodeStatus[]): reado
     .filter(({ members }) => members.voters.length + members.learners.length > 1)
     .map(({ id }) => id);
 
-export const formatBootstrapNote = (node: number): string =>
-  `If node ${node} loses its data folder while the other nodes are unreachable, it will create a second cluster. Restart it with --no-bootstrap (\`bootstrap: false\` if embedded, which disables \`restoreIfEmpty\`).`;
+/** An embedded node's log replaces the flag with its option, so `hint` is only for other readers. */
+export const formatBootstrapNote = (node: number, hint = ""): string =>
+  `If node ${node} loses its data folder while the other nodes are unreachable, it will create a second cluster. Restart it with --no-bootstrap${hint}. That also disables \`restoreIfEmpty\` on this node.`;
+
+/**
+ * Returns a note if a node that has always been alone is the only one to respond at several
+ * addresses. It may have started with an empty folder while the other members were down.
+ */
+export function loneNodeLines(nodes: readonly NodeStatusReport[]): readonly string[] {
+  const [status, ...others] = nodes.flatMap((node) => node.status ?? []);
+  const silent = nodes.filter((node) => node.status === null && node.id !== status?.id);
+  if (status === undefined || others.length > 0 || silent.length === 0) return [];
+  if (status.members.voters.length !== 1 || status.hasGrown === true) return [];
+  const addresses = silent.map(({ address }) => formatAddress(address)).join(", ");
+  return [
+    `Node ${status.id} has never had another member, and no member responds at ${addresses}. If it should have members there, it has started with an empty folder: stop it, and start them.`,
+  ];
+}
 
 /**
  * Explains what happens when the store reaches its quota, and what the operator can do about it.

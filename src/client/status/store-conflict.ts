@@ -35,6 +35,9 @@ function compareAge({ earlier, later, isOrdered }: Conflict): string {
 
 function compareSize({ earlier, later }: Conflict): string {
   if (earlier.usedBytes === null || later.usedBytes === null) return "their sizes are unknown";
+  const unapplied = [earlier, later].find(({ isApplied }) => !isApplied);
+  if (unapplied !== undefined)
+    return `${nameOf(unapplied)} shows its size only once it has a leader`;
   if (earlier.usedBytes === later.usedBytes) return "both have the same amount of data";
   const [more, less] = earlier.usedBytes > later.usedBytes ? [earlier, later] : [later, earlier];
   const sizes = `${formatBytes(more.usedBytes ?? 0)} against ${formatBytes(less.usedBytes ?? 0)}`;
@@ -44,7 +47,8 @@ function compareSize({ earlier, later }: Conflict): string {
 function summarize({ kind, earlier, later, claim }: Conflict): string {
   if (kind === "split" || kind === "unrelated")
     return "the nodes have split into separate clusters that each accept writes";
-  if (kind === "superseded") return `${nameOf(later)} was ${later.origin} after ${nameOf(earlier)}`;
+  if (kind === "superseded")
+    return `${nameOf(later)} was ${later.origin} after ${nameOf(earlier)}, and may lack its last writes`;
   const tense = claim?.kind === "member" ? "has" : "once had";
   return `node ${claim?.node} holds a second store, at an address where ${nameOf(earlier)} ${tense} a member`;
 }
@@ -63,8 +67,8 @@ export function adviseOnConflict({ kind, earlier, later, real }: Conflict): stri
     return `stop ${locate(earlier)}, and keep the data folders until you are sure`;
   if (real === earlier)
     return `stop ${locate(later)}, and keep the data folder, which has the writes that ${nameOf(later)} has accepted`;
-  if (kind === "contested")
-    return `to keep ${nameOf(earlier)}, stop ${locate(later)} and start its other members; to keep ${nameOf(later)}, stop ${locate(earlier)}; in both cases, keep the data folders`;
+  if (kind === "contested" || kind === "superseded")
+    return `to keep ${nameOf(earlier)}, stop ${locate(later)}${earlier.isLive ? "" : ` and start the other members of ${nameOf(earlier)}`}; to keep ${nameOf(later)}, stop ${locate(earlier)}; in both cases, keep the data folders`;
   return "if the clusters are meant to be separate, pass the addresses of only one; otherwise stop the nodes of one store, and keep their data folders";
 }
 
@@ -77,6 +81,9 @@ export const formatConflict = (conflict: Conflict): string =>
 /** Returns the warning for a client that has found a conflict, and continues with `used`. */
 export const formatClientWarning = (conflict: Conflict, used: StoreFacts): string =>
   `this client uses ${nameOf(used)}, but reaches another store too. ${formatConflict(conflict)}`;
+
+export const formatUnknownKeyWarning = (used: StoreFacts): string =>
+  `this client uses ${nameOf(used)}, but also reaches a store that does not know its key. Run \`rusty-boat cluster doctor\` with the addresses of all nodes.`;
 
 export const storeIdJson = ({ id }: StoreFacts): string | null =>
   id === noStore ? null : formatStoreId(id);

@@ -110,10 +110,8 @@ function judgeOrdered(direction: Direction): Conflict {
     return earlier.isLive
       ? { ...ordered, kind: "stray", real: earlier }
       : { ...ordered, kind: "contested", real: null };
-  // A restored store may be only a copy, and a predecessor that is still live may have newer data.
-  const isReplacement =
-    later.origin === "recovered" || (claim?.kind === "member" && !earlier.isLive);
-  return { ...ordered, kind: "superseded", real: isReplacement ? later : null };
+  // A restored store may be only a copy, and its predecessor may have writes that the backup lacks.
+  return { ...ordered, kind: "superseded", real: later.origin === "recovered" ? later : null };
 }
 
 /** A cluster that has not elected its first leader has not applied the entry that names its store. */

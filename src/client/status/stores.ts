@@ -45,6 +45,8 @@ export type StoreFacts = {
   readonly isLive: boolean;
   readonly revision: number | null;
   readonly usedBytes: number | null;
+  /** False if the revision and size may be too low, because the log cannot be applied without a leader. */
+  readonly isApplied: boolean;
   readonly reports: readonly StoreReport[];
 };
 
@@ -115,10 +117,12 @@ function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): 
     origin: newest.lineage?.origin?.kind ?? guessOrigin(newest),
     beganAt: newest.lineage?.origin?.unixMs ?? null,
     isAlone: members.length === 1 && newest.hasGrown !== true,
-    nodes: [...new Set(statuses.map(({ id }) => id))].map((id) => ({
-      id,
-      addresses: reports.filter(({ status }) => status.id === id).flatMap(addressesOf),
-    })),
+    nodes: [...new Set(statuses.map(({ id }) => id))]
+      .sort((a, b) => a - b)
+      .map((id) => ({
+        id,
+        addresses: reports.filter(({ status }) => status.id === id).flatMap(addressesOf),
+      })),
     members,
     formerMembers: newest.formerMembers ?? [],
     memberAddresses: [...listed, ...(newest.lineage?.members ?? [])],
@@ -129,6 +133,7 @@ function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): 
       reports.some(({ status, isServing }) => status.leader !== null || isServing === true),
     revision: newest.revision,
     usedBytes: newest.space?.usedBytes ?? null,
+    isApplied: newest.leader !== null || newest.applied >= newest.last,
     reports,
   };
 }

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/cluster/status.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
-import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
+import { diagnoseCluster, loneNodeLines } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { formatConflict } from "../../../src/client/status/store-conflict.ts";
 import { judgeStores } from "../../../src/client/status/store-verdict.ts";
@@ -137,7 +137,7 @@ test.each([
   ],
   ["a restore on the founder alone", listing, restored, "stray", "older"],
   ["a restore on a former founder alone", replaced, restored, "stray", "older"],
-  ["a restore on the founder, next to one old member", leftover, restored, "superseded", "newer"],
+  ["a restore on the founder, next to one old member", leftover, restored, "superseded", null],
   [
     "a restored cluster in a member's place",
     listing,
@@ -185,6 +185,23 @@ test("nodes that do not report their cluster ID count as members of their store'
   expect(judgeStores(reports)).toMatchObject({ kind: "stray", earlier: { leader: 2 } });
 });
 
+test("a description says only what is known about the stores' ages and sizes", () => {
+  const contradicted = [listing, { ...newer, voters: [1, 4], beganAt: 1 }];
+  expect(formatConflict(judgeStores(reportsOf(...contradicted)))).toContain(`${newId} is older`);
+  const reports = reportsOf(leftover, restored);
+  reports[0].status.applied = 3;
+  const text = formatConflict(judgeStores(reports));
+  expect(text).toContain(`${oldId} shows its size only once it has a leader`);
+  expect(text).toContain(`To keep store ${oldId}, stop node 1`);
+});
+
+test("without a leader, the member that has committed the most knows the members", () => {
+  const reports = reportsOf({ ...replaced, leader: null }, newer);
+  const [outdated] = reportsOf({ ...listing, running: [3], leader: null });
+  reports[1] = { ...outdated, status: { ...outdated.status, commit: 2 } };
+  expect(judgeStores(reports).claim.kind).toBe("former-member");
+});
+
 test("a conflict that the observer's store loses comes before one that it wins", () => {
   const stray = { ...newer, id: "100000000003", cluster: 3, voters: [4] };
   const reports = reportsOf({ ...listing, former: [4] }, recovered, stray);
@@ -222,7 +239,7 @@ describe("status and doctor", () => {
     } catch ({ details }) {
       error = details;
     }
-    return { state, error, text: result.text(), json: result.json() };
+    return { state, error, nodes: status.nodes, text: result.text(), json: result.json() };
   }
 
   test.each([0, 2])(
@@ -277,6 +294,17 @@ describe("status and doctor", () => {
   test("do not describe a successor in place of the cluster that was asked for", async () => {
     const { error } = await examine([listing, recovered], { given: [2] });
     expect(error.suggestions).toEqual([expect.stringMatching(/^stop nodes 2 and 3/)]);
+  });
+
+  test("point out a node that is alone among addresses that do not respond", async () => {
+    const { nodes } = await examine([newer], { given: [1, 2, 3] });
+    expect(loneNodeLines(nodes)).toEqual([expect.stringContaining("10.0.0.2:7101, 10.0.0.3:7101")]);
+    for (const [store, given] of [
+      [newer, [1]],
+      [{ ...newer, former: [2] }, [1, 2]],
+      [leftover, [1, 2]],
+    ])
+      expect(loneNodeLines((await examine([store], { given })).nodes)).toEqual([]);
   });
 
   test("say nothing about an unrelated cluster if a cluster ID is given", async () => {

@@ -4,17 +4,18 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { explainNewStore } from "../../../src/client/known-store.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
+import { storeOf } from "../../../src/simulator/server.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
 import { founderId, Site } from "../../simulator/stores/site.ts";
 
-/** A cluster that grew from an embedded node 1 to three nodes. */
+/** A cluster that grew from node 1 to three nodes. */
 class Grown {
-  site = new Site(1, { isEmbedded: true });
-  original = this.site.prepareFounder();
-  nodes = [1, 2, 3].map((id) => this.site.cluster.server(id));
   #count = 0;
 
-  constructor() {
+  constructor(isEmbedded = true) {
+    this.site = new Site(1, { isEmbedded });
+    this.original = this.site.prepareFounder();
+    this.nodes = [1, 2, 3].map((id) => this.site.cluster.server(id));
     this.site.start(this.nodes[0]);
     for (const server of this.nodes.slice(1)) this.site.join(server, this.original);
     for (let count = 0; count < 5; count++) this.put(this.client());
@@ -109,6 +110,18 @@ test("a new client's watch reports the older store's changes", () => {
   expect(seen).toEqual(times(6, () => ["key/1", "key/3", "key/5", "key/7", "key/9"]));
 });
 
+test("a new client's watch waits for the check only as long as a request does", () => {
+  const grown = new Grown();
+  const keys = [];
+  const consumer = { onEvents: (changes) => keys.push(...changes), onEnded() {} };
+  grown.site.cluster.network.reportsClosedPorts = false;
+  const startedAt = grown.site.cluster.clock.now();
+  const clients = times(4, () => grown.client([1, 2, 3, 4]));
+  for (const client of clients) client.watch({ prefix: "", from: 1 }, consumer);
+  grown.site.cluster.runUntil(() => keys.length > 0, 1000);
+  expect(grown.site.cluster.clock.now() - startedAt).toBeWithin(250, 290);
+});
+
 test("a client that has started on the stray store moves once the older one is back", () => {
   const grown = new Grown();
   grown.removeFounder();
@@ -121,7 +134,7 @@ test("a client that has started on the stray store moves once the older one is b
   grown.put(client);
   grown.wait(500);
   expect([grown.lock(client), first.isReplaced]).toEqual(["original", true]);
-  expect(explainNewStore(client.store)).toContain("earlier store");
+  expect(explainNewStore(client.store)).toContain("left a second store");
 });
 
 test("the same holds if the stray node has already stopped, unless it has issued higher tokens", () => {
@@ -159,10 +172,12 @@ test("a client that has seen a successor takes no lock in the predecessor", () =
   grown.recover();
   grown.put(client);
   expect(grown.put(client)).toBe("recovered");
+  expect(explainNewStore(client.store)).toContain("after a restore or a recovery");
   grown.stop(1);
   grown.start(2, 3);
   grown.put(client);
   expect([grown.put(client), grown.lock(client)]).toEqual(["original", "store-replaced"]);
+  expect(explainNewStore(client.store)).toContain("from which another one was restored");
 });
 
 test("clients use a recovered node next to the old members, unless they were not given its address", () => {
@@ -173,6 +188,65 @@ test("clients use a recovered node next to the old members, unless they were not
   expect(times(8, () => grown.put(grown.client()))).toEqual(times(8, () => "recovered"));
   expect(grown.put(grown.client([2, 3]))).toBe("original");
   expect(grown.put(grown.client([1, 2, 3], grown.original.cluster))).toBe("original");
+});
+
+test("a client follows a store that it knows to be the wrong one only after a minute", () => {
+  const grown = new Grown();
+  grown.removeFounder();
+  grown.loseFounder();
+  const client = grown.client();
+  grown.put(client);
+  grown.stop(2, 3);
+  const outcomes = times(8, () => grown.put(client, { timeoutMs: 10_000 }));
+  expect(outcomes.indexOf("accidental")).toBeWithin(5, 8);
+  grown.start(2, 3);
+  grown.put(client);
+  grown.wait(500);
+  expect(grown.put(client)).toBe("original");
+});
+
+test("while only a minority of the older store runs, new clients wait for it, and others stay", () => {
+  const grown = new Grown();
+  grown.stop(2, 3);
+  grown.loseFounder();
+  const running = grown.client();
+  grown.put(running);
+  grown.start(2);
+  expect(times(6, () => grown.put(grown.client(), { timeoutMs: 1000 }))).toEqual(
+    times(6, () => "no-leader"),
+  );
+  expect([...times(2, () => grown.put(running)), grown.wait(500), grown.put(running)]).toEqual([
+    "accidental",
+    "accidental",
+    undefined,
+    "accidental",
+  ]);
+  expect(running.warnings).toHaveLength(1);
+});
+
+test("new clients use a restored store next to a minority of its predecessor", () => {
+  const grown = new Grown();
+  const parent = storeOf(grown.nodes[1].replica).identity.id;
+  grown.stop(2, 3);
+  grown.loseFounder();
+  const client = grown.client([1]);
+  const successor = { id: 2 ** 45, parent, revision: 2 ** 40 };
+  client.submit({ kind: "restore-begin", mark: "m", successor });
+  grown.wait(100);
+  client.submit({ kind: "restore-end", mark: "m" });
+  grown.start(2);
+  expect(times(6, () => grown.put(grown.client()))).toEqual(times(6, () => "accidental"));
+});
+
+test("a client does not switch to a store with the same cluster ID while its own elects a leader", () => {
+  const grown = new Grown(false);
+  grown.removeFounder();
+  const client = grown.client();
+  grown.put(client);
+  grown.site.cluster.partition([2], [3]);
+  grown.loseFounder();
+  grown.wait(2000);
+  expect(times(2, () => grown.put(client))).not.toContain("accidental");
 });
 
 test("a member that is down delays a new client's first write by no more than 50 ms", () => {

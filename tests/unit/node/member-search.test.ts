@@ -1,6 +1,6 @@
 /** Tests how a node that runs alone finds out that it is a member of another cluster. */
-import { afterAll, expect, test } from "bun:test";
-import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { afterAll, expect, spyOn, test } from "bun:test";
+import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
@@ -218,4 +218,29 @@ test("a single node with a snapshot warns if --peers lists nodes that were never
   await again.admitted;
   await again.stop();
   expect(again.warnings).toEqual([expect.stringMatching(/cannot add node 2 .* --join/)]);
+});
+
+test("a client with a named key uses the store that knows the key", async () => {
+  const secretFile = join(folder, "secret");
+  writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
+  const nodes = [1, 2].map((id) =>
+    start(`keyed${id}`, { listen: hostPort(id), insecure: false, secretFile }),
+  );
+  await Promise.all(nodes.map(({ admitted }) => admitted));
+  await using operator = await connect({ nodes: hostPort(2), secretFile, timeoutMs: 60_000 });
+  await operator.put("app/k", "v");
+  const secret = await operator.createKey("app", { write: "app/" });
+  const increment = async (ids) => {
+    await using boat = await connect({ nodes: ids.map(hostPort), secret, timeoutMs: 10_000 });
+    return await boat.increment("app/n").catch(({ code }) => code);
+  };
+  const warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
+  const outcomes = [];
+  for (let count = 0; count < 6; count++) outcomes.push(await increment([1, 2]));
+  outcomes.push(await increment([1]), await increment([1, 3]));
+  const texts = warnings.mock.calls.map(([text]) => text);
+  warnings.mockRestore();
+  await Promise.all(nodes.map((node) => node.stop()));
+  expect(outcomes).toEqual([1, 2, 3, 4, 5, 6, "not-permitted", "not-permitted"]);
+  expect(texts).toContainEqual(expect.stringContaining("a store that does not know its key"));
 });

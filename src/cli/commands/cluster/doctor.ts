@@ -24,6 +24,7 @@ import {
   diagnoseCluster,
   findBootstrappingMembers,
   formatBootstrapNote,
+  loneNodeLines,
 } from "../../../client/status/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
 import {
@@ -131,7 +132,10 @@ export const doctorCommand = command({
           ...stuckJobLines(level, space),
           ...levelLines(level),
           ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
-          ...bootstrapping.map(formatBootstrapNote),
+          ...bootstrapping.map((id) =>
+            formatBootstrapNote(id, " (`bootstrap: false` if embedded)"),
+          ),
+          ...(conflict === undefined ? loneNodeLines(status?.nodes ?? []) : []),
         ]
           .map((line) => withClusterFlags(line, args))
           .concat(remedyLines(limits, args), suspectLines(suspects))
