@@ -4,7 +4,7 @@
  * one leader per term.
  */
 import { assert } from "../base/assert.ts";
-import type { LogIndex, NodeId, Term } from "../base/ids.ts";
+import { type LogIndex, type NodeId, noIndex, type Term } from "../base/ids.ts";
 import type { Leader, RaftState, Role } from "./state.ts";
 
 export type StateBeforeStep = {
@@ -38,6 +38,8 @@ export function checkState(state: RaftState): void {
     assert(role.leader !== state.settings.me, "a server does not follow itself");
   } else if (role.kind !== "pre-candidate") {
     assert(state.votedFor === state.settings.me, "a candidate or leader has voted for itself");
+    // Otherwise it would commit its own conflicting entries on a rival's heartbeat.
+    assert(state.confirmedIndex === noIndex, "no leader has confirmed a candidate's entries");
   }
   if (role.kind === "leader") checkLeader(state, role);
 }

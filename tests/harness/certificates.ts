@@ -1,4 +1,4 @@
-/** Creates self-signed certificates for 127.0.0.1 and a host name that are valid for one day. */
+/** Creates self-signed certificates for 127.0.0.1 and a host name. */
 import { join } from "node:path";
 
 export type CertificatePaths = { readonly certificate: string; readonly key: string };
@@ -10,7 +10,7 @@ export type CertificatePaths = { readonly certificate: string; readonly key: str
 export function createCertificate(
   folder: string,
   name: string,
-  host = "boat.example",
+  { host = "boat.example", days = 1 }: { host?: string; days?: number } = {},
 ): CertificatePaths {
   const [certificate, key] = [join(folder, `${name}.pem`), join(folder, `${name}.key`)];
   const { success, stderr } = Bun.spawnSync([
@@ -24,7 +24,8 @@ export function createCertificate(
       "ec_paramgen_curve:P-256",
       "-nodes",
     ],
-    ...["-days", "1", "-subj", `/CN=${name}`, "-addext", `subjectAltName=IP:127.0.0.1,DNS:${host}`],
+    ...["-days", String(days), "-subj", `/CN=${name}`],
+    ...["-addext", `subjectAltName=IP:127.0.0.1,DNS:${host}`],
     ...["-keyout", key, "-out", certificate],
   ]);
   if (!success) throw new Error(`openssl has failed: ${stderr}`);

@@ -181,7 +181,7 @@ describe("a client that reaches only a follower", () => {
 
   test("can write through that follower's HTTPS server, as the error suggests", async () => {
     await hosts.killNodes([follower]);
-    const { certificate, key } = createCertificate(folder, "node", `db-${follower}`);
+    const { certificate, key } = createCertificate(folder, "node", { host: `db-${follower}` });
     const flags = ["--http=0.0.0.0:7100", `--http-cert=${certificate}`, `--http-key=${key}`];
     hosts.startNode(follower, { listenHost: "0.0.0.0", flags });
     const put = commandOf(`client put k v --nodes wss://db-${follower}:7100 --timeout 30s`);

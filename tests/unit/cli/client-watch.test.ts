@@ -178,3 +178,15 @@ test("--prev prints the previous value, like get --at, until that value is compa
   expect((await watch()).stdout).toBe("3  put a = 1\n");
   expect((await get()).stderr).toContain("compacted");
 });
+
+test("--prev prints each key's own previous value if the watch resumes inside a transaction", async () => {
+  const cluster = new FakeCluster();
+  const keys = ["a", "b", "c"];
+  for (const key of keys) await client(["put", key, `old-${key}`], { cluster });
+  const events = keys.map((key, at) => ({ ...keyVersion(key, 5, "new"), created: 2 + at }));
+  const setting = { cluster, ...watching([{ kind: "events", events, next: 6 }]).setting };
+  const { stderr } = await client(["watch", "--from", "5", "--count", "1"], setting);
+  const [, cursor] = /--after (\S+)/.exec(stderr);
+  const { stdout } = await client(["watch", "--after", cursor, "--prev"], setting);
+  expect(stdout.match(/old-\w/g)).toEqual(["old-b", "old-c"]);
+});

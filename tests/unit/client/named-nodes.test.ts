@@ -61,6 +61,7 @@ test("a watch follows a node whose host name resolves to a new address", () => {
 test.each([
   [["10.0.0.1"], 1],
   [["10.0.0.1", "db-1"], 10],
+  [["db-1", "10.0.0.1"], 10],
 ])("with the hosts %j, 5 s take %d rounds of lookups", (hosts, rounds) => {
   const options = optionsAt(() => "10.0.0.1");
   const resolveHost = mock(options.namedNodes.resolveHost);

@@ -104,4 +104,16 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
     setSystemTime(Date.now() + 2 * dayMs);
     expect(follower.problem).toContain("expired at");
   });
+
+  test("are judged by the new certificate's validity after a reload", () => {
+    const { files, follower } = follow();
+    const renewed = createCertificate(folder, "renewed", { days: 90 });
+    for (const name of ["certificate", "key"] as const) copyFileSync(renewed[name], files[name]);
+    follower.refresh();
+    const problemAfter = (days) => {
+      setSystemTime(Date.now() + days * dayMs);
+      return follower.problem;
+    };
+    expect([2, 90].map(problemAfter)).toEqual([null, expect.stringContaining("expired at")]);
+  });
 });

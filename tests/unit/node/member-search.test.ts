@@ -66,6 +66,7 @@ test.each([
     { ...otherId, self: began("founded"), all: { more: "(origin founded 9000)" } },
     rejected,
   ],
+  ["the node is joined while it searches", { isJoined: true }, unrelated],
   ["the operator has chosen another cluster ID", { own: 8 }, unrelated],
   [
     "another cluster lists the ID at another address",
@@ -84,8 +85,10 @@ test.each([
   ],
 ])("the members that are found if %s", async (_, given, expected) => {
   const { own = 7, cluster = 7, sender = 3, down = null, all = {} } = given;
+  let isAlone = true;
   const query = async ({ nodes }) =>
     nodes.map(({ port }) => {
+      isAlone = given.isJoined !== true;
       const id = port - 7100;
       if (id === down) return { kind: "refused" };
       return { kind: "answered", cluster, text: statusOf(id, { ...all, ...given[id] }) };
@@ -93,7 +96,7 @@ test.each([
   const listen = addressOf(1);
   const config = { id: 1, listen, advertise: listen, peers: peersOf(1), clusterId: own };
   const { promise, resolve: onResult, reject: onError } = Promise.withResolvers();
-  const status = () => ({ ...statusOfFounder(1), ...given.self });
+  const status = () => (isAlone ? { ...statusOfFounder(1), ...given.self } : null);
   const options = { config, keys: wellKnownKeys, cluster: own, query, status, onResult, onError };
   const search = createMemberSearch(options);
   search.onPeer(addressOf(sender));

@@ -483,3 +483,17 @@ describe("the keys of a channel", () => {
     expect(two.dropped).toEqual(Array(4).fill("wrong-tag"));
   });
 });
+
+test("a channel that has renewed its key loses nothing after an outage of a few seconds", () => {
+  const { wire, two, beat } = twoServers();
+  const beatFor = (seconds, isLost = undefined) => {
+    const before = two.received.length;
+    for (let second = 0; second < seconds; second++) {
+      wire.wait(1000);
+      beat(1, isLost);
+    }
+    return two.received.length - before;
+  };
+  beatFor(rekeyMs / 1000 + 10);
+  expect([beatFor(5, () => true), beatFor(3)]).toEqual([0, 3]);
+});

@@ -99,3 +99,12 @@ test("a response to an older heartbeat round is not mistaken for data loss", () 
   leader.receive(heartbeatResponse(2, 2, older, 3));
   expect(leader.effects.events).not.toContainEqual(restarted);
 });
+
+test("a candidate that loses to a rival commits nothing until the rival has checked its log", () => {
+  const solo = new Solo({ of: 5 });
+  solo.receive(appendRequest(2, 1, { entries: [1] }));
+  solo.triggerElectionTimeout();
+  expect(solo.state.role.kind).toBe("candidate");
+  solo.receive(heartbeat(3, 2, { commitIndex: 1 }));
+  expect([solo.state.role.kind, Number(solo.state.commitIndex)]).toEqual(["follower", 0]);
+});

@@ -174,6 +174,18 @@ describe("an upgrade", () => {
     expect(parseNodeStatus(lone.replica.describe())).toMatchObject({ level: 2, supportedLevel: 2 });
   });
 
+  test("waits for a learner, and is rejected if that learner does not support the new level", () => {
+    const lone = leaderAtFirstLevel();
+    const member = { id: nodeId(4), address: addressOf(4), incarnation: incarnationOf(4) };
+    lone.administer({ kind: "change", changes: [{ kind: "add", member }], expectedVersion: 0 });
+    lead(lone, 2 * heartbeatMs);
+    lone.administer(upgrade);
+    for (const id of [2, 3]) answer(lone, id, 2);
+    expect(lone.administer(upgrade)).toEqual(waiting);
+    answer(lone, 4, 1);
+    expect(lone.administer(upgrade)).toEqual({ kind: "refused", reason: "release-too-old" });
+  });
+
   test("ignores stale answers, because the member may have been downgraded since", () => {
     const lone = leaderAtFirstLevel();
     lone.administer(upgrade);

@@ -6,10 +6,10 @@ import { SnapshotPolicy } from "../../../src/replica/snapshots/snapshot-policy.t
 
 const active = { last: { index: 10 }, bytes: 500 };
 
-function server({ applied = 11, bytes = 0, appliedUs = 0, hasDiskRoom = true }) {
+function server({ applied = 11, bytes = 0, appliedUs = 0, hasDiskRoom = true, costs = null }) {
   return new SnapshotPolicy({
     settings: { everyEntries: 100, everyBytes: 1000, costRule: defaultCostRule },
-    applier: { applied, machine: { costs: { appliedUs, snapshotUs: () => 5000 } } },
+    applier: { applied, machine: { costs: costs ?? { appliedUs, snapshotUs: () => 5000 } } },
     journal: { bytesWritten: 0 },
     snapshotBytes: 2000,
     bytesAfterSnapshot: bytes,
@@ -56,4 +56,13 @@ test("only the default of --snapshot-every selects the adaptive mode", () => {
     snapshotModeOf({ snapshotEntries }),
   );
   expect(modes).toEqual(["fixed-interval", "adaptive", "fixed-interval"]);
+});
+
+test("after a received snapshot, the cost of replaying counts from zero again", () => {
+  const costs = { appliedUs: 500_000, snapshotUs: () => 5000 };
+  const policy = server({ costs });
+  policy.onStarted(1000);
+  costs.appliedUs = 100_000;
+  policy.onInstalled();
+  expect(policy.reason(active)).toBe("cost");
 });

@@ -237,3 +237,15 @@ test.each([
     }
   },
 );
+
+test("a renewal never moves a deadline earlier", () => {
+  const { send, state, expire, keys } = start();
+  const { lease } = send(put("k", { kind: "at", expiresAt: epoch + 60_000, ttlMs: 1000 }));
+  send({ kind: "lease-keep-alive", lease });
+  const keysAt = (time) => {
+    state.time = time;
+    expire();
+    return keys();
+  };
+  expect([59_000, 61_000].map(keysAt)).toEqual([["k"], []]);
+});

@@ -182,3 +182,13 @@ test.each([
     expect(message).toMatch(expected);
   },
 );
+
+test("completed and open jobs count together", async () => {
+  const queue = await limitedQueue();
+  await queue.add(data, { group: "g", delayMs: 1e6 });
+  await queue.addMany(times(2, () => ({ data, group: "g" })));
+  await queue.work(() => {});
+  await t.cluster.advance(500);
+  expect(await queue.summary()).toMatchObject({ delayed: 1, completed: 2 });
+  expect(await outcomeOf(queue.add(data, { group: "g" }))).toBe("group-full");
+});
