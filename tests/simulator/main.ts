@@ -220,10 +220,10 @@ class Summary {
   printThroughput(): void {
     const seconds = Math.max(performance.now() - this.#startedAt, 1) / 1000;
     const perSecond = (amount: number): string => (amount / seconds).toFixed(1);
-    print(
-      `${this.seeds} seeds (${this.failed} failed) in ${seconds.toFixed(1)} s: ${perSecond(this.seeds)} seeds per second, ` +
-        `${perSecond(this.#simulatedMs / 1000)} simulated seconds per second, ${this.#steps} steps`,
-    );
+    const seeds = `${this.seeds} seeds (${this.failed} failed) in ${seconds.toFixed(1)} s: ${perSecond(this.seeds)} seeds per second`;
+    const steps = `${perSecond(this.#simulatedMs / 1000)} simulated seconds per second, ${this.#steps} steps`;
+    // A run with `--only-stores` counts no steps.
+    print(this.#steps === 0 ? seeds : `${seeds}, ${steps}`);
   }
 
   printExtraChecks(): void {

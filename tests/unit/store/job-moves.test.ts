@@ -98,6 +98,18 @@ describe("a write is a move", () => {
     ]);
     expect(isJobMove(encoded, table, 7)).toBe(isMove);
   });
+
+  test("if the new key adds a long group name that a failed job's key lacks", () => {
+    const group = "g".repeat(100);
+    const failed = { value: encodeUtf8(text({ ...job, group })), lease: 0 };
+    const failedKey = `${keys.failed}a`;
+    const withFailedJob = { ...table, peek: (key) => (key === failedKey ? failed : undefined) };
+    const requeue = [
+      [failedKey, null],
+      [laterKey(group), failed],
+    ];
+    expect(isJobMove(requeue, withFailedJob, 7)).toBe(true);
+  });
 });
 
 describe("in a full store", () => {
