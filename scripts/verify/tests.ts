@@ -68,8 +68,7 @@ const ignore = (...folders: readonly string[]): string[] =>
 
 const quick: Suite = {
   name: "quick",
-  // The long tier runs the public suite, in every setup.
-  args: [...inProcess, ...ignore("cluster", "long", "public")],
+  args: [...inProcess, ...ignore("cluster", "long")],
   environment: shortRunEnvironment,
 };
 

@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
 import { kinds as allKinds, compareReleases } from "../../differential/compare.ts";
+import { isSoak } from "../../harness/real-cluster.ts";
 import { lacksRelease } from "../../harness/skip.ts";
 
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
@@ -33,28 +34,31 @@ for (const old of releaseNames.slice(-2)) {
   );
 }
 
-test.skipIf(lacksRelease("8616dc7d"))(
-  "the comparison detects the breaking changes in 0.4.0",
-  async () => {
-    const kinds = ["types", "options", "cron"];
-    const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
-    const known = [
-      /^cron /,
-      /^option work.*backoffMs: a countdown from -1/,
-      /^type work of .*TS2322|TS2345/,
-    ];
-    expect(breaks).toEqual(
-      expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
-    );
-  },
-);
+// These tests run only releases, so they are not part of the gate.
+if (isSoak) {
+  test.skipIf(lacksRelease("8616dc7d"))(
+    "the comparison detects the breaking changes in 0.4.0",
+    async () => {
+      const kinds = ["types", "options", "cron"];
+      const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
+      const known = [
+        /^cron /,
+        /^option work.*backoffMs: a countdown from -1/,
+        /^type work of .*TS2322|TS2345/,
+      ];
+      expect(breaks).toEqual(
+        expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
+      );
+    },
+  );
 
-test.skipIf(lacksRelease("33629a68"))(
-  "the comparison detects that a new overload breaks mocks and wrappers",
-  async () => {
-    const kinds = ["methods"];
-    const { breaks } = await compareReleases({ old: "33629a68", new: "ea85b51c", seeds, kinds });
-    expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a mock/));
-    expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a wrapper/));
-  },
-);
+  test.skipIf(lacksRelease("33629a68"))(
+    "the comparison detects that a new overload breaks mocks and wrappers",
+    async () => {
+      const kinds = ["methods"];
+      const { breaks } = await compareReleases({ old: "33629a68", new: "ea85b51c", seeds, kinds });
+      expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a mock/));
+      expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a wrapper/));
+    },
+  );
+}

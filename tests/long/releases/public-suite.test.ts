@@ -5,24 +5,29 @@ import { canRunSuite, compareWithSuite } from "../../differential/suite.ts";
 import { isSoak } from "../../harness/real-cluster.ts";
 import { lacksRelease } from "../../harness/skip.ts";
 
-for (const old of releaseNames.filter(canRunSuite).slice(isSoak ? 0 : -2))
+// Releases before 0.5.0 contain no suite that could run against this build.
+const withOwnSuite = releaseNames.slice(releaseNames.indexOf("f4ce60a5"));
+
+for (const old of isSoak ? releaseNames.filter(canRunSuite) : withOwnSuite.slice(-2))
   test.skipIf(lacksRelease(old))(`every difference from ${old} is marked`, async () => {
     const { breaks, passedCount } = await compareWithSuite(old, null);
     expect(breaks).toEqual([]);
     expect(passedCount).toBeGreaterThan(180);
   });
 
-test.skipIf(lacksRelease("33629a68") || lacksRelease("ea85b51c"))(
-  "the suite detects the breaking changes in ea85b51c",
-  async () => {
-    const { breaks } = await compareWithSuite("33629a68", "ea85b51c");
-    for (const subject of [
-      "is nearly full",
-      "still counts toward `concurrency`",
-      "`dispose` waits for a handler",
-      "unless it runs alone",
-      "`inspect` still shows",
-    ])
-      expect(breaks).toContainEqual(expect.stringContaining(subject));
-  },
-);
+// This test runs only releases, so it is not part of the gate.
+if (isSoak)
+  test.skipIf(lacksRelease("33629a68") || lacksRelease("ea85b51c"))(
+    "the suite detects the breaking changes in ea85b51c",
+    async () => {
+      const { breaks } = await compareWithSuite("33629a68", "ea85b51c");
+      for (const subject of [
+        "is nearly full",
+        "still counts toward `concurrency`",
+        "`dispose` waits for a handler",
+        "unless it runs alone",
+        "`inspect` still shows",
+      ])
+        expect(breaks).toContainEqual(expect.stringContaining(subject));
+    },
+  );

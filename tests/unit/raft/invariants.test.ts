@@ -41,7 +41,10 @@ const states: readonly (readonly [string, () => RaftState])[] = [
     () => ({ ...follower(), role: { kind: "candidate", votes: new Map() }, votedFor: nodeId(2) }),
   ],
   ["a candidate or leader has voted for itself", () => ({ ...leader(), votedFor: null })],
-  ["no leader has confirmed a candidate's entries", () => ({ ...leader(), confirmedIndex: logIndex(1) })],
+  [
+    "no leader has confirmed a candidate's entries",
+    () => ({ ...leader(), confirmedIndex: logIndex(1) }),
+  ],
   [
     "a leader's log contains the first entry of its term",
     () => {
