@@ -103,7 +103,11 @@ const tables: Readonly<Record<string, string>> = {
       "`too-many-keys`. Use `inParts` or `--in-parts`.",
     ],
     ["Operations in a transaction", count(storeLimits.txnOperationsMax), "`transaction-too-large`"],
-    ["Comparisons in a transaction", count(storeLimits.compareNodesMax), "`transaction-too-large`"],
+    [
+      "Comparisons in a transaction",
+      `${count(storeLimits.compareNodesMax)}, nested ${storeLimits.compareDepthMax} deep`,
+      "`transaction-too-large`",
+    ],
     [
       "Keys and values in a transaction",
       formatBytes(storeLimits.requestBytesMax),
@@ -182,7 +186,12 @@ const tables: Readonly<Record<string, string>> = {
     ],
     ["Connections per node", count(channelLimits.channelsMax), "New clients are rejected."],
     ["Named keys and etcd users", count(accessLimits.principalsMax), "`too-many-named-keys`"],
-    ["Prefixes of a named key", count(accessLimits.grantsMax), "`invalid-access`"],
+    [
+      "Prefixes of a named key",
+      // Each prefix is stored as the two bounds of a range.
+      `${count(accessLimits.grantsMax)}, with about ${formatBytes(accessLimits.grantBytesMax / 2)} in total`,
+      "`invalid-access`",
+    ],
     [
       "etcd roles",
       `${count(userLimits.rolesMax)}, and ${userLimits.userRolesMax} per user`,
