@@ -38,9 +38,10 @@ export function checkState(state: RaftState): void {
     assert(role.leader !== state.settings.me, "a server does not follow itself");
   } else if (role.kind !== "pre-candidate") {
     assert(state.votedFor === state.settings.me, "a candidate or leader has voted for itself");
-    // Otherwise it would commit its own conflicting entries on a rival's heartbeat.
-    assert(state.confirmedIndex === noIndex, "no leader has confirmed a candidate's entries");
   }
+  // Otherwise it would commit its own conflicting entries on a rival's heartbeat.
+  if (role.kind === "candidate")
+    assert(state.confirmedIndex === noIndex, "no leader has confirmed a candidate's entries");
   if (role.kind === "leader") checkLeader(state, role);
 }
 

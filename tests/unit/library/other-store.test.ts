@@ -135,7 +135,7 @@ test("an application gets one warning about a new store, with advice on what to 
   for (const _ of [1, 2]) expect(await boat.get("k")).toBeNull();
   expect(warnings.mock.calls).toEqual([
     [
-      expect.stringMatching(/cluster restore.*--fresh`\), restart this application/),
+      expect.stringMatching(/cluster doctor.*cluster restore.*restart this application/),
       { type: "RustyBoatWarning", code: "store-replaced" },
     ],
   ]);

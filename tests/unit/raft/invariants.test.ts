@@ -43,7 +43,11 @@ const states: readonly (readonly [string, () => RaftState])[] = [
   ["a candidate or leader has voted for itself", () => ({ ...leader(), votedFor: null })],
   [
     "no leader has confirmed a candidate's entries",
-    () => ({ ...leader(), confirmedIndex: logIndex(1) }),
+    () => ({
+      ...leader(),
+      role: { kind: "candidate", votes: new Map() },
+      confirmedIndex: logIndex(1),
+    }),
   ],
   [
     "a leader's log contains the first entry of its term",
