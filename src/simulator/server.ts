@@ -198,6 +198,8 @@ export class SimServer {
   #running: RunningProcess | null = null;
   /** The search for members, which starts when another node contacts a server that runs alone. */
   #search: MemberSearch | null = null;
+  /** Only a founder that starts without other members looks at who contacts it. */
+  #hasStartedAlone = false;
   #searchSocketCount = 0;
   #startCount = 0;
   #inbox: (ReplicaInput | EncryptedDatagram)[] = [];
@@ -310,6 +312,7 @@ export class SimServer {
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };
+    this.#hasStartedAlone = this.replica?.isFounderAlone === true;
     const rejection = this.#rejectionError();
     if (rejection !== null) {
       this.#closeProcess();
@@ -641,9 +644,9 @@ export class SimServer {
     const inputs: ReplicaInput[] = [];
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
-        if (isPeerHello(input.bytes)) this.#onPeer(input.from);
+        if (this.#hasStartedAlone && isPeerHello(input.bytes)) this.#onPeer(input.from);
         for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes)) {
-          if (datagram.sender.role === "peer") this.#onPeer(input.from);
+          if (this.#hasStartedAlone && datagram.sender.role === "peer") this.#onPeer(input.from);
           // Releases that only support feature level 1 do not recognize "level-exchange" datagrams.
           const isUnknown =
             datagram.kind === "level-exchange" && this.supportedLevel === firstLevel;
@@ -662,6 +665,7 @@ export class SimServer {
       assert(opening.kind === "opened", "a repaired journal is complete");
       const { network, channels } = must(this.#running, "the server runs its repairer");
       this.#running = { network, channels, ...this.createProcess(opening) };
+      this.#hasStartedAlone = this.replica?.isFounderAlone === true;
       this.#logAll([{ code: "repair-finished", text: summary }]);
       for (const hooks of this.hooks) hooks.onRepaired?.(opening.recovered);
       this.push({ kind: "tick" });
