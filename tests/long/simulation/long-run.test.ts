@@ -57,7 +57,8 @@ test("a follower that restarts has the same log, store and files as before", () 
     const before = stateOf(follower);
     follower.kill();
     follower.start();
-    steady.cluster.clock.advance(1000);
+    // Long enough for a link probe from the other follower to arrive.
+    steady.cluster.clock.advance(2500);
     expect(stateOf(follower)).toEqual(before);
   }
 });
