@@ -98,7 +98,7 @@ function recordMark(disk: Disk, mark: RejectionMark, log: Logger): void {
  * a member of a larger cluster, but would create a cluster of its own after losing its disk.
  */
 export function warnOfBootstrap(config: NodeConfig, replica: Replica, log: Logger): () => void {
-  let isDue = bootstrapsAlone(config);
+  let isDue = bootstrapsAlone(config) && config.isSupervised !== true;
   return () => {
     if (!isDue) return;
     const { voters, learners } = replica.state.membership.current;
@@ -121,8 +121,8 @@ export async function warnOfBootstrappingMembers(
 }
 
 /** Returns true if the node's flags would create a single-node cluster on an empty folder. */
-export const bootstrapsAlone = ({ bootstrap, join, peers, isSupervised }: NodeConfig): boolean =>
-  bootstrap && join === null && peers.size === 1 && isSupervised !== true;
+export const bootstrapsAlone = ({ bootstrap, join, peers }: NodeConfig): boolean =>
+  bootstrap && join === null && peers.size === 1;
 
 /** Returns the warning for a running node that members without a leader have contacted. */
 export const formatMembersWarning = (node: NodeId, members: readonly NodeId[]): string =>

@@ -639,6 +639,7 @@ const replicaSettings = (
   startFlags: {
     initialMembers: config.peers.size > 1 ? initialConfiguration(config).voters : [],
     bootstrapsAlone: bootstrapsAlone(config),
+    isSupervised: config.isSupervised === true,
   },
   preVote: true,
   idles: true,

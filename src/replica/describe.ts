@@ -29,6 +29,8 @@ export type StartFlags = {
   readonly initialMembers: readonly NodeId[];
   /** True if the node would create a single-node cluster. */
   readonly bootstrapsAlone: boolean;
+  /** True if `cluster up` chooses these flags at each start, so that the user cannot change them. */
+  readonly isSupervised?: boolean;
 };
 
 /**
@@ -121,9 +123,10 @@ export function describeReplica(options: {
 
 function describeStartFlags(flags: StartFlags | undefined): readonly SexpList[] {
   if (flags === undefined) return [];
-  const { initialMembers, bootstrapsAlone } = flags;
+  const { initialMembers, bootstrapsAlone, isSupervised = false } = flags;
   if (initialMembers.length > 0) return [tagged("initial-members", ...initialMembers)];
-  return bootstrapsAlone ? [tagged("bootstraps-alone")] : [];
+  if (!bootstrapsAlone) return [];
+  return [tagged("bootstraps-alone"), ...(isSupervised ? [tagged("supervised")] : [])];
 }
 
 /**

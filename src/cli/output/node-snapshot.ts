@@ -37,7 +37,7 @@ const mainFields: readonly string[] =
 const detailFields: readonly string[] = (
   "addresses client-urls secrets release supported-level level identity durable journal waiting " +
   "watches space clocks backup limits counters member-info former hash leases sessions " +
-  "initial-members bootstraps-alone unheard cluster-id advertises origin member-history"
+  "initial-members bootstraps-alone supervised unheard cluster-id advertises origin member-history"
 ).split(" ");
 
 /**

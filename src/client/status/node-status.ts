@@ -111,7 +111,7 @@ export type NodeStatus = {
   readonly rejectedBy: readonly number[];
   /** The IDs in the node's `--peers` flag, if that flag lists several nodes. */
   readonly initialMembers: readonly number[];
-  /** Whether the node's flags would create a single-node cluster on an empty data folder. */
+  /** Whether the flags that the user gave the node would create a cluster on an empty data folder. */
   readonly bootstrapsAlone: boolean;
   /**
    * Reports of committed entries that are missing from the leader's log. A follower reports only on
@@ -271,7 +271,8 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
     initialMembers: integersIn(value, "initial-members"),
-    bootstrapsAlone: getField(value, "bootstraps-alone") !== null,
+    bootstrapsAlone:
+      getField(value, "bootstraps-alone") !== null && getField(value, "supervised") === null,
     lostCommits: lostCommitsOfSexp(value),
     gatewayProblems: stringsIn(value, "gateway-problems"),
     release: short.release,
