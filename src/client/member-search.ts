@@ -46,11 +46,8 @@ export type MemberSearchOptions = {
   readonly clock: Pick<Clock, "now" | "scheduleAt">;
   /** Returns the node's own report, or null if the node is not running alone. */
   readonly self: () => StoreReport | null;
-  /** Requests the status of the addresses, and passes on the reports of the nodes that respond. */
-  readonly ask: (
-    addresses: readonly Address[],
-    onReports: (reports: readonly StoreReport[]) => void,
-  ) => void;
+  /** Requests a node's status, and later passes on its report, or null if it does not respond. */
+  readonly ask: (address: Address, onReport: (report: StoreReport | null) => void) => void;
   /**
    * Returns false if the node's flags show that it is not the member that a cluster with another ID
    * lists. That cluster has then merely used this address before.
@@ -60,11 +57,17 @@ export type MemberSearchOptions = {
   readonly onResult: (found: FoundMembers) => void;
 };
 
+/** The requests of one search. */
+type Round = { readonly asked: Set<string>; readonly reports: StoreReport[]; pendingCount: number };
+
+const newRound = (): Round => ({ asked: new Set(), reports: [], pendingCount: 0 });
+
 export class MemberSearch {
   readonly #options: MemberSearchOptions;
   /** The addresses from which other nodes have contacted this node. */
   readonly #senders = new Map<string, Address>();
   #state: "idle" | "waiting" | "asking" | "stopped" = "idle";
+  #round = newRound();
   #searchCount = 0;
   #hasFoundMembers = false;
   #cancelTimer: () => void = () => {};
@@ -75,7 +78,10 @@ export class MemberSearch {
 
   /** Notes that another node has sent a datagram from this address, and schedules a search. */
   onPeer(from: Address): void {
-    if (this.#senders.size < clientLimits.nodesMax) this.#senders.set(formatAddress(from), from);
+    if (this.#senders.size < clientLimits.nodesMax) {
+      this.#senders.set(formatAddress(from), from);
+      if (this.#state === "asking") this.#ask(from);
+    }
     if (this.#state !== "idle") return;
     this.searchAfter(
       this.#hasFoundMembers
@@ -99,36 +105,48 @@ export class MemberSearch {
     this.#cancelTimer();
   }
 
-  /** Asks the senders, and then the members that they name. */
+  /** Asks the senders, and the members that they name. */
   #search(): void {
     const senders = [...this.#senders.values()];
     // Followers are heard only once a second, but a quorum must be confirmed within one search.
     if (!this.#hasFoundMembers) this.#senders.clear();
     this.#state = "asking";
-    const me = this.#options.self()?.status.id;
-    this.#ask(me === undefined ? [] : senders, (first) => {
-      const named = first
-        .flatMap(({ status }) => status.addresses)
-        .filter(({ id }) => id !== me && !first.some(({ status }) => status.id === id));
-      const unasked = new Map(named.map(({ address }) => [formatAddress(address), address]));
-      this.#ask([...unasked.values()], (second) => this.#finish([...first, ...second]));
+    this.#round = newRound();
+    if (this.#options.self() !== null) for (const address of senders) this.#ask(address);
+    if (this.#round.pendingCount === 0) this.#finish(noMembers);
+  }
+
+  #ask(address: Address): void {
+    const round = this.#round;
+    if (round.asked.has(formatAddress(address))) return;
+    round.asked.add(formatAddress(address));
+    round.pendingCount += 1;
+    this.#options.ask(address, (report) => {
+      round.pendingCount -= 1;
+      if (this.#state === "asking" && this.#round === round) this.#onReport(report);
     });
   }
 
-  #ask(addresses: readonly Address[], next: (reports: readonly StoreReport[]) => void): void {
-    if (addresses.length === 0) return next([]);
-    this.#options.ask(addresses, (reports) => {
-      if (this.#state === "asking") next(reports);
-    });
-  }
-
-  #finish(reports: readonly StoreReport[]): void {
-    this.#state = "idle";
-    const { self, mayBeMemberOf, onResult } = this.#options;
+  #onReport(report: StoreReport | null): void {
+    const { self, mayBeMemberOf } = this.#options;
+    const { reports } = this.#round;
     const own = self();
-    const found = own === null ? noMembers : findMembers(own, reports, mayBeMemberOf);
+    if (own === null) return this.#finish(noMembers);
+    if (report !== null) reports.push(report);
+    // A leader with a quorum in this node's own cluster settles the matter, so a silent member does
+    // not prolong the split. For another cluster, any member could still show that it is unrelated.
+    const ownCluster = reports.filter((one) => clusterOf(one) === clusterOf(own));
+    const found = findMembers(own, ownCluster, mayBeMemberOf);
+    if (found.leader !== null) return this.#finish(found);
+    for (const { id, address } of report?.status.addresses ?? [])
+      if (![own, ...reports].some(({ status }) => status.id === id)) this.#ask(address);
+    if (this.#round.pendingCount === 0) this.#finish(findMembers(own, reports, mayBeMemberOf));
+  }
+
+  #finish(found: FoundMembers): void {
+    this.#state = "idle";
     this.#hasFoundMembers ||= found.ids.length > 0;
-    onResult(found);
+    this.#options.onResult(found);
   }
 }
 

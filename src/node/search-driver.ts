@@ -35,17 +35,14 @@ export function createMemberSearch(options: SearchOptions): MemberSearch {
   const { config, keys, cluster, onResult, onError, query = queryStatus } = options;
   /** The addresses at which the members list this node, and which lead to its socket. */
   let aliases: readonly Address[] = [];
-  const ask = async (nodes: readonly Address[]): Promise<readonly StoreReport[]> => {
-    const results = await query({ nodes, keys, timeoutMs: searchTiming.responseMs });
-    const reports = results.flatMap((result) => {
-      const status = result.kind === "answered" ? parseNodeStatus(result.text) : null;
-      return result.kind === "answered" && status !== null
-        ? { status, cluster: result.cluster }
-        : [];
-    });
-    const found = await findAliases(config, reports);
+  const ask = async (address: Address): Promise<StoreReport | null> => {
+    const [result] = await query({ nodes: [address], keys, timeoutMs: searchTiming.responseMs });
+    if (result?.kind !== "answered") return null;
+    const status = parseNodeStatus(result.text);
+    if (status === null) return null;
+    const found = await findAliases(config, status);
     if (found.length > 0) aliases = found;
-    return reports;
+    return { status, cluster: result.cluster };
   };
   return new MemberSearch({
     clock: systemClock,
@@ -54,12 +51,12 @@ export function createMemberSearch(options: SearchOptions): MemberSearch {
       const addresses = [config.advertise, config.advertiseClient ?? config.advertise, ...aliases];
       return status && { status, cluster, addresses };
     },
-    ask(addresses, onReports) {
-      const onFailure = (error: unknown): readonly StoreReport[] => {
+    ask(address, onReport) {
+      const onFailure = (error: unknown): null => {
         onError(error);
-        return [];
+        return null;
       };
-      ask(addresses).catch(onFailure).then(onReports).catch(onError);
+      ask(address).catch(onFailure).then(onReport).catch(onError);
     },
     mayBeMemberOf: (other) => mayBeMemberOf(config, other),
     onResult,
@@ -68,9 +65,9 @@ export function createMemberSearch(options: SearchOptions): MemberSearch {
 
 async function findAliases(
   { id, listen }: NodeConfig,
-  reports: readonly StoreReport[],
+  status: NodeStatus,
 ): Promise<readonly Address[]> {
-  const listed = reports.flatMap(({ status }) => status.addresses.filter((one) => one.id === id));
+  const listed = status.addresses.filter((one) => one.id === id);
   const areOwn = await Promise.all(listed.map(({ address }) => isOwnAddress(listen, address)));
   return listed.filter((_, at) => areOwn[at]).map(({ address }) => address);
 }

@@ -22,7 +22,7 @@ type SimSearchOptions = Pick<
 
 export function createSimSearch(options: SimSearchOptions): MemberSearch {
   const { replica, nextAddress, onRejected } = options;
-  const askOne = (target: Address, onReport: (report: StoreReport | null) => void): void => {
+  const ask = (target: Address, onReport: (report: StoreReport | null) => void): void => {
     const address = nextAddress();
     const nodes = [{ id: null, address: target }];
     const random = seededRandom(address.port);
@@ -39,14 +39,7 @@ export function createSimSearch(options: SimSearchOptions): MemberSearch {
       const status = statusIfAlone(replica);
       return status && { status };
     },
-    ask(addresses, onReports) {
-      const reports: (StoreReport | null)[] = [];
-      for (const address of addresses)
-        askOne(address, (report) => {
-          reports.push(report);
-          if (reports.length === addresses.length) onReports(reports.filter((one) => one !== null));
-        });
-    },
+    ask,
     mayBeMemberOf: () => true,
     onResult({ leader }) {
       if (leader !== null) onRejected(leader);

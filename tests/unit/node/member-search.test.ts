@@ -41,6 +41,7 @@ const began = (kind) => ({
 
 test.each([
   ["the members have a leader", {}, rejected],
+  ["another sender never responds", { silent: 4 }, rejected],
   ["the members have no leader", { all: { leader: null } }, { ids: [2, 3], leader: null }],
   ["only the leader responds", { down: 3, sender: 2 }, { ids: [2], leader: null }],
   ["the sender knows that it was removed", { all: { more: "(removed)" } }, unrelated],
@@ -87,12 +88,14 @@ test.each([
   const { own = 7, cluster = 7, sender = 3, down = null, all = {} } = given;
   let isAlone = true;
   const query = async ({ nodes }) =>
-    nodes.map(({ port }) => {
-      isAlone = given.isJoined !== true;
-      const id = port - 7100;
-      if (id === down) return { kind: "refused" };
-      return { kind: "answered", cluster, text: statusOf(id, { ...all, ...given[id] }) };
-    });
+    nodes.some(({ port }) => port - 7100 === given.silent)
+      ? new Promise(() => {})
+      : nodes.map(({ port }) => {
+          isAlone = given.isJoined !== true;
+          const id = port - 7100;
+          if (id === down) return { kind: "refused" };
+          return { kind: "answered", cluster, text: statusOf(id, { ...all, ...given[id] }) };
+        });
   const listen = addressOf(1);
   const config = { id: 1, listen, advertise: listen, peers: peersOf(1), clusterId: own };
   const { promise, resolve: onResult, reject: onError } = Promise.withResolvers();
@@ -100,6 +103,7 @@ test.each([
   const options = { config, keys: wellKnownKeys, cluster: own, query, status, onResult, onError };
   const search = createMemberSearch(options);
   search.onPeer(addressOf(sender));
+  if (given.silent) search.onPeer(addressOf(given.silent));
   search.searchAfter(0);
   expect(await promise).toEqual(expected);
 });
