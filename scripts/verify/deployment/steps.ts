@@ -70,15 +70,20 @@ export async function runSteps(
   const script = steps.map(({ commands }, index) => `${commands}\necho "${markerOf(index)}"`);
   const text = ["exec 2>&1", prelude, cleanup, ...script].join("\n");
   const shell = new Program(folder, ["bash", "-c", text], variables);
+  // With Podman, `docker compose run --rm` exits with 0 even if its command fails. Only the next
+  // step notices that, so a failure also shows the output of the step before it.
+  let previous = "";
   for (const [index, { title }] of steps.entries()) {
     say(`        ${title}`);
     const isDone = (): boolean => shell.text.includes(markerOf(index));
     const hasEnded = (): boolean => (shell.child.exitCode ?? shell.child.signalCode) !== null;
     await until(() => isDone() || hasEnded(), title, stepMsMax).catch(() => shell.child.kill());
     if (!isDone()) await shell.exit();
-    assert.ok(isDone(), `"${title}" has failed or timed out:\n${shell.text.slice(-12_000)}`);
+    const shown = previous.slice(-3000) + shell.text.slice(-12_000);
+    assert.ok(isDone(), `"${title}" has failed or timed out:\n${shown}`);
     const end = shell.text.indexOf(markerOf(index));
-    if (isVerbose) say(shell.text.slice(0, end).trim());
+    previous = shell.text.slice(0, end);
+    if (isVerbose) say(previous.trim());
     shell.text = shell.text.slice(end + markerOf(index).length);
   }
   await shell.output();
