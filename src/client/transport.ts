@@ -308,16 +308,18 @@ export class ClientTransport {
   }
 
   #onStatus(node: Node, status: StoreStatus | null, now: Millis): void {
-    if (status === null) {
-      node.unreadableStatusAt = now;
-      return;
+    // A node can be known by its host name and by its IP address, but only one of those entries
+    // receives its responses. A request to the other one would wait for this status forever.
+    for (const entry of this.#nodes.all) {
+      if (entry !== node && (entry.id !== node.id || entry.otherCluster !== null)) continue;
+      if (status === null) entry.unreadableStatusAt = now;
+      else Object.assign(entry, { supportedLevel: status.supportedLevel, statusAt: now });
     }
-    node.supportedLevel = status.supportedLevel;
+    if (status === null) return;
     node.isRestoring = (status.identity?.restoreMark ?? null) !== null;
     node.slowdown = status.slowdown;
     if (status.isReplaying === true) node.reportedRole = { kind: "replaying" };
     else if (node.reportedRole?.kind === "replaying") node.reportedRole = null;
-    node.statusAt = now;
     if (status.level > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
     this.#nodes.onMembers(status.addresses, now);
     // A node that has a store knows its members, even if it cannot list an address for any of them.

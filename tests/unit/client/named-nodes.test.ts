@@ -7,6 +7,7 @@ import { addMs, type Millis, millis, revision as toRevision } from "../../../src
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
+import { membersRequestId, statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { get } from "./support.ts";
 
 type Core = {
@@ -68,4 +69,23 @@ test.each([
   const namedNodes = { addresses: hosts.map((host) => ({ host, port: 7101 })), resolveHost };
   hostsAsked(() => new ClientCore({ ...options, namedNodes }, millis(0)));
   expect(resolveHost).toHaveBeenCalledTimes(rounds * hosts.length);
+});
+
+test("a read that needs a node's feature level is sent to a node that is also known by name", () => {
+  const from = { host: "10.0.0.1", port: 7101 };
+  const nodes = [from, { host: "db-1", port: 7101 }].map((address) => ({ id: 1, address }));
+  const text = `(node 1 (addresses (1 "db-1:7101")) (supported-level 7) (level 7))`;
+  const body = statusResponseSchema.encode({ id: membersRequestId, text });
+  const sender = { role: "peer", cluster: 9, node: 1, incarnation: 1 };
+  // The seed decides which of the two entries the client tries first.
+  for (let seed = 1; seed <= 8; seed++) {
+    const options = { ...optionsAt(() => from.host), nodes, random: seededRandom(seed) };
+    const core = new ClientCore(options, millis(0));
+    const kindsSent = () => core.drainOutput().datagrams.map(({ kind }) => kind);
+    const request = { operation: { kind: "identity" }, consistency: "linearizable", retryOf: null };
+    core.submit({ ...request, deadline: millis(10_000) }, millis(0));
+    expect(kindsSent()).not.toContain("request-batch");
+    core.receive({ from, sender, kind: "status-response", body }, millis(1));
+    expect(kindsSent()).toContain("request-batch");
+  }
 });
