@@ -18,8 +18,8 @@
  * CLOCK BLOCK (kind 28, level 3): one if the store's wall-clock time is set. See
  * time/time-blocks.ts.
  *
- * REVISION TIMES BLOCK (kind 29): one for each non-empty tier of time/revision-times.ts. See
- * time/time-blocks.ts.
+ * REVISION TIMES BLOCK (kind 29, level 3): one for each non-empty tier of time/revision-times.ts.
+ * See time/time-blocks.ts.
  *
  * JUMP BLOCK (kind 20, level 2): one if the store has made a revision jump (jump.ts).
  *
@@ -28,6 +28,7 @@
  * QUOTA BLOCK (kind 21, level 2): one if the store has a quota (machine/quota.ts).
  *
  *     0  u48  memory limit     6  u48  disk limit     12  u48  history budget
+ *    18  u48  surcharge, if there is one (level 6)
  *
  * RESERVE BLOCK (kind 32, level 3): one if the store has used its reserve.
  *
