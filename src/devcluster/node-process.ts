@@ -33,8 +33,20 @@ export interface NodeProcess {
   readonly exited: Promise<ProcessExit>;
 }
 
+/**
+ * Tells a node that `cluster up` has started it. An IPC channel does not show that, because process
+ * managers such as PM2 open one too. Unlike a flag, a variable does not stop an earlier release.
+ */
+const supervisedVariable = "RUSTY_BOAT_SUPERVISED";
+
+export const isStartedByClusterUp = (): boolean => process.env[supervisedVariable] === "1";
+
 export function spawnNode(args: readonly string[], logPath: string): NodeProcess {
-  const child = spawnProgram(args, logPath, { serialization: "json", ipc: () => undefined });
+  const child = spawnProgram(args, logPath, {
+    serialization: "json",
+    ipc: () => undefined,
+    environment: { [supervisedVariable]: "1" },
+  });
   // The reaper kills the node if the supervisor exits. A running node stops on its own when the IPC
   // channel closes, so the reaper is only needed while the node is paused.
   let reaper: OrphanReaper | null = null;

@@ -293,6 +293,13 @@ export function receiveKeptInputs(): void {
 const ownCommandLine = (): readonly string[] =>
   Bun.isStandaloneExecutable ? [process.execPath] : [process.execPath, Bun.main];
 
+type ProgramOptions = {
+  readonly serialization?: "json";
+  readonly ipc?: (message: unknown) => void;
+  /** Variables to add to the child's environment. */
+  readonly environment?: Readonly<Record<string, string>>;
+};
+
 /**
  * Starts another instance of this program. The child runs in a new session, so that it does not
  * receive this terminal's Ctrl-C or SIGHUP. The child's output is appended to `logPath`, or goes to
@@ -301,7 +308,7 @@ const ownCommandLine = (): readonly string[] =>
 export function spawnProgram(
   args: readonly string[],
   logPath: string | null,
-  options: { readonly serialization?: "json"; readonly ipc?: (message: unknown) => void } = {},
+  { environment = {}, ...options }: ProgramOptions = {},
 ): Bun.Subprocess {
   const log = logPath === null ? 2 : openSync(logPath, "a", 0o600);
   if (logPath !== null) inheritOwner(logPath);
@@ -319,7 +326,7 @@ export function spawnProgram(
       stdin: hasInputs ? Buffer.from(JSON.stringify(inputs)) : "ignore",
       stdout: log,
       stderr: log,
-      env: Object.fromEntries(variables),
+      env: { ...Object.fromEntries(variables), ...environment },
       ...options,
     });
   } finally {

@@ -7,7 +7,7 @@ import { formatAddress } from "../../base/address.ts";
 import { formatDuration } from "../../base/duration.ts";
 import type { ExitCode } from "../../base/error.ts";
 import { exitCodes } from "../../base/error.ts";
-import { isStopRequest } from "../../devcluster/node-process.ts";
+import { isStartedByClusterUp, isStopRequest } from "../../devcluster/node-process.ts";
 import { GatewayProcess, gatewayNames, isGatewayProblems } from "../../gateway/gateway-process.ts";
 import type { NodeConfig } from "../../node/config.ts";
 import { formatFlags } from "../../node/config.ts";
@@ -26,7 +26,7 @@ import { duplicateSignalMs } from "../signals.ts";
 
 /**
  * Runs a node and resolves once the node has stopped. The node stops on SIGTERM or SIGINT, or when
- * its supervisor (`cluster up`) exits.
+ * a parent with an IPC channel, such as `cluster up`, exits.
  */
 export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
@@ -53,8 +53,7 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   process.on("SIGINT", () => stop(true));
   const screen = { columns: process.stderr.columns || defaultColumns, colors };
   process.on("SIGUSR1", () => log.print(formatSnapshot(node.describe(), screen)));
-  const isSupervised = process.send !== undefined;
-  if (isSupervised) {
+  if (process.send !== undefined) {
     process.on("message", (message) => {
       if (isStopRequest(message)) stop(true);
       if (isBlockedLinks(message)) node.blockLinks(message);
@@ -62,6 +61,7 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
     });
     process.on("disconnect", () => stop(false));
   }
+  const isSupervised = isStartedByClusterUp();
   // We install the signal handlers before starting the node. Otherwise, a signal could kill the
   // process while the node is reading its journal.
   const node = startNode({ ...config, gatewayProblems, isSupervised }, log, processHost);
