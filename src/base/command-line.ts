@@ -40,20 +40,50 @@ export function formatCommand(
   return ["rusty-boat", command, ...ordered].join(" ");
 }
 
-/** A command inside a sentence. An option whose value is `true` is a flag without a value. */
-export type AdvisedCommand = {
+/**
+ * The options of a command, by name. The values are not quoted, and `true` stands for a flag without
+ * a value. The empty name stands for the `--` before a program to run, and must come last.
+ */
+export type CommandOptions = Readonly<Record<string, string | true>>;
+
+/**
+ * A rusty-boat command that may fix a problem. The code that prints it adds the flags that select
+ * the cluster on which the problem occurred.
+ */
+export type SuggestedCommand = {
+  /**
+   * The purpose of the command, such as "compare the two logs". Omitted if the command's name makes
+   * it obvious.
+   */
+  readonly purpose?: string;
+  /** The command without the program name, such as `cluster restart 2`. */
   readonly command: string;
-  readonly args: readonly string[];
-  readonly options: Readonly<Record<string, string | true>>;
+  /** Arguments that may need shell quoting, such as paths and keys. */
+  readonly args?: readonly string[];
+  /**
+   * Names of files in the data folder to pass as arguments. They come before `args` on the command
+   * line.
+   */
+  readonly dataFiles?: readonly string[];
+  readonly options?: CommandOptions;
 };
 
-/** A sentence that consists of text and commands. */
-export type Advice = readonly (string | AdvisedCommand)[];
+/**
+ * A sentence that consists of text and commands. It travels as JSON in a node's status, where
+ * release 0.5.0 requires exactly these fields of a command.
+ */
+export type Advice = readonly (
+  | string
+  | Required<Pick<SuggestedCommand, "command" | "args" | "options">>
+)[];
 
-function formatOption([name, value]: [string, string | true]): string {
-  if (value === true) return `--${name}`;
-  return `--${name}${value.startsWith("-") ? "=" : " "}${shellQuote(value)}`;
-}
+/** Formats options as quoted flags. */
+export const formatOptions = (options: CommandOptions): readonly string[] =>
+  Object.entries(options).map(([name, value]) =>
+    value === true
+      ? `--${name}`
+      : `--${name}${value.startsWith("-") ? "=" : " "}${shellQuote(value)}`,
+  );
 
 /**
  * Formats advice, with its commands in backticks. `clusterFlags` returns the quoted flags that make
@@ -67,7 +97,7 @@ export const formatAdvice = (
     .map((part) => {
       if (typeof part === "string") return part;
       const { command, args, options } = part;
-      const flags = [...Object.entries(options).map(formatOption), ...clusterFlags(command)];
+      const flags = [...formatOptions(options), ...clusterFlags(command)];
       return `\`${formatCommand(command, { args, flags })}\``;
     })
     .join("");
@@ -76,7 +106,7 @@ export const formatAdvice = (
 export const isAdvice = (value: unknown): value is Advice =>
   Array.isArray(value) && value.every((part) => typeof part === "string" || isCommand(part));
 
-const isCommand = (part: Partial<AdvisedCommand> | null): boolean =>
+const isCommand = (part: Partial<SuggestedCommand> | null): boolean =>
   typeof part?.command === "string" &&
   Array.isArray(part.args) &&
   part.args.every((word) => typeof word === "string") &&

@@ -5,6 +5,7 @@
  * Bugs throw assertion errors instead, and invalid input from the network is not treated as an
  * error.
  */
+import type { SuggestedCommand } from "./command-line.ts";
 import { hideKeys } from "./safe-message.ts";
 
 export const exitCodes = {
@@ -25,28 +26,6 @@ export const exitCodes = {
 } as const;
 
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes];
-
-/**
- * A rusty-boat command that may fix the problem. The code in `cli/` formats the suggestion as a
- * command line and adds the flags that select the cluster on which the problem occurred.
- */
-export type SuggestedCommand = {
-  /**
-   * The purpose of the command, such as "compare the two logs". Omitted if the command's name makes
-   * it obvious.
-   */
-  readonly purpose?: string;
-  /** The command without the program name, such as `cluster restart 2`. */
-  readonly command: string;
-  /** Arguments that may need shell quoting, such as paths and keys. */
-  readonly args?: readonly string[];
-  /**
-   * Names of files in the data folder to pass as arguments. They come before `args` on the command
-   * line.
-   */
-  readonly dataFiles?: readonly string[];
-  readonly flags?: readonly string[];
-};
 
 /**
  * Two versions of the same advice: one for CLI users, and one for applications that embed a node.

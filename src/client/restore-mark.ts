@@ -2,8 +2,10 @@
  * The restore mark is a JSON string that a store carries while a restore is in progress
  * (`StoreIdentity.restoreMark`). The mark holds the information needed to finish that restore.
  */
+
 import { encodeUtf8 } from "../base/bytes.ts";
-import { exitCodes, OperatorError, type SuggestedCommand } from "../base/error.ts";
+import type { SuggestedCommand } from "../base/command-line.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
 import { isUint48, type Revision, type StoreId } from "../base/ids.ts";
 import { parseJson } from "../base/json-text.ts";
 import { mostUpToDate } from "./status/cluster-status.ts";
@@ -114,7 +116,7 @@ function suggestFinishing(text: string): readonly SuggestedCommand[] {
     {
       ...command,
       purpose: "if the backup is lost, keep the keys restored so far",
-      flags: ["--abandon"],
+      options: { abandon: true },
     },
   ];
 }

@@ -3,7 +3,7 @@
  * of command-line flags.
  */
 
-import { formatCommand } from "../base/command-line.ts";
+import { formatCommand, formatOptions } from "../base/command-line.ts";
 import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
 import { formatReferences } from "../base/references.ts";
@@ -58,7 +58,7 @@ export const withOptionNames = (text: string): string =>
 function formatSuggestion(suggestion: Suggestion, folder: string): readonly string[] {
   if (typeof suggestion === "string") return [withOptionNames(suggestion)];
   if ("embedded" in suggestion) return [suggestion.embedded];
-  const { purpose, command, dataFiles = [], args = [], flags = [] } = suggestion;
+  const { purpose, command, dataFiles = [], args = [], options = {} } = suggestion;
   // `cluster down`, `cluster replace` and `cluster restart` need the supervisor of a local cluster.
   // An embedded node has no supervisor, so these suggestions are dropped or reworded.
   if (command === "cluster down") return [];
@@ -67,11 +67,10 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
     return [purpose === undefined ? how : `${purpose}: ${how}`];
   }
   if (command.startsWith("cluster restart ")) return [`${purpose}: call \`open\` again`];
-  const needsFolder =
-    command.startsWith("cluster ") && !flags.some((flag) => flag.startsWith("--data"));
+  const needsFolder = command.startsWith("cluster ") && !("data" in options);
   const line = formatCommand(command, {
     args: [...dataFiles.map((file) => `${folder}/${file}`), ...args],
-    flags: needsFolder ? [...flags, dataFlag(folder)] : flags,
+    flags: [...formatOptions(options), ...(needsFolder ? [dataFlag(folder)] : [])],
   });
   return [purpose === undefined ? line : `${withOptionNames(purpose)}: ${line}`];
 }

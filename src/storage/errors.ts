@@ -4,7 +4,6 @@
  */
 
 import { unreachable } from "../base/assert.ts";
-import { shellQuote } from "../base/data-flag.ts";
 import { OperatorError, type Suggestion } from "../base/error.ts";
 import { formatClusterId, type NodeId } from "../base/ids.ts";
 import { type Disk, DiskError } from "./disk.ts";
@@ -39,7 +38,7 @@ const recoverSuggestion = (
 ): Suggestion => ({
   purpose,
   command: "cluster recover",
-  flags: ["--from", `${node}`, "--out", "recovered", "--data", shellQuote(folder)],
+  options: { from: `${node}`, out: "recovered", data: folder },
 });
 
 const rescueCopySuggestion = (location: Parameters<typeof recoverSuggestion>[1]): Suggestion =>
@@ -52,7 +51,7 @@ const restoreBackupSuggestion: Suggestion = {
   purpose: "if you have a backup, restore it into a new cluster",
   command: "cluster restore",
   args: ["BACKUP"],
-  flags: ["--data", "NEW_FOLDER"],
+  options: { data: "NEW_FOLDER" },
 };
 
 /**

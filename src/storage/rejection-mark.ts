@@ -72,7 +72,7 @@ export function rejectedError(
   const saveWrites = {
     purpose: "to export the writes that this node has accepted, copy them to a separate cluster",
     command: "cluster recover",
-    flags: [`--from ${node}`, "--out NEW_FOLDER"],
+    options: { from: `${node}`, out: "NEW_FOLDER" },
   };
   return new OperatorError({
     code: "node-rejected",

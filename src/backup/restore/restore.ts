@@ -11,6 +11,7 @@
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
+import type { CommandOptions } from "../../base/command-line.ts";
 import { appliedState, exitCodes, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
 import { pluralize } from "../../base/plural.ts";
@@ -66,7 +67,7 @@ export type RestoreOptions = DestinationOptions & {
    * The CLI flags that selected the store and the restore point. When an error message suggests a
    * command, these flags are added to it.
    */
-  readonly choiceFlags?: readonly string[];
+  readonly choiceFlags?: CommandOptions;
   /** Restore only the keys with this prefix. Defaults to all keys. */
   readonly prefix?: string | undefined;
   /** Restore all keys even if the store is not empty or another restore is unfinished. */
@@ -660,7 +661,7 @@ type Work = {
 
 const notEmptyCode = "cluster-not-empty";
 
-const notEmptyError = ({ target, choiceFlags = [] }: RestoreOptions): OperatorError =>
+const notEmptyError = ({ target, choiceFlags }: RestoreOptions): OperatorError =>
   new OperatorError({
     code: notEmptyCode,
     message: "cannot restore all keys into a cluster that is not empty",
@@ -670,7 +671,7 @@ const notEmptyError = ({ target, choiceFlags = [] }: RestoreOptions): OperatorEr
         purpose: "preview the changes",
         command: "cluster restore",
         args: [target.location],
-        flags: [...choiceFlags, "--dry-run"],
+        options: { ...choiceFlags, "dry-run": true },
       },
       "restore some keys with --prefix, or all keys with --overwrite",
     ],

@@ -24,7 +24,7 @@ const restoreSuggestion = (location: string): Suggestion => ({
   purpose: "if the cluster has lost its keys, replace its current contents",
   command: "cluster restore",
   args: [location],
-  flags: ["--overwrite"],
+  options: { overwrite: true },
 });
 
 /**

@@ -4,7 +4,13 @@
  */
 import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
-import { type Advice, formatAdvice, formatCommand } from "../../base/command-line.ts";
+import {
+  type Advice,
+  type CommandOptions,
+  formatAdvice,
+  formatCommand,
+  formatOptions,
+} from "../../base/command-line.ts";
 import {
   appliedState,
   errorMessage,
@@ -132,18 +138,22 @@ function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
   const node = /^cluster replace (\d+)$/.exec(suggestion.command)?.[1];
   if (node === undefined) return [suggestion];
   return [
-    { ...suggestion, command: "node", flags: joinFlags(Number(node)) },
+    { ...suggestion, command: "node", options: joinOptions(Number(node)) },
     { ...suggestion, purpose: "the same under `cluster up`" },
   ];
 }
 
 /**
- * Returns the `node` flags for starting a new member, with placeholders for the user to fill in.
+ * Returns the `node` options for starting a new member, with placeholders for the user to fill in.
  */
-export const joinFlags = (replaces: number | null): readonly string[] => [
-  "--id NEW_ID --data EMPTY_FOLDER --listen HOST:PORT --secret-file FILE --join MEMBER:PORT",
-  ...(replaces === null ? [] : [`--replaces ${replaces}`]),
-];
+export const joinOptions = (replaces: number | null): CommandOptions => ({
+  id: "NEW_ID",
+  data: "EMPTY_FOLDER",
+  listen: "HOST:PORT",
+  "secret-file": "FILE",
+  join: "MEMBER:PORT",
+  ...(replaces !== null && { replaces: `${replaces}` }),
+});
 
 /**
  * Formats a suggestion, adding the flags with which the failed command selected its cluster.
@@ -152,11 +162,11 @@ export const joinFlags = (replaces: number | null): readonly string[] => [
 function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
   if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
-  const { purpose, command, args = [], dataFiles = [], flags = [] } = suggestion;
-  const hasFolder = flags.includes("--data");
-  const allFlags = [...(hasFolder ? [] : clusterFlags(command, target)), ...flags];
+  const { purpose, command, args = [], dataFiles = [], options = {} } = suggestion;
+  const inherited = "data" in options ? [] : clusterFlags(command, target);
+  const flags = [...inherited, ...formatOptions(options)];
   const words = [...dataFiles.map((name) => join(target.data, name)), ...args];
-  const line = formatCommand(command, { args: words, flags: allFlags });
+  const line = formatCommand(command, { args: words, flags });
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 

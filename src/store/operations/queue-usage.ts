@@ -2,7 +2,7 @@
  * Explains what is using a queue's space and how to free it. The "store-full" error, `doctor`,
  * `client queue` and the web UI all use this wording.
  */
-import type { Advice } from "../../base/command-line.ts";
+import type { Advice, CommandOptions } from "../../base/command-line.ts";
 import { formatJson } from "../../base/safe-message.ts";
 import type { GroupCounts, QueueUsage } from "./queue-operations.ts";
 import type { QueueLimits } from "./throttling/queue-limits.ts";
@@ -26,7 +26,7 @@ export function explainUsage(measured: MeasuredQueue): {
   const { queue, limits, largest, open, failed, completed, other } = measured;
   // No shell can pass a NUL character. It would cut the name short, and thereby select the jobs of
   // another queue or group.
-  const run = (verb: string, options: Record<string, string | true>): Advice[number] =>
+  const run = (verb: string, options: CommandOptions): Advice[number] =>
     [queue, ...Object.values(options)].join().includes("\0")
       ? `the library's \`${verb}\``
       : { command: `client queue ${verb}`, args: [queue], options };

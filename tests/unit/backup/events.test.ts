@@ -80,7 +80,7 @@ test("if the target belongs to another store, the error suggests a restore and a
     purpose: "if the cluster has lost its keys, replace its current contents",
     command: "cluster restore",
     args: ["b"],
-    flags: ["--overwrite"],
+    options: { overwrite: true },
   };
   const shared = {
     code: "backup-of-other-store",

@@ -119,7 +119,7 @@ test("an empty store becomes the successor of the saved one", async () => {
 });
 
 test("restoring into a non-empty store requires --overwrite, and deletes keys before adding any", async () => {
-  expect((await restore(both, { choiceFlags: ["--at=4"] })).error).toEqual({
+  expect((await restore(both, { choiceFlags: { at: "4" } })).error).toEqual({
     code: "cluster-not-empty",
     message: "cannot restore all keys into a cluster that is not empty",
     reason: "the restore would delete every key that is not in the backup",
@@ -128,7 +128,7 @@ test("restoring into a non-empty store requires --overwrite, and deletes keys be
         purpose: "preview the changes",
         command: "cluster restore",
         args: ["place"],
-        flags: ["--at=4", "--dry-run"],
+        options: { at: "4", "dry-run": true },
       },
       "restore some keys with --prefix, or all keys with --overwrite",
     ],

@@ -66,7 +66,7 @@ describe("put with a lease", () => {
     const cluster = await clusterAfter(["put", "other", "x"]);
     cluster.behavior = "loses-answers";
     const lost = await client(["put", "color", "blue", "--ttl", "90s"], { cluster });
-    expect(lost.stderr).toContain("rusty-boat client put color blue --ttl=90s --request-id 1-2");
+    expect(lost.stderr).toContain("rusty-boat client put color blue --ttl 90s --request-id 1-2");
   });
 });
 

@@ -188,7 +188,7 @@ test("a range deletion with an unknown outcome can be retried with its request I
   cluster.behavior = "loses-answers";
   const lost = await client(["del", "--prefix", "it's", "--to", "z", "--json"], { cluster });
   const [retry] = lost.error["suggestions"] as string[];
-  expect(retry).toMatch(/^rusty-boat client del --prefix='it'\\''s' --to=z --request-id \d+-\d+$/);
+  expect(retry).toMatch(/^rusty-boat client del --prefix 'it'\\''s' --to z --request-id \d+-\d+$/);
   const id = lost.error["requestId"] as string;
   const again = await client(["del", "--prefix", "it's", "--request-id", id], { cluster });
   expect(again.stdout).toStartWith("ok  1 key deleted");

@@ -168,8 +168,8 @@ posixTest(
     const suggestions = [
       { command: "cluster restart 2" },
       { purpose: "if it is yours, stop it", command: "cluster down" },
-      { command: "client get", args: ["it's", "-k"], flags: ["--revision"] },
-      { command: "client", flags: ["--data", "elsewhere"] },
+      { command: "client get", args: ["it's", "-k"], options: { revision: true } },
+      { command: "client", options: { data: "elsewhere" } },
       { command: "inspect --at 3", dataFiles: ["node2.log"] },
       "wait longer: --timeout 10s",
     ];

@@ -107,3 +107,10 @@ posixTest(
     expect((await run([verb, "--yes", ...words].join(" "))).stdout).toBe("ok  10 jobs cancelled\n");
   },
 );
+
+test("a command in a node's status has the fields that release 0.5.0 requires, even if one is empty", () => {
+  const usage = { queue: "q", open: 0, failed: 0, completed: 0, other: 9, limits: {} };
+  expect(JSON.stringify(explainUsage(usage).remedy[0])).toBe(
+    '{"command":"client queue remove","args":["q"],"options":{}}',
+  );
+});

@@ -324,9 +324,14 @@ test("a node's suggestions are translated into calls and commands that an applic
     { command: "cluster down" },
     { command: "cluster replace 2" },
     { purpose: "to go on", command: "cluster restart 2" },
-    { purpose: "to check --data", command: "inspect", dataFiles: ["node1.log"], flags: ["--json"] },
+    {
+      purpose: "to check --data",
+      command: "inspect",
+      dataFiles: ["node1.log"],
+      options: { json: true },
+    },
     { command: "cluster restore", args: ["b"] },
-    { command: "cluster status", flags: ["--data other"] },
+    { command: "cluster status", options: { data: "other" } },
   ];
   const details = { code: "damaged", message: "cannot start", reason: "see --repair", suggestions };
   const { message, code, applied } = toBoatError({ kind: "operator", details }, "/d");

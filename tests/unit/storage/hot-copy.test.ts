@@ -16,7 +16,7 @@ const file = "node1.log";
 const rescue = {
   purpose: expect.stringContaining("copied while the node was running"),
   command: "cluster recover",
-  flags: ["--from", "1", "--out", "recovered", "--data", "data"],
+  options: { from: "1", out: "recovered", data: "data" },
 };
 
 function refusalOf(start: () => unknown) {

@@ -130,7 +130,7 @@ const missingCommandError = (name: string): OperatorError =>
     message: "rusty-boat client lock needs COMMAND",
     reason: "the lock is held while a command runs",
     suggestions: [
-      { command: "client lock", args: [name], flags: ["--", "COMMAND"] },
-      { command: "client lock", args: [name], flags: ["--show"] },
+      { command: "client lock", args: [name], options: { "": "COMMAND" } },
+      { command: "client lock", args: [name], options: { show: true } },
     ],
   });

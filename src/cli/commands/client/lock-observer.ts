@@ -44,7 +44,9 @@ const compactedError = (lock: LockName): OperatorError =>
     code: "compacted",
     message: `cannot observe all changes to ${formatLockName(lock)}`,
     reason: "the revisions that contain the next changes have been compacted",
-    suggestions: [{ command: `client ${lock.kind}`, args: [lock.name], flags: ["--observe"] }],
+    suggestions: [
+      { command: `client ${lock.kind}`, args: [lock.name], options: { observe: true } },
+    ],
     exitCode: exitCodes.negative,
     effect: "some leader changes may be missing",
   });

@@ -213,7 +213,7 @@ function lockBusyError(
     message: `${formatLockName(lock)} was not acquired`,
     reason: `${reason}${time}`,
     suggestions: [
-      suggestLockCommand({ lock, limit }, "--show"),
+      suggestLockCommand({ lock, limit }, { show: true }),
       "wait longer with --wait DURATION, or omit --wait to wait indefinitely",
     ],
     exitCode: exitCodes.negative,

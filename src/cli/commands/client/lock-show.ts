@@ -2,7 +2,9 @@
  * Implements `--show` for `client lock` and `client elect`, which prints the lock holders and the
  * waiting processes.
  */
+
 import { bytesJson, emptyBytes, keyJson } from "../../../base/bytes.ts";
+import type { CommandOptions, SuggestedCommand } from "../../../base/command-line.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import {
   formatLockName,
@@ -71,10 +73,13 @@ export const queueEntryJson = ({ key, revision, lease, value }: KeyVersion) => (
 });
 
 /** Builds a suggested command line for a lock, such as `client lock build --limit 3 --show`. */
-export const suggestLockCommand = ({ lock, limit }: ShownLock, ...flags: readonly string[]) => ({
+export const suggestLockCommand = (
+  { lock, limit }: ShownLock,
+  options: CommandOptions,
+): SuggestedCommand => ({
   command: `client ${lock.kind === "elect" ? "elect" : "lock"}`,
   args: [lock.name],
-  flags: [...(lock.kind === "semaphore" ? ["--limit", `${limit}`] : []), ...flags],
+  options: { ...(lock.kind === "semaphore" && { limit: `${limit}` }), ...options },
 });
 
 const notHeldError = (options: ShownLock): OperatorError => {
@@ -86,7 +91,7 @@ const notHeldError = (options: ShownLock): OperatorError => {
         ? `election ${JSON.stringify(lock.name)} has no leader`
         : `${formatLockName(lock)} is not held`,
     reason: "no process is holding it or waiting for it",
-    suggestions: [suggestLockCommand(options, ...(lock.kind === "elect" ? [] : ["--", "COMMAND"]))],
+    suggestions: [suggestLockCommand(options, lock.kind === "elect" ? {} : { "": "COMMAND" })],
     exitCode: exitCodes.negative,
     effect: "nothing to show",
   });

@@ -8,13 +8,9 @@
  */
 
 import { unreachable } from "../../../base/assert.ts";
+import type { SuggestedCommand } from "../../../base/command-line.ts";
 import { formatDuration } from "../../../base/duration.ts";
-import {
-  exitCodes,
-  OperatorError,
-  type SuggestedCommand,
-  type Suggestion,
-} from "../../../base/error.ts";
+import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
 import {
   classifyReply,
@@ -35,7 +31,7 @@ import type { Operation, PutCondition, Reply } from "../../../store/operations/c
 import { isReadOperation } from "../../../store/operations/declarations.ts";
 import type { InvalidOperationReason } from "../../../store/operations/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
-import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
+import { describeOperation, formatKey } from "../../output/format-values.ts";
 import type { CommandConnection } from "./connection.ts";
 import type { OperationScope } from "./context.ts";
 import { type OperationRequest, writeArgs } from "./context.ts";
@@ -215,13 +211,15 @@ function suggestRetry({ context }: FailedRequest, id: string): readonly Suggesti
   const { commandLineFlags, positionals } = context.line;
   const { name: commandName, args } = context.line.command;
   if (!("request-id" in args)) return [];
-  const given = [...commandLineFlags].flatMap(([name, value]) => {
+  const given = [...commandLineFlags].flatMap(([name, value]): [string, string | true][] => {
     if (!(name in args) || name in writeArgs) return [];
-    if (args[name]?.type === "boolean") return value === "true" ? [`--${name}`] : [];
-    return [`--${name}=${shellQuote(value)}`];
+    if (args[name]?.type === "boolean") return value === "true" ? [[name, true]] : [];
+    return [[name, value]];
   });
   const command = commandName.replace(/^rusty-boat /, "");
-  return [{ command, args: positionals, flags: [...given, "--request-id", id] }];
+  return [
+    { command, args: positionals, options: { ...Object.fromEntries(given), "request-id": id } },
+  ];
 }
 
 /**

@@ -323,8 +323,8 @@ function compactedError(
     message: `cannot read the changes starting at revision ${next}`,
     reason: `the store was compacted; the first available revision is ${first}`,
     suggestions: [
-      { purpose: "read the current values", command: "client ls", args, flags: ["--values"] },
-      { command: "client watch", args, flags: ["--from", `${first}`] },
+      { purpose: "read the current values", command: "client ls", args, options: { values: true } },
+      { command: "client watch", args, options: { from: `${first}` } },
     ],
     exitCode: exitCodes.negative,
     effect: `the changes from revision ${next} to ${first - 1} are not available`,

@@ -30,7 +30,7 @@ import { majority } from "../../../raft/quorum.ts";
 import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
-import { joinFlags } from "../../output/format-error.ts";
+import { joinOptions } from "../../output/format-error.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 import { nodeArg, requestControl } from "./control-commands.ts";
@@ -233,7 +233,7 @@ function checkHasSupervisor(data: string, replaces: NodeId | null): void {
     message: `\`cluster ${replaces === null ? "add" : "replace"}\` needs a cluster that is managed by \`cluster up\``,
     reason: `no \`cluster up\` is running in ${dataFolder}, and --nodes cannot select another cluster for this command`,
     suggestions: [
-      { purpose: "start the new node yourself", command: "node", flags: joinFlags(replaces) },
+      { purpose: "start the new node yourself", command: "node", options: joinOptions(replaces) },
       "if the cluster was created by `cluster up`, start it again, or select its folder: --data FOLDER",
     ],
     exitCode: exitCodes.unreachable,

@@ -144,11 +144,11 @@ async function restore(
     ...destinationOf(scope, "the restore"),
     target: args.target,
     moment: { ...moment, text: args.at },
-    choiceFlags: [
-      ...(args.at === undefined ? [] : ["--at", shellQuote(args.at)]),
-      ...(args.store === undefined ? [] : ["--store", storeWord(args.store)]),
-      ...(keyFile === undefined ? [] : ["--backup-key-file", shellQuote(keyFile)]),
-    ],
+    choiceFlags: {
+      ...(args.at !== undefined && { at: args.at }),
+      ...(args.store !== undefined && { store: storeWord(args.store) }),
+      ...(keyFile !== undefined && { "backup-key-file": keyFile }),
+    },
     prefix: args.prefix,
     overwrites: args.overwrite,
     dryRun: isDryRun ? printDifference : undefined,

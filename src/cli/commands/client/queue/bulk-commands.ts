@@ -92,7 +92,6 @@ function targetOf({ args, context }: SelectorCall, call: BulkCall): string | Job
       {
         command: `client queue ${call === "cancel" ? "show" : "failed"}`,
         args: [args.name],
-        flags: [],
       },
     ],
   });
@@ -204,7 +203,7 @@ function resolve(
         code: "no-such-job",
         message: `queue ${JSON.stringify(queue)} has no failed job ${JSON.stringify(target)}`,
         reason: "the job does not exist, or still has attempts left",
-        suggestions: [{ command: "client queue failed", args: [queue], flags: [] }],
+        suggestions: [{ command: "client queue failed", args: [queue] }],
         exitCode: exitCodes.negative,
         effect: "nothing was written",
       });

@@ -86,12 +86,10 @@ const noSuchJob = (
       ...(found === "failed" ? ["discard", "retry"] : []).map((verb) => ({
         command: `client queue ${verb}`,
         args: [queue, id],
-        flags: [],
       })),
       {
         command: "client queue show",
         args: found === undefined ? [queue] : [queue, id],
-        flags: [],
       },
     ],
     exitCode: exitCodes.negative,
@@ -139,7 +137,7 @@ const showCommand = command({
           code: "conflicting-flags",
           message: "show takes either a job id or --group",
           reason: "both are given",
-          suggestions: [{ command: "client queue show", args: [queue, id], flags: [] }],
+          suggestions: [{ command: "client queue show", args: [queue, id] }],
         });
       if (group !== undefined) {
         const info = await readGroup(calls.root, keys, group, {});
@@ -314,7 +312,7 @@ const unscheduleCommand = command({
         code: "no-such-schedule",
         message: `queue ${JSON.stringify(queue)} has no schedule ${JSON.stringify(schedule)}`,
         reason: "it was removed, or no application has called `repeat` with this name",
-        suggestions: [{ command: "client queue schedules", args: [queue], flags: [] }],
+        suggestions: [{ command: "client queue schedules", args: [queue] }],
         exitCode: exitCodes.negative,
         effect: "nothing was written",
       });

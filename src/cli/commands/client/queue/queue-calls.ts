@@ -95,7 +95,7 @@ export const movingJobError = (reason: string, suggestion: string): OperatorErro
     effect: "nothing was written",
   });
 
-const listSuggestion = { command: "client queue ls", args: [], flags: [] };
+const listSuggestion = { command: "client queue ls" };
 
 export const name = argument("Name of the queue");
 
