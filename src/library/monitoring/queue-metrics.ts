@@ -17,7 +17,7 @@ import {
   readTotals,
   summarizeQueue,
 } from "../recipes/queue/queue-admin.ts";
-import { blockTexts } from "../recipes/queue/queue-texts.ts";
+import { blockedByOfCause } from "../recipes/queue/queue-limits.ts";
 import { listSchedules, type Schedule } from "../recipes/queue/schedules.ts";
 import { pageOfQueues } from "../recipes/queue-names.ts";
 
@@ -125,7 +125,7 @@ export const queueMetricTable: readonly QueueMetric[] = [
     help: "1 for the reason that waiting jobs are not starting: pause, rate, running or no-worker.",
     samples: ({ queues }) =>
       queues.flatMap(({ name, blockedBy }) =>
-        Object.keys(blockTexts).map(
+        [...new Set(Object.values(blockedByOfCause))].map(
           (reason) => [{ queue: name, reason }, Number(reason === blockedBy)] as const,
         ),
       ),

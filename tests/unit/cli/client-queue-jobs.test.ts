@@ -224,6 +224,45 @@ test("`show` reports which running limit is holding jobs back", async () => {
   expect(await reason()).toBe("the queue's limit on running jobs has been reached");
 });
 
+const slow = { jobs: 1, windowMs: 60_000 };
+const workerRate = "a worker's rate limit has been reached";
+const groupsFull = "every group with waiting jobs has reached its limit on running jobs";
+test.each([
+  ["pause", "paused", "the queue is paused", { pause: {} }],
+  ["pause", "groups paused", "every group with waiting jobs is paused", { pause: { group: "g" } }],
+  ["rate", "rate limit", "the rate limit has been reached", { limits: { rate: slow } }],
+  ["rate", "rate limit", workerRate, { limit: slow }],
+  ["rate", "rate limit", workerRate, { limit: slow, limits: { rate: { ...slow, jobs: 9 } } }],
+  [
+    "running",
+    "running limit",
+    "the queue's limit on running jobs has been reached",
+    { limits: { running: 1 } },
+  ],
+  ["running", "running limit", groupsFull, { limits: { running: 9, runningPerGroup: 1 } }],
+  ["no-worker", "no worker", "no worker is taking jobs", { hasWorker: false }],
+])(
+  "the library, `ls` and `show` agree on why a queue is blocked: %s, %s (case %#)",
+  async (blockedBy, label, reason, { pause, limits = {}, limit, hasWorker = true }) => {
+    const queue = t.boat.queue("mail");
+    await queue.setLimits(limits);
+    for (const id of ["a", "b"]) await queue.add(0, { id, group: "g" });
+    if (pause !== undefined) await queue.pause(pause);
+    if (hasWorker) await queue.work(() => gate().opened, { concurrency: 5, limit });
+    await t.cluster.advance("2s");
+    const run = await commandLine();
+    expect((await run("ls")).stdout).toEndWith(`mail  (${label})\n`);
+    expect(/\nwaits because +(.*)/.exec((await run("show mail")).stdout)?.[1]).toBe(reason);
+    for (const summary of [
+      await queue.summary(),
+      JSON.parse((await run("show mail --json")).stdout),
+    ]) {
+      expect(summary.blockedBy).toBe(blockedBy);
+      expect(summary).not.toHaveProperty("cause");
+    }
+  },
+);
+
 test("the output includes the limits, the reason why jobs are waiting, and skipped scheduled runs", async () => {
   const queue = t.boat.queue("mail");
   const rate = { jobs: 1, windowMs: 60_000 };

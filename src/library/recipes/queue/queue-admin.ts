@@ -32,7 +32,13 @@ import { countCompleted, presentRevision, type QueueCalls, type QueueKeys } from
 import { readQueueTime } from "./older-levels.ts";
 import { readPause } from "./pauses.ts";
 import { readGroup } from "./queue-groups.ts";
-import { type BlockedBy, findBlocker, type QueueLimits } from "./queue-limits.ts";
+import {
+  type BlockCause,
+  type BlockedBy,
+  blockedByOfCause,
+  findBlocker,
+  type QueueLimits,
+} from "./queue-limits.ts";
 import { msUntil, type QueueTime, queuedRanges } from "./queue-time.ts";
 
 /** The number of jobs in each state, counted at a single point in time. */
@@ -147,6 +153,19 @@ export async function summarizeQueue(
   keys: QueueKeys,
   options: CallOptions,
 ): Promise<QueueSummary> {
+  const { cause: _cause, ...summary } = await explainQueue(calls, keys, options);
+  return summary;
+}
+
+/** @internal A summary with the exact cause behind its `blockedBy`, for output that people read. */
+export type ExplainedQueue = QueueSummary & { readonly cause: BlockCause | undefined };
+
+/** @internal */
+export async function explainQueue(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<ExplainedQueue> {
   checkOptions(options, callOptions, "summary");
   return await atOneRevision({}, async () => {
     const { counts, at, now } = await readCounts(calls, keys, options);
@@ -161,18 +180,16 @@ export async function summarizeQueue(
       counts.waiting === 0 ? 0 : oldestWaiting(root, { keys, now, groups }, read),
     ]);
     const limits = decodeLimits(stored?.bytes);
-    let blockedBy: BlockedBy | undefined;
-    if (counts.waiting > 0) {
-      const queue = { keys, limits, running: counts.running, now, groups };
-      blockedBy = pause.isPaused ? "pause" : await findBlocker(root, queue, read);
-    }
+    const queue = { ...counts, ...pause, keys, limits, now, groups };
+    const cause = await findBlocker(root, queue, read);
     return {
       ...counts,
       completed,
       ...pause,
       oldestWaitingMs,
       ...(stored === null ? {} : { limits }),
-      ...(blockedBy === undefined ? {} : { blockedBy }),
+      ...(cause === undefined ? {} : { blockedBy: blockedByOfCause[cause] }),
+      cause,
     };
   });
 }

@@ -37,6 +37,20 @@ export type { QueueLimits };
  */
 export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
 
+/** @internal The exact causes of a blocked queue, and the `BlockedBy` that reports each of them. */
+export const blockedByOfCause = {
+  "queue-pause": "pause",
+  "group-pause": "pause",
+  "queue-rate": "rate",
+  "worker-rate": "rate",
+  "queue-running": "running",
+  "group-running": "running",
+  "no-worker": "no-worker",
+} as const satisfies Record<string, BlockedBy>;
+
+/** @internal */
+export type BlockCause = keyof typeof blockedByOfCause;
+
 /**
  * A queue is reported as "no-worker" only after it has gone this long without starting a job. A
  * live worker would start an eligible job within one round trip.
@@ -98,12 +112,12 @@ export async function readLimits(
   return decodeLimits((await root.get(keys.limits, options))?.bytes);
 }
 
-/**
- * Describes an unpaused queue with waiting jobs, using the data that `summary` has already read.
- */
-type WaitingQueue = {
+/** Describes a queue, using the data that `summary` has already read. */
+type QueueState = {
   readonly keys: QueueKeys;
   readonly limits: QueueLimits;
+  readonly isPaused: boolean;
+  readonly waiting: number;
   readonly running: number;
   readonly now: QueueTime;
   /**
@@ -114,15 +128,18 @@ type WaitingQueue = {
 };
 
 /**
- * @internal Returns the reason why the waiting jobs are blocked, or undefined if a job can start.
- * This function only reads from the store and needs no write access.
+ * @internal Returns the reason why the waiting jobs are blocked, or undefined if no job is waiting
+ * or one can start. Every report to a user takes its answer from this function, which needs no write
+ * access. The `blockedBy` in the reply to a "take" only tells that worker when to ask again.
  */
 export async function findBlocker(
   root: KeyCalls,
-  queue: WaitingQueue,
+  queue: QueueState,
   at: ReadOptions,
-): Promise<BlockedBy | undefined> {
-  const { keys, limits, running, now, groups } = queue;
+): Promise<BlockCause | undefined> {
+  const { keys, limits, isPaused, waiting, running, now, groups } = queue;
+  if (waiting === 0) return undefined;
+  if (isPaused) return "queue-pause";
   const hasKey = async (...ranges: Range[]): Promise<boolean> => {
     const first = { ...at, limit: 1, keysOnly: true };
     const pages = await Promise.all(ranges.map((range) => root.list(range, first)));
@@ -130,37 +147,41 @@ export async function findBlocker(
   };
   const leased = (prefix: string): Range => ({ prefix, from: prefix + formatDue(now.cluster + 1) });
   const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
-  const [isRateReached, hasLease, hasFreeJob, clock] = await Promise.all([
-    hasFullWindow(root, queue, at),
+  const [fullWindows, hasLease, hasFreeJob, clock] = await Promise.all([
+    listFullWindows(root, queue, at),
     hasKey(leased(keys.running), leased(keys.groupedRunning)),
     groups === null
       ? hasKey(...plain, ready, unsorted, groupedUnsorted, { prefix: turnPrefix(keys, "open") })
       : groups.open > 0 || hasKey(...plain, ready, unsorted),
     root.get(keys.clock, at),
   ]);
-  if (!hasFreeJob && groups !== null && groups.paused > 0 && groups.full === 0) return "pause";
-  if (isRateReached) return "rate";
+  if (!hasFreeJob && groups !== null && groups.paused > 0 && groups.full === 0)
+    return "group-pause";
+  if (fullWindows.length > 0)
+    return fullWindows.includes(rateKey(keys)) ? "queue-rate" : "worker-rate";
   // Every job start writes the clock key, so that key holds the time of the last start.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
   // Report "no-worker" only if a worker would have something to do. Waiting jobs may be blocked
   // even when no job is running. For example, while a job from a schedule is waiting to be retried,
   // it blocks that schedule's later jobs.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
-  const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
-  return isFull || !hasFreeJob ? "running" : undefined;
+  if (running >= (limits.running ?? Number.POSITIVE_INFINITY)) return "queue-running";
+  return hasFreeJob ? undefined : "group-running";
 }
 
-async function hasFullWindow(
+/** Returns the keys of the rate limits that have been reached. */
+async function listFullWindows(
   root: KeyCalls,
-  { keys, limits: { rate }, now }: WaitingQueue,
+  { keys, limits: { rate }, now }: QueueState,
   at: ReadOptions,
-): Promise<boolean> {
+): Promise<readonly string[]> {
   const entries = await root.list({ prefix: keys.limit }, { ...at, limit: windowsMax });
-  return entries.some(({ key, bytes, expiresAt = 0 }) => {
+  const full = entries.filter(({ key, bytes, expiresAt = 0 }) => {
     const stored = { value: bytes, remainingMs: expiresAt - now.unixMs };
     if (key !== rateKey(keys)) return isWindowFull(stored, { windowMs: windowOfKey(keys, key) });
     return (
       rate !== undefined && isWindowFull(stored, { windowMs: rate.windowMs, limit: rate.jobs })
     );
   });
+  return full.map(({ key }) => key);
 }

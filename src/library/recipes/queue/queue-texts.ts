@@ -10,49 +10,28 @@ import type { JobError } from "./job-errors.ts";
 import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
 import type { GroupInfo } from "./queue-groups.ts";
-import type { QueueLimits } from "./queue-limits.ts";
+import type { BlockCause, QueueLimits } from "./queue-limits.ts";
 import type { Schedule } from "./schedules.ts";
 
-/** @internal */
-export type BlockReason = NonNullable<QueueSummary["blockedBy"]>;
-
 /**
- * @internal The text for each reason why a queue is blocked. `label` is the short form shown next
- * to the queue name.
+ * @internal The text for each cause of a blocked queue. `label` is the short form shown next to the
+ * queue name, and `reason` completes the sentence "jobs wait because …".
  */
-export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason", string>>> = {
-  pause: { label: "paused", reason: "the queue is paused" },
-  rate: { label: "rate limit", reason: "the rate limit has been reached" },
-  running: { label: "running limit", reason: "the queue's limit on running jobs has been reached" },
+export const blockTexts: Readonly<Record<BlockCause, Record<"label" | "reason", string>>> = {
+  "queue-pause": { label: "paused", reason: "the queue is paused" },
+  "group-pause": { label: "groups paused", reason: "every group with waiting jobs is paused" },
+  "queue-rate": { label: "rate limit", reason: "the rate limit has been reached" },
+  "worker-rate": { label: "rate limit", reason: "a worker's rate limit has been reached" },
+  "queue-running": {
+    label: "running limit",
+    reason: "the queue's limit on running jobs has been reached",
+  },
+  "group-running": {
+    label: "running limit",
+    reason: "every group with waiting jobs has reached its limit on running jobs",
+  },
   "no-worker": { label: "no worker", reason: "no worker is taking jobs" },
 };
-
-/**
- * @internal Returns the status label for a queue, if it has one. A paused queue is labeled even if
- * no jobs are waiting.
- */
-export function labelOfQueue({ isPaused, blockedBy }: QueueSummary): string | undefined {
-  if (isPaused) return blockTexts.pause.label;
-  return blockedBy === "pause" ? "groups paused" : blockedBy && blockTexts[blockedBy].label;
-}
-
-/**
- * @internal Returns a clause that completes the sentence "jobs wait because …", or undefined if the
- * queue is not blocked.
- */
-export function describeBlock({
-  blockedBy,
-  isPaused,
-  limits,
-  running,
-}: QueueSummary): string | undefined {
-  if (blockedBy === "pause" && !isPaused) return "every group with waiting jobs is paused";
-  if (blockedBy === "running" && running < (limits?.running ?? Number.POSITIVE_INFINITY))
-    return "every group with waiting jobs has reached its limit on running jobs";
-  if (blockedBy === "rate" && limits?.rate === undefined)
-    return "a worker's rate limit has been reached";
-  return blockedBy && blockTexts[blockedBy].reason;
-}
 
 /**
  * @internal Describes each limit, for example `20 running`, `2 running per group` or

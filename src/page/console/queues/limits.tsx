@@ -3,10 +3,10 @@ import { useState } from "preact/hooks";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
+import type { ExplainedQueue } from "../../../library/recipes/queue/queue-admin.ts";
 import { readLargestQueue } from "../../../library/recipes/queue/queue-groups.ts";
 import { type QueueLimits, setLimits } from "../../../library/recipes/queue/queue-limits.ts";
-import { describeBlock, describeLimits } from "../../../library/recipes/queue/queue-texts.ts";
+import { blockTexts, describeLimits } from "../../../library/recipes/queue/queue-texts.ts";
 import { queueLimitMax } from "../../../store/operations/throttling/queue-limits.ts";
 import { useLoaded } from "../../loading.ts";
 import { useAction } from "../controls.tsx";
@@ -17,14 +17,14 @@ export function Limits({
   summary,
 }: {
   readonly queue: string;
-  readonly summary: QueueSummary;
+  readonly summary: ExplainedQueue;
 }) {
   const [isEditing, setIsEditing] = useState(false);
   const { value: space } = useLoaded(
     (read) => readLargestQueue(readingCalls(read).root, keysOfQueue(queue).all),
     [],
   );
-  const reason = describeBlock(summary);
+  const reason = summary.cause && blockTexts[summary.cause].reason;
   const limits = describeLimits(summary);
   return (
     <section class="panel jobs" aria-label="Limits">

@@ -9,9 +9,13 @@ import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
 import { keysOfQueue, type QueueCalls } from "../../../library/recipes/queue/jobs.ts";
 import type { PauseState } from "../../../library/recipes/queue/pauses.ts";
-import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
+import {
+  type ExplainedQueue,
+  explainQueue,
+  type QueueSummary,
+} from "../../../library/recipes/queue/queue-admin.ts";
 import type { GroupInfo } from "../../../library/recipes/queue/queue-groups.ts";
-import { fullnessOf, labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
+import { blockTexts, fullnessOf } from "../../../library/recipes/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
@@ -40,8 +44,8 @@ export function countHistory(): CountHistory {
   return histories.get(liveCluster())!;
 }
 
-export async function readSummary(read: Read, queue: string): Promise<QueueSummary> {
-  const summary = await summarizeQueue(readingCalls(read), keysOfQueue(queue), {});
+export async function readSummary(read: Read, queue: string): Promise<ExplainedQueue> {
+  const summary = await explainQueue(readingCalls(read), keysOfQueue(queue), {});
   countHistory().add(queue, { ...summary, at: Date.now() });
   return summary;
 }
@@ -84,8 +88,8 @@ export function FullLabel(props: { readonly info: GroupInfo; readonly summary: Q
  * Label that explains why a queue is not starting jobs. Renders nothing if the queue is not
  * blocked.
  */
-export function QueueLabel({ summary }: { readonly summary: QueueSummary }) {
+export function QueueLabel({ summary }: { readonly summary: ExplainedQueue }) {
   if (summary.isPaused) return <PauseLabel pause={summary} />;
-  const label = labelOfQueue(summary);
+  const label = summary.cause && blockTexts[summary.cause].label;
   return label === undefined ? null : <span class="queue-label">{label}</span>;
 }

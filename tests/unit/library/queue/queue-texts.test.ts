@@ -1,34 +1,9 @@
-/** Tests the messages that describe a queue's state and limits. */
+/** Tests the messages that describe a queue's limits and schedules. */
 import { expect, test } from "bun:test";
 import {
-  describeBlock,
   describeLimits,
   describeOverlap,
-  labelOfQueue,
 } from "../../../../src/library/recipes/queue/queue-texts.ts";
-
-test.each([
-  [{}, undefined, undefined],
-  [{ isPaused: true }, "paused", undefined],
-  [{ blockedBy: "pause", isPaused: true }, "paused", "the queue is paused"],
-  [{ blockedBy: "pause" }, "groups paused", "every group with waiting jobs is paused"],
-  [{ blockedBy: "no-worker" }, "no worker", "no worker is taking jobs"],
-  [{ blockedBy: "rate" }, "rate limit", "a worker's rate limit has been reached"],
-  [{ blockedBy: "rate", limits: { rate: {} } }, "rate limit", "the rate limit has been reached"],
-  [
-    { blockedBy: "running", limits: { running: 2 } },
-    "running limit",
-    "the queue's limit on running jobs has been reached",
-  ],
-  ...[{ running: 3 }, undefined].map((limits) => [
-    { blockedBy: "running", limits },
-    "running limit",
-    "every group with waiting jobs has reached its limit on running jobs",
-  ]),
-])("a queue summary with %j gets the right label and blocking reason", (fields, label, reason) => {
-  const summary = { running: 2, ...fields };
-  expect([labelOfQueue(summary), describeBlock(summary)]).toEqual([label, reason]);
-});
 
 test("limits and overlap settings are described in words", () => {
   expect(describeLimits({})).toEqual([]);

@@ -6,11 +6,11 @@ import { formatBytes } from "../../../../base/byte-size.ts";
 import { formatDuration } from "../../../../base/duration.ts";
 import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { PauseState } from "../../../../library/recipes/queue/pauses.ts";
-import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
+import type { ExplainedQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import type { GroupInfo, QueueSpace } from "../../../../library/recipes/queue/queue-groups.ts";
 import type { QueueLimits } from "../../../../library/recipes/queue/queue-limits.ts";
 import {
-  describeBlock,
+  blockTexts,
   describeLimits,
   describeOverlap,
   fullnessOf,
@@ -91,7 +91,7 @@ export function formatGroup(group: GroupInfo, limits: QueueLimits): string {
 export const groupJson = (group: GroupInfo): GroupInfo =>
   group.bytes === undefined ? group : { ...group, bytes: group.bytes };
 
-export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): string =>
+export const formatSummary = (summary: ExplainedQueue, space: QueueSpace | null): string =>
   formatFields({
     state: formatPause(summary),
     ...Object.fromEntries(jobStates.map((state) => [state, summary[state]])),
@@ -99,7 +99,7 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
       summary.waiting === 0
         ? undefined
         : formatDuration(1000 * Math.floor(summary.oldestWaitingMs / 1000)),
-    "waits because": describeBlock(summary),
+    "waits because": summary.cause && blockTexts[summary.cause].reason,
     limits: describeLimits(summary).join(", ") || undefined,
     space: space === null ? undefined : `${formatBytes(space.bytes)}, ${space.content}`,
   });

@@ -10,7 +10,7 @@ import { checkSelectedGroup } from "../../../../library/recipes/queue/job-select
 import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { QueueCalls, QueueKeys } from "../../../../library/recipes/queue/jobs.ts";
 import { pause, readPause, resume } from "../../../../library/recipes/queue/pauses.ts";
-import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
+import { explainQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import { readGroup, readLargestQueue } from "../../../../library/recipes/queue/queue-groups.ts";
 import { readLimits } from "../../../../library/recipes/queue/queue-limits.ts";
 import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
@@ -148,13 +148,14 @@ const showCommand = command({
         });
       }
       if (id === undefined) {
-        const summary = await summarizeQueue(calls, keys, {});
+        const { cause, ...summary } = await explainQueue(calls, keys, {});
         const space = await readLargestQueue(calls.root, keys.all);
         const found = await listSuspects(calls.root, keys.all);
         const suspects = found.total === 0 ? undefined : found;
         return await output.print({
           text: () =>
-            formatSummary(summary, space) + (suspects ? `\n\n${formatSuspects(suspects)}` : ""),
+            formatSummary({ ...summary, cause }, space) +
+            (suspects ? `\n\n${formatSuspects(suspects)}` : ""),
           json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes, suspects }),
         });
       }

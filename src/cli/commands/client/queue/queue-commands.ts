@@ -5,8 +5,8 @@
 
 import { failedRecords, toFailedJob } from "../../../../library/recipes/queue/failed-jobs.ts";
 import { type JobRecord, keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
-import { queueNames, summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
-import { labelOfError, labelOfQueue } from "../../../../library/recipes/queue/queue-texts.ts";
+import { explainQueue, queueNames } from "../../../../library/recipes/queue/queue-admin.ts";
+import { blockTexts, labelOfError } from "../../../../library/recipes/queue/queue-texts.ts";
 import { countIn, option, optionalArgument, text } from "../../../args/flag-values.ts";
 import { command, group } from "../../../command.ts";
 import { escapeControl, pluralize, shellQuote, shorten } from "../../../output/format-values.ts";
@@ -37,12 +37,13 @@ const listCommand = command({
       await reads.warnIfPartial();
       const count = async (name: string) => {
         const calls = { root: boat, unixMs: Date.now };
-        const summary = await summarizeQueue(calls, keysOfQueue(name), {});
+        const summary = await explainQueue(calls, keysOfQueue(name), {});
         const { waiting, delayed, running, failed, pausedUntil, limits, blockedBy } = summary;
         const isPaused = summary.isPaused || undefined;
         const counts = { waiting, delayed, running, failed };
         const fields = { name, ...counts, isPaused, pausedUntil, limits, blockedBy };
-        return { fields, label: isPaused ? formatPause(summary) : labelOfQueue(summary) };
+        const label = summary.cause && blockTexts[summary.cause].label;
+        return { fields, label: isPaused ? formatPause(summary) : label };
       };
       const queues: Awaited<ReturnType<typeof count>>[] = [];
       for (let at = 0; at < names.length; at += concurrentQueuesMax)
