@@ -4,7 +4,7 @@
  * for each tier with suitable JIT options.
  */
 
-import { availableParallelism } from "node:os";
+import { availableParallelism, constants, setPriority } from "node:os";
 import { join } from "node:path";
 import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
@@ -52,6 +52,8 @@ type Suite = {
   readonly name: string;
   readonly args: readonly string[];
   readonly environment: Environment;
+  /** If true, the suite runs at a lower priority than the suites beside it. */
+  readonly isBackground?: boolean;
 };
 
 /**
@@ -79,10 +81,15 @@ const cluster: Suite = {
   environment: {},
 };
 
+/**
+ * Simulations have no real deadlines, so they use the CPU time that the real clusters leave. A real
+ * node that has to wait for the CPU misses heartbeats, which causes elections.
+ */
 const longSimulation: Suite = {
   name: "long/simulation",
   args: [...inProcess, "./tests/long/simulation"],
-  environment: shortRunEnvironment,
+  environment: { ...shortRunEnvironment, TEST_TIMEOUT_MS: `${30 * 60_000}` },
+  isBackground: true,
 };
 
 /**
@@ -111,7 +118,7 @@ function timingFlags(name: string): readonly string[] {
 
 const results: string[] = [];
 
-async function run({ name, args, environment }: Suite): Promise<void> {
+async function run({ name, args, environment, isBackground }: Suite): Promise<void> {
   say(`${name}: running …`);
   const began = performance.now();
   const common = ["--only-failures", "--timeout=600000", ...timingFlags(name)];
@@ -120,6 +127,7 @@ async function run({ name, args, environment }: Suite): Promise<void> {
     stdio: ["ignore", "inherit", "inherit"],
     env: { ...(flags.soak ? { TEST_SOAK: "1" } : environment), ...process.env },
   });
+  if (isBackground === true) setPriority(child.pid, constants.priority.PRIORITY_BELOW_NORMAL);
   const cancelStop = stopAtExit(() => child.kill());
   const hasPassed = (await child.exited) === 0;
   cancelStop();
