@@ -123,8 +123,19 @@ export class Backup {
 
   /** Backs up all writes that the target does not have yet, then returns. */
   async catchUp(): Promise<void> {
+    using backup = await this.#open(this.#target);
+    try {
+      await this.#saveLatest(backup);
+    } catch (error) {
+      // A new cluster gives its store an ID just after it starts, which can be during this call.
+      if (!(error instanceof StoreChangedError) || backup.id !== noStore) throw error;
+      using named = await this.#open(this.#target);
+      await this.#saveLatest(named);
+    }
+  }
+
+  async #saveLatest(backup: StoreBackup): Promise<void> {
     const target = this.#target;
-    using backup = await this.#open(target);
     const current = await this.#context.source.currentRevision();
     await backup.saveAccess(target);
     do {

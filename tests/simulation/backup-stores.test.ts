@@ -257,6 +257,30 @@ test.each(["runs", "is stopped"])(
   },
 );
 
+test.each([1, 2, 3, 4])(
+  "catching up saves all writes if the store receives its ID after %p requests for it",
+  async (count) => {
+    const { faults, put, create, load } = await createWorld();
+    faults.unnamedUntil = await put("a", "1");
+    let requests = 0;
+    faults.beforeRequest = (kind) => {
+      if (kind === "identity") faults.hasNoId = ++requests <= count;
+    };
+    await create().backup.catchUp();
+    expect([await load(), faults.hasNoId]).toEqual(["a=1", false]);
+  },
+);
+
+test("catching up fails if a store with an ID is replaced in the meantime", async () => {
+  const [world, other] = [await createWorld(), await createWorld()];
+  let requests = 0;
+  world.faults.beforeRequest = (kind) => {
+    if (kind === "identity" && ++requests === 2) Object.assign(world.address, other.address);
+  };
+  await expect(world.create().backup.catchUp()).rejects.toThrow("store was replaced");
+  expect(world.names("")).toEqual([]);
+});
+
 test("a store without an ID continues its backup after a gap if it still has one of the backed-up keys", async () => {
   const world = await production({ hasNoId: true });
   await world.running.stop();
