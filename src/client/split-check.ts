@@ -72,7 +72,10 @@ type RunningCheck = {
 
 type SplitCheckOptions = {
   readonly nodes: Nodes;
-  readonly transport: Pick<ClientTransport, "sendNodeQuery" | "requestMembers" | "cluster">;
+  readonly transport: Pick<
+    ClientTransport,
+    "sendNodeQuery" | "requestMembers" | "isSameNode" | "cluster"
+  >;
   /** False if the application has selected a cluster by its ID. */
   readonly mayChooseCluster: boolean;
   /** Returns the store that the client is using, and when its quorum last replied. */
@@ -270,8 +273,12 @@ export class SplitCheck {
   }
 
   #unanswered(check: RunningCheck): readonly Node[] {
-    return (check.nodes ?? this.#options.nodes.all).filter(
-      (node) => !check.reports.has(node) && node.refusedAt < check.startedAt,
+    const { nodes, transport } = this.#options;
+    const settled = nodes.all.filter(
+      (node) => check.reports.has(node) || node.refusedAt >= check.startedAt,
+    );
+    return (check.nodes ?? nodes.all).filter(
+      (node) => !settled.some((other) => transport.isSameNode(node, other)),
     );
   }
 

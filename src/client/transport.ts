@@ -244,6 +244,15 @@ export class ClientTransport {
     return nodes.sort((a, b) => b.lastRequestAt - a.lastRequestAt)[0] ?? null;
   }
 
+  /**
+   * Returns true if two entries lead to the same address, as a host name and its IP address do. The
+   * responses to both are credited to only one of them. Equal IDs would not be enough, because a
+   * node's former address, or a node of another store, can have the same ID.
+   */
+  isSameNode(a: Node, b: Node): boolean {
+    return a === b || addressesEqual(this.#numericAddress(a), this.#numericAddress(b));
+  }
+
   sendWatchRequest(node: Node, request: WatchRequest): void {
     this.routes.send(node, "watch-request", watchRequestSchema.encode(request));
   }

@@ -179,6 +179,12 @@ export class Subscription implements Progress {
     return this.#connection.node;
   }
 
+  /** Returns true if `node` is the subscription's node, possibly under another name. */
+  #isOwn(node: Node): boolean {
+    const own = this.#connection.node;
+    return node === own || this.#host.transport.isSameNode(node, own);
+  }
+
   get connectedAt(): Millis {
     return this.#freshness.connectedAt;
   }
@@ -244,7 +250,7 @@ export class Subscription implements Progress {
    * responding.
    */
   onChunk(node: Node, now: Millis): void {
-    if (node !== this.node) return;
+    if (!this.#isOwn(node)) return;
     this.#connection.lastResponseAt = now;
     this.servedAt = now;
     this.#onUpToDate(null, now);
@@ -258,9 +264,10 @@ export class Subscription implements Progress {
   /** Called when a node's status arrives, with its member list and supported feature level. */
   onStatus(node: Node, { id, status }: NodeResponseMessage, now: Millis): void {
     this.#freshness.onRun(now);
-    if (node === this.node && this.#freshness.onStatus(id, (status?.revision ?? 0) as Revision))
+    const isOwn = this.#isOwn(node);
+    if (isOwn && this.#freshness.onStatus(id, (status?.revision ?? 0) as Revision))
       this.askForProgress(now);
-    if (node === this.node && this.#areFiltersDue()) this.#nextRequestAt = now;
+    if (isOwn && this.#areFiltersDue()) this.#nextRequestAt = now;
     this.#endIfRefusedByAll();
   }
 
@@ -269,8 +276,8 @@ export class Subscription implements Progress {
    * closed, or null if the error carried no address.
    */
   onConnectionRefused(refusing: Node | null, now: Millis): void {
-    const { node, lastResponseAt, connectedAt } = this.#connection;
-    const isOurs = refusing === null ? lastResponseAt === null : refusing === node;
+    const { lastResponseAt, connectedAt } = this.#connection;
+    const isOurs = refusing === null ? lastResponseAt === null : this.#isOwn(refusing);
     if (isOurs && now >= connectedAt) return this.#connect(now);
     // The error may have come from a different node, so do not switch yet. Instead, send a request
     // soon to check that our node is still responding.
@@ -299,7 +306,7 @@ export class Subscription implements Progress {
    * would keep switching nodes forever.
    */
   #noteResponder(node: Node): void {
-    if (!this.#leftUnanswered.delete(node) || node === this.node) return;
+    if (!this.#leftUnanswered.delete(node) || this.#isOwn(node)) return;
     if (this.#connection.lastResponseAt === null)
       this.#firstResponseMs = Math.min(2 * this.#firstResponseMs, watchTiming.firstResponseMsMax);
   }
@@ -348,7 +355,7 @@ export class Subscription implements Progress {
     // Fetch the member list as soon as the first batch arrives, because the nodes we know could
     // leave the cluster at any time.
     if (nodes.membersKnownAt === distantPast) transport.requestMembers(node);
-    if (node === this.node && !this.#onResponse(batch, now)) return;
+    if (this.#isOwn(node) && !this.#onResponse(batch, now)) return;
     if (batch.from > this.next) {
       counters.gaps += 1;
       if (batch.events.length > 0 && this.#early.length < earlyBatchesMax) this.#early.push(batch);
@@ -361,7 +368,7 @@ export class Subscription implements Progress {
 
   onPart(node: Node, { revision, position, next, batch }: WatchPart, now: Millis): void {
     this.#noteResponder(node);
-    if (node !== this.node) return;
+    if (!this.#isOwn(node)) return;
     const connection = this.#connection;
     this.onChunk(node, now);
     this.#nextRequestAt = now;
@@ -400,7 +407,7 @@ export class Subscription implements Progress {
 
   onEnd(node: Node, { reason, firstAvailable, denial }: WatchEnd, now: Millis): void {
     this.#noteResponder(node);
-    if (node !== this.node) return;
+    if (!this.#isOwn(node)) return;
     if (denial !== undefined) return this.#onDenied(denial, now);
     const isCompacted = reason === "compacted" && firstAvailable > this.next;
     if (isCompacted || reason === "busy") {

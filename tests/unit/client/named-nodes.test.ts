@@ -1,13 +1,31 @@
 /**
  * Tests that a running client uses a node's host name to find the node after it has moved, even if
- * no other node responds.
+ * no other node responds. Also tests a client that knows a node both by name and by IP address.
  */
 import { expect, mock, test } from "bun:test";
-import { addMs, type Millis, millis, revision as toRevision } from "../../../src/base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type Millis,
+  millis,
+  revision as toRevision,
+} from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
+import { Nodes } from "../../../src/client/nodes.ts";
+import { SplitCheck } from "../../../src/client/split-check.ts";
+import { ClientTransport } from "../../../src/client/transport.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
-import { membersRequestId, statusResponseSchema } from "../../../src/protocol/status-messages.ts";
+import {
+  membersRequestId,
+  statusResponseSchema,
+  stopNoticeSchema,
+} from "../../../src/protocol/status-messages.ts";
+import {
+  watchEndSchema,
+  watchEventsSchema,
+  watchRequestSchema,
+} from "../../../src/store/operations/watch-messages.ts";
 import { get } from "./support.ts";
 
 type Core = {
@@ -71,12 +89,13 @@ test.each([
   expect(resolveHost).toHaveBeenCalledTimes(rounds * hosts.length);
 });
 
+const from = { host: "10.0.0.1", port: 7101 };
+const nodes = [from, { host: "db-1", port: 7101 }].map((address) => ({ id: 1, address }));
+const text = `(node 1 (addresses (1 "db-1:7101")) (supported-level 7) (level 7))`;
+const sender = { role: "peer", cluster: 9, node: 1, incarnation: 1 };
+
 test("a read that needs a node's feature level is sent to a node that is also known by name", () => {
-  const from = { host: "10.0.0.1", port: 7101 };
-  const nodes = [from, { host: "db-1", port: 7101 }].map((address) => ({ id: 1, address }));
-  const text = `(node 1 (addresses (1 "db-1:7101")) (supported-level 7) (level 7))`;
   const body = statusResponseSchema.encode({ id: membersRequestId, text });
-  const sender = { role: "peer", cluster: 9, node: 1, incarnation: 1 };
   // The seed decides which of the two entries the client tries first.
   for (let seed = 1; seed <= 8; seed++) {
     const options = { ...optionsAt(() => from.host), nodes, random: seededRandom(seed) };
@@ -89,3 +108,78 @@ test("a read that needs a node's feature level is sent to a node that is also kn
     expect(kindsSent()).toContain("request-batch");
   }
 });
+
+/** Starts a watch. The seed decides at which of the node's two entries it begins. */
+function startWatch(seed: number) {
+  const options = { ...optionsAt(() => from.host), nodes, random: seededRandom(seed) };
+  const core = new ClientCore(options, millis(0));
+  const watch = core.watches.add({ prefix: "", from: toRevision(5) }, millis(0));
+  const request = core.drainOutput().datagrams.find(({ kind }) => kind === "watch-request");
+  const receive = (kind: string, body: Uint8Array): void => {
+    core.receive({ from, sender, kind, body }, millis(1));
+    core.drainOutput();
+  };
+  receive("status-response", statusResponseSchema.encode({ id: membersRequestId, text }));
+  return { core, watch, receive, id: watchRequestSchema.decode(request.body).id };
+}
+
+const seeds = [1, 2, 3, 4, 5, 6, 7, 8];
+
+test("a watch is accepted by the first response of a node that is also known by name", () => {
+  const accepted = seeds.map((seed) => {
+    const { watch, receive, id } = startWatch(seed);
+    const batch = { id, from: 5, to: 4, current: 4, ageMs: 0, events: [] };
+    receive("watch-events", watchEventsSchema.encode(batch));
+    return watch.isAccepted;
+  });
+  expect(accepted).not.toContain(false);
+});
+
+test.each([
+  [
+    "rejects it",
+    ({ receive, id }) =>
+      receive("watch-end", watchEndSchema.encode({ id, reason: "busy", firstAvailable: 0 })),
+  ],
+  [
+    "stops",
+    ({ receive }) =>
+      receive("stop-notice", stopNoticeSchema.encode({ leader: null, address: null })),
+  ],
+])("a watch moves on at once if a node that is also known by name %s", (_, act) => {
+  const switches = seeds.map((seed) => {
+    const started = startWatch(seed);
+    act(started);
+    return started.core.watches.counters.nodeSwitches;
+  });
+  expect(switches).toEqual(seeds.map(() => 1));
+});
+
+test.each([
+  ["has responded", from.host, false],
+  ["is down", from.host, false],
+  // Another store can have a node with the same ID.
+  ["has responded", "10.0.0.2", true],
+  ["is down", "10.0.0.2", true],
+])(
+  "if 10.0.0.1 %s and the node's name resolves to %s, the search for other stores waits: %p",
+  (event, host, waits) => {
+    const known = new Nodes(nodes);
+    const check = new SplitCheck({
+      nodes: known,
+      transport: new ClientTransport(
+        optionsAt(() => host),
+        known,
+      ),
+      current: () => ({ id: 1, confirmedAt: distantPast }),
+      onEnded() {},
+    });
+    const read = { spec: { kind: "read" }, deadline: 60_000 };
+    expect(check.delaysSwitch(read, 0)).toBe(true);
+    const node = known.findSender(from, 1);
+    if (event === "is down") node.refusedAt = 1;
+    else check.onStatus(node, { text, cluster: 9 }, 1);
+    check.advance(1);
+    expect(check.holds(read, 1)).toBe(waits);
+  },
+);

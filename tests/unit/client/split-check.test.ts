@@ -56,7 +56,7 @@ function bareCheck() {
   }));
   const check = new SplitCheck({
     nodes: { all },
-    transport: { sendNodeQuery() {}, requestMembers() {}, cluster: 1 },
+    transport: { sendNodeQuery() {}, requestMembers() {}, isSameNode: Object.is, cluster: 1 },
     current: () => ({ id: 1, confirmedAt: distantPast }),
     onEnded() {},
   });
