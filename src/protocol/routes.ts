@@ -86,6 +86,11 @@ export class Routes<To, Key extends string | number> {
     return stream === "first-release" ? this.#toFirstRelease : (stream ?? this.#withoutChannel);
   }
 
+  /** Returns true if a channel to `to` is open, and its handshake did not announce streams. */
+  isFirstRelease(to: To): boolean {
+    return this.#options.streamTo(to) === "first-release";
+  }
+
   /**
    * Sends a message. Returns false if the message was dropped because too many messages are already
    * queued. `body` must never be modified afterwards.

@@ -30,6 +30,7 @@ import type { AdminOutcome } from "../protocol/admin-messages.ts";
 import type { LegacyPeer } from "../protocol/channel/host.ts";
 import type { LevelMessage } from "../protocol/peer-messages.ts";
 import { memberIds } from "../raft/membership.ts";
+import { membershipChangeRefusal } from "../raft/membership-change.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { type RaftState, reportEvent } from "../raft/state.ts";
 import type { Applier } from "./applier.ts";
@@ -72,10 +73,15 @@ export class LevelKeeper {
   readonly #options: LevelKeeperOptions;
   readonly #peers = new Map<NodeId, PeerLevel>();
   /**
-   * True if this server is an initial member of a new cluster whose starting feature level has not
-   * been decided yet.
+   * This server's part in choosing the starting feature level of a new cluster:
+   *
+   * - "undecided": the level is still open, so commands that depend on it must wait.
+   * - "overdue": as leader, this server has started to serve at level 1 and still awaits a member.
+   * - "done": only an operator can raise the level.
    */
-  #isFounding: boolean;
+  #founding: "undecided" | "overdue" | "done";
+  /** True if a member has connected with a release that predates feature levels. */
+  #hasSeenOldMember = false;
   /** The last "level" entry that this server appended as leader. */
   #proposed: { readonly term: Term; readonly level: FeatureLevel } | null = null;
 
@@ -83,7 +89,8 @@ export class LevelKeeper {
     this.#options = options;
     const { state, supportedLevel } = options;
     const isInitialMember = memberIds(state.membership.current).length > 0;
-    this.#isFounding = supportedLevel > firstLevel && isInitialMember && state.log.lastIndex === 0;
+    const isFounder = supportedLevel > firstLevel && isInitialMember && state.log.lastIndex === 0;
+    this.#founding = isFounder ? "undecided" : "done";
   }
 
   onMessage(
@@ -120,32 +127,48 @@ export class LevelKeeper {
    *
    * The initial members exchange their levels during the identity handshake, so the first leader
    * usually knows every member's level by the time it is elected. If a member has still not
-   * responded one election timeout later, the cluster stays at level 1.
+   * responded one election timeout later, the cluster starts at level 1, and the leader raises the
+   * level when that member responds.
+   *
+   * A member whose release predates feature levels responds only after it has been upgraded. That
+   * response must not raise the level, because the operator may still want to roll back.
    */
   advanceFounding(now: Millis, isConfirmingIdentities: boolean): void {
-    if (!this.#isFounding) return;
-    const { state, supportedLevel } = this.#options;
+    if (this.#founding === "done") return;
+    const { state, applier, transport } = this.#options;
     const { role } = state;
-    const others = this.#otherMembers();
-    const silent = others.filter((id) => this.#peer(id).level === null);
+    const silent = this.#otherMembers().filter((id) => this.#peer(id).level === null);
+    this.#hasSeenOldMember ||= silent.some((id) => transport.predatesLevels(id));
     if (role.kind === "leader" || isConfirmingIdentities)
       for (const id of silent) this.#ask(now, id);
-    if (role.kind !== "leader") {
-      this.#isFounding = state.commitIndex === 0;
-      return;
+    if (role.kind === "leader") {
+      if (silent.length === 0) this.#proposeStartingLevel(now);
+      const isOverdue = now >= addMs(role.electedAt, state.settings.timing.electionMsMax);
+      if (isOverdue && this.#founding === "undecided") this.#founding = "overdue";
+    } else if (this.#founding === "undecided" && state.commitIndex > 0) {
+      // A server that was down while the cluster started must not take it for a new one.
+      if (this.#hasSeenOldMember || !hasCommittedOnlyNoops(state)) this.#founding = "done";
     }
-    const isOverdue = now >= addMs(role.electedAt, state.settings.timing.electionMsMax);
-    if (silent.length > 0 && !isOverdue) return;
-    this.#isFounding = false;
-    const levels = others.map((id) => this.#peer(id).level ?? firstLevel);
+    if (applier.level > firstLevel || (this.#founding === "overdue" && this.#hasSeenOldMember))
+      this.#founding = "done";
+  }
+
+  #proposeStartingLevel(now: Millis): void {
+    const { state, supportedLevel } = this.#options;
+    const levels = this.#otherMembers().map((id) => this.#peer(id).level ?? firstLevel);
     const level = featureLevel(Math.min(supportedLevel, ...levels));
-    // An earlier leader of this new cluster may already have chosen the level.
-    if (level > firstLevel && this.levelInLog() === firstLevel) this.#propose(now, level);
+    if (this.#founding === "undecided") {
+      // An earlier leader of this new cluster may already have chosen the level.
+      if (level > firstLevel && this.levelInLog() === firstLevel) this.#propose(now, level);
+    } else if (membershipChangeRefusal(state, null) === null) {
+      // The cluster may be in use by now, so the checks of an operator's request apply.
+      if (this.raise(now, level).kind !== "pending") this.#founding = "done";
+    }
   }
 
   /**
    * Returns the feature level as of the last log entry, whether or not that entry is committed.
-   * This method scans all unapplied entries, so call it only at startup.
+   * This method scans all unapplied entries, so call it only at startup or in a new cluster.
    */
   levelInLog(): FeatureLevel {
     const { state, applier } = this.#options;
@@ -165,7 +188,8 @@ export class LevelKeeper {
     if (level <= this.#options.applier.level) return "yes";
     if (level > this.#options.supportedLevel) return "no";
     const coming = this.#levelAtEndOfLog();
-    return this.#isFounding || coming === null || level <= coming ? "undecided" : "no";
+    const isOpen = this.#founding === "undecided" || coming === null;
+    return isOpen || level <= coming ? "undecided" : "no";
   }
 
   /**
@@ -290,6 +314,13 @@ export class LevelKeeper {
     const { membership, settings } = this.#options.state;
     return memberIds(membership.current).filter((id) => id !== settings.me);
   }
+}
+
+function hasCommittedOnlyNoops({ log, commitIndex }: RaftState): boolean {
+  if (log.base.index > 0) return false;
+  for (let at = commitIndex; at > 0; at = indexBefore(at))
+    if (log.entryAt(at).kind !== "noop") return false;
+  return true;
 }
 
 const releaseTooOld: AdminOutcome = { kind: "refused", reason: "release-too-old" };

@@ -1080,7 +1080,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    */
   #handleRequestsAndTimers(): void {
     const now = this.#now;
-    this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
     if (!this.#isStopping) this.#leaderMonitor.advance(now);
     this.#plannedStop.advance(now);
     let isPrepared = true;
@@ -1093,6 +1092,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     else this.clientService.holdRequests();
     const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
     this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
+    // The tick elects a single server, whose first write must already contain its level.
+    this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
     this.snapshots.activateCompleted(now);
     this.backupServer.protectDisk();
     // To serve watches, the service needs an upper bound on how stale the local state is. A recent

@@ -451,6 +451,11 @@ export class ReplicaTransport {
     this.#sendToPeer(to, "identity-exchange", identityMessageSchema.encode(identity));
   }
 
+  /** Returns true if the peer is connected and lacks streams, which came with feature levels. */
+  predatesLevels(peer: NodeId): boolean {
+    return this.#peerRoutes.isFirstRelease(peer);
+  }
+
   sendLevelMessage(to: NodeId, message: LevelMessage): void {
     this.#sendPeerDatagram(to, "level-exchange", levelMessageSchema.encode(message));
   }

@@ -38,8 +38,6 @@ describe.skipIf(names.some(lacksRelease))("a new cluster", () => {
     const last = releases.at(-1);
     for (const id of ids) cluster.start(id, executable);
     for (const id of ids) await cluster.caughtUp(id);
-    // If a node did not respond during the first election, the cluster would stay at level 1.
-    await cluster.upgrade();
     await eventually("the level", async () => (await cluster.status()).level >= noiseLevel || null);
 
     await step("the library of every release connects, and `doctor` adds a note", async () => {

@@ -12,6 +12,7 @@ import { packValue } from "../../../src/protocol/messagepack.ts";
 import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
+import type { DropRule } from "../../../src/simulator/network.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
@@ -117,6 +118,17 @@ describe("a new cluster", () => {
     expect(levels()).toEqual([1, 1, 1]);
   });
 
+  test("of one server has its level even if that server is killed as soon as it leads", () => {
+    const simulated = new SimCluster({ seed: 1, servers: 1 });
+    const server = simulated.server(1);
+    server.start();
+    expect(simulated.runUntil(() => simulated.leaders().length > 0, 5000)).toBe(true);
+    server.kill();
+    server.start();
+    simulated.clock.advance(2000);
+    expect(server.replica?.machine.store.level).toBe(latestLevel);
+  });
+
   test("does not register sessions until its store has an ID", () => {
     const lone = new LoneReplica({ supportedLevel: latestLevel });
     const register = () => lone.request(writeRequest(1, { kind: "register", nonce: 1 })).responses;
@@ -140,6 +152,95 @@ describe("a new cluster", () => {
     commit(lone);
     expect(outcomeOfUpdate(lone)).toEqual({ kind: "busy" });
   });
+});
+
+describe("a new cluster whose third member is slow to report its level", () => {
+  /** Runs until n1 or n2 has committed its first entry. n3 stalls after confirming their identities. */
+  function startWithSlowMember(release = latestLevel) {
+    const simulated = new SimCluster({ seed: 1, servers: 3 });
+    const { network, clock } = simulated;
+    const slow = simulated.server(3);
+    const losesLevels: DropRule = ({ from }, kind) =>
+      from === simulated.addressName(3) && kind === "level-exchange";
+    network.rules.add(losesLevels);
+    slow.changeRelease(release);
+    simulated.start();
+    clock.advance(2 * heartbeatMs);
+    slow.pause();
+    const leader = () => simulated.leadersByTerm()[0]!;
+    expect(simulated.runUntil(() => (leader()?.replica?.applied ?? 0) > 0, 5000)).toBe(true);
+    const levelAfter = (ms: number): number | undefined => {
+      clock.advance(ms);
+      return leader().replica?.machine.store.level;
+    };
+    const resume = (): void => {
+      network.rules.delete(losesLevels);
+      slow.resume();
+    };
+    const write = (): void => {
+      simulated.client().submit(putOperation("k", Uint8Array.of(1)));
+      const isWritten = () => leader().replica?.machine.store.keys.revision === 2;
+      expect(simulated.runUntil(isWritten, 2 * electionMsMax)).toBe(true);
+    };
+    return { simulated, slow, leader, levelAfter, resume, write };
+  }
+
+  test.each([latestLevel, featureLevel(5)])(
+    "serves without that member, and rises to its level %d when it responds",
+    (release) => {
+      const { levelAfter, resume, write } = startWithSlowMember(release);
+      write();
+      expect(levelAfter(3000)).toBe(1);
+      resume();
+      expect(levelAfter(2000)).toBe(release);
+    },
+  );
+
+  test("gets its level from the next leader if the first one restarts", () => {
+    const { simulated, leader, levelAfter, resume } = startWithSlowMember();
+    levelAfter(2 * heartbeatMs);
+    const first = leader();
+    const next = simulated.server(first.id === one ? two : one);
+    first.push({ kind: "transfer-leadership", target: next.id });
+    expect(simulated.runUntil(() => leader() === next, 2000)).toBe(true);
+    first.kill();
+    first.start();
+    levelAfter(2000);
+    resume();
+    expect(levelAfter(2000)).toBe(latestLevel);
+  });
+
+  test("stays at level 1 if that member predates levels, and responds only after its upgrade", () => {
+    const { slow, levelAfter, resume } = startWithSlowMember(featureLevel(1));
+    levelAfter(2 * electionMsMax);
+    resume();
+    slow.kill();
+    slow.changeRelease(latestLevel);
+    slow.start();
+    expect(levelAfter(3000)).toBe(1);
+  });
+});
+
+test("a member that was down since before the first election does not raise a cluster in use", () => {
+  const simulated = new SimCluster({ seed: 1, servers: 3 });
+  const { clock } = simulated;
+  const [absent, old] = [simulated.server(1), simulated.server(3)];
+  old.changeRelease(featureLevel(1));
+  simulated.start();
+  clock.advance(2 * heartbeatMs);
+  absent.kill();
+  simulated.client().submit(putOperation("k", Uint8Array.of(1)));
+  clock.advance(5000);
+  old.kill();
+  old.changeRelease(latestLevel);
+  old.start();
+  absent.start();
+  clock.advance(3000);
+  simulated.leaders()[0]!.push({ kind: "transfer-leadership", target: absent.id });
+  clock.advance(3000);
+  expect(simulated.leaders().map(({ id }) => id)).toEqual([one]);
+  const { keys, level } = absent.replica!.machine.store;
+  expect<number[]>([keys.revision, level]).toEqual([2, 1]);
 });
 
 describe("a level 2 command", () => {
