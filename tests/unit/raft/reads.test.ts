@@ -189,3 +189,14 @@ test("a response to a heartbeat from an older term does not confirm any round in
   leader.winElection();
   expect(() => leader.receive(heartbeatResponse(2, 1, 0))).not.toThrow();
 });
+
+test("a delayed response from the leader's earlier term does not confirm a round with the same number", () => {
+  const solo = new Solo({ term: 1 });
+  solo.winElection();
+  solo.receive(appendAccepted(2, 2, 1));
+  const round = roundOf(ask(solo, 1));
+  solo.receive(heartbeatResponse(2, 1, round));
+  expect(readIds(solo)).toEqual([]);
+  solo.receive(heartbeatResponse(2, 2, round));
+  expect(readIds(solo)).toEqual([1]);
+});
