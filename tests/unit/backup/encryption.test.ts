@@ -1,5 +1,5 @@
 /** Tests key files, the age streams, and encrypted backups of a simulated node. */
-import { afterAll, afterEach, expect, test } from "bun:test";
+import { afterAll, afterEach, expect, spyOn, test } from "bun:test";
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -17,6 +17,7 @@ import { loadAccess, loadBackup, verifyBackup } from "../../../src/backup/load.t
 import { catalogsOf, chooseCatalog } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
+import { listAllKeys } from "../../../src/store/operations/command.ts";
 import { atRevision, closeWorlds, createWorld, until } from "../../harness/backup-world.ts";
 import { posixTest } from "../../harness/skip.ts";
 
@@ -511,6 +512,33 @@ test("a copy for fewer keys from a clock that is ahead is followed only once", a
   expect(backup.isFullDue).toBe(true);
   await backup.writeFull(target);
   await backup.list(target);
+  expect(backup.isFullDue).toBe(false);
+});
+
+test("a copy for fewer keys is followed again if the backup's own copy has an older revision", async () => {
+  const { put, run, create, keyed } = await keyedWorld();
+  await put("k", "1");
+  await run("once", aWithRecovery);
+  const target = keyed(aWithRecovery);
+  const { source } = create();
+  const context = {
+    source,
+    keepMs: null,
+    report() {},
+    limits: backupLimits,
+    clock: { now: () => 0 },
+    unixMs: Date.now,
+  };
+  using backup = await StoreBackup.open(context, target);
+  await put("k", "2");
+  const lagging = await source.copy({ ...listAllKeys, includeValues: true });
+  await put("k", "3");
+  await run("once", a);
+  await backup.list(target);
+  spyOn(source, "copy").mockResolvedValueOnce(lagging);
+  await backup.writeFull(target);
+  expect(backup.isFullDue).toBe(true);
+  await backup.writeFull(target);
   expect(backup.isFullDue).toBe(false);
 });
 

@@ -20,3 +20,32 @@ test("a status response that waited in the socket during a freeze does not end i
   freshness.onServed(5, now);
   expect(freshness.catchUpTo).toBe(9);
 });
+
+/** Returns a subscription that has just been frozen, and the ID of its status request. */
+function afterFreeze() {
+  const now = watchTiming.silentMs;
+  const freshness = new Freshness({ catchUpTo: 0, newRequestId: () => 1 }, 0);
+  freshness.onRun(now);
+  return { freshness, now, id: freshness.takeRequest(now) };
+}
+
+test("after a change of node, the previous node's revision no longer has to be reached", () => {
+  const { freshness, now, id } = afterFreeze();
+  freshness.onStatus(id, 900);
+  freshness.onNodeChanged();
+  freshness.onServed(5, now);
+  expect(freshness.catchUpTo).toBe(5);
+});
+
+test("a change of node does not end a freeze", () => {
+  const { freshness, now } = afterFreeze();
+  freshness.onNodeChanged();
+  freshness.onServed(5, now);
+  expect(freshness.catchUpTo).toBe(Infinity);
+});
+
+test("a subscription hurries only shortly after a freeze, even if its node stays silent", () => {
+  const { freshness, now } = afterFreeze();
+  const times = [now, now + watchTiming.silentMs];
+  expect(times.map((time) => freshness.isResuming(time))).toEqual([true, false]);
+});

@@ -52,3 +52,13 @@ test("reads stop when the last backoff is over, and start again after the next f
   after(timeout("unreachable"), 700);
   expect([resume.mock.calls.length, timeouts()]).toEqual([0, [1000, 4000, 700]]);
 });
+
+test("the end of one outage does not cut short the backoff of the next", async () => {
+  const { after, answer, timeouts } = playConnection();
+  const resume = mock();
+  after(timeout("unreachable"), 1000);
+  await answer({ kind: "committed" });
+  after(timeout("unreachable"), 700).then(resume);
+  await settle();
+  expect([resume.mock.calls.length, timeouts()]).toEqual([0, [1000, 700]]);
+});

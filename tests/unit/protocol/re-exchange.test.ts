@@ -182,6 +182,16 @@ describe("the old keys", () => {
     expect(erase).toHaveBeenCalledTimes(2);
   });
 
+  test("are erased even if the next exchange comes before they expire", () => {
+    const limit = { datagramsMax: 20 };
+    const { wire, client, server, call, ids } = connected(limit, limit);
+    const erase = spy(ChannelCipher.prototype, "erase");
+    while (ids().size < 3) call();
+    wire.wait(previousKeyMs);
+    for (const { channel } of [client, server]) channel.send(wire.now, []);
+    expect(erase).toHaveBeenCalledTimes(4);
+  });
+
   test("stay valid for as long as the responder has not heard of the switch", () => {
     const { wire, client, request, respond, expectUndisturbed } = connected();
     wire.wait(exchangeMs.max);

@@ -124,6 +124,13 @@ describe("the lineage", () => {
     expect(members[0].address).toBe("db-1:1");
   });
 
+  test("keeps both addresses of a member that has moved", () => {
+    const store = named(7);
+    for (const host of ["old", "new", "new"])
+      store.machine.onConfiguration({ memberInfo: [{ id: 1, address: { host, port: 1 } }] });
+    expect(lineageOf(store).members.map(({ address }) => address)).toEqual(["old:1", "new:1"]);
+  });
+
   test("is empty at level 6, whose snapshots 0.5.0 must be able to read", () => {
     const store = named(6);
     configure(store, 1, 2);

@@ -249,3 +249,13 @@ test("a renewal never moves a deadline earlier", () => {
   };
   expect([59_000, 61_000].map(keysAt)).toEqual([["k"], []]);
 });
+
+test("a lease that expires in the same entry as a TTL can no longer be renewed", () => {
+  const { send, state, expire, keys } = start();
+  const { lease } = send({ kind: "lease-grant", ttlMs: 1000, lease: 0 });
+  send(put("leased", { kind: "lease", lease }));
+  send(put("timed", ttl(1000)));
+  state.time = 1000;
+  expect([expire().keys, keys()]).toEqual([2, []]);
+  expect(send({ kind: "lease-keep-alive", lease }).kind).toBe("lease-unknown");
+});

@@ -3,7 +3,12 @@ import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noDeadline, revision } from "../../../src/base/ids.ts";
 import { ExpiryHeap } from "../../../src/store/leases/expiry-heap.ts";
-import { createLease, createLeases, expiredLeases } from "../../../src/store/leases/leases.ts";
+import {
+  createLease,
+  createLeases,
+  expiredLeases,
+  ttlsOf,
+} from "../../../src/store/leases/leases.ts";
 import {
   firstLevelLimits,
   type Operation,
@@ -352,4 +357,13 @@ test("an automatic lease ID is never issued twice, even if clients have already 
     bench.at(0, { kind: "lease-revoke", lease: ids.at(-1)! });
   }
   expect(new Set(ids).size).toBe(ids.length);
+});
+
+test("if a lease ID was used twice, a backup gets the TTL of the later lease", () => {
+  const bench = new Bench();
+  for (const ttlMs of [1000, 2000]) {
+    bench.at(0, { kind: "lease-grant", ttlMs, lease: 77 });
+    bench.at(0, { kind: "lease-revoke", lease: 77 });
+  }
+  expect(ttlsOf(bench.store.leases, [77])).toEqual([{ lease: 77, ttlMs: 2000 }]);
 });

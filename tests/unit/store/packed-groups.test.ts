@@ -50,6 +50,17 @@ test("groups keep their fields and their staleness when they are packed, and are
   expect(updated.sort()).toEqual(groups.filter(({ isStale }) => isStale).map(({ name }) => name));
 });
 
+test("a stale group that is removed and added again is updated only in its new form", () => {
+  const [table, scope, updated] = [new GroupTable(), "scope1", []];
+  table.add(scope, "other", "id0000");
+  const removed = table.add(scope, "g", "id0001");
+  table.markStale(scope, removed);
+  table.remove(scope, removed);
+  table.markStale(scope, table.add(scope, "g", "id0002"));
+  table.updateStale(scope, ({ id }) => updated.push(id));
+  expect(updated).toEqual(["id0002"]);
+});
+
 test("thousands of groups start their jobs in the same order with and without a restart", () => {
   const added = times(6000, (id) => ({
     id,

@@ -147,6 +147,15 @@ test("if there are too many sessions, the least recently used one is evicted", (
   expect(request(third, { sequence: 1 }).kind).toBe("written");
 });
 
+test("a session that is used both before and after another one registers is not evicted", () => {
+  const first = register();
+  request(first, { sequence: 1 });
+  register();
+  request(first, { sequence: 2 });
+  register();
+  expect(request(first, { sequence: 3 }).kind).toBe("written");
+});
+
 test("expired sessions are removed before active ones", () => {
   const first = register(0);
   register(0);
