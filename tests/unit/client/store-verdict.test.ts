@@ -275,6 +275,21 @@ describe("status and doctor", () => {
   });
 
   test.each([
+    ["elsewhere", { ...restored, ...elsewhere }, [2, 7]],
+    ["in a member's place", { ...restored, voters: [1, 4] }, [1, 2]],
+  ])("fail if a store and its restored copy %s both have a quorum", async (_, copy, given) => {
+    const { state, error } = await examine([listing, copy], { given });
+    expect([state, error?.code]).toEqual(["broken", "cluster-split"]);
+    expect(error.suggestions).toEqual([expect.stringContaining(`to keep store ${oldId}, stop`)]);
+  });
+
+  test.each([
+    [
+      "a restored copy that was selected by ID",
+      [listing, { ...restored, voters: [1, 4] }],
+      { clusterId: 2 },
+      1,
+    ],
     ["a predecessor with a quorum", [listing, recovered], {}, 1],
     ["a predecessor without one", [leftover, restored], {}, 1],
     ["a stray store at a former address", [replaced, newer], { clusterId: 1 }, 2],
