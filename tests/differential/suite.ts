@@ -48,7 +48,10 @@ async function spawnSuite({
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-suite-"));
   const file = join(folder, "results");
   try {
-    const words = [process.execPath, "test", "--only-failures", "./tests/public"];
+    // Concurrent tests share one thread and one store. With Bun's default of 20, a test that needs
+    // many round trips misses its deadline on a busy machine, and a release's copy cannot be changed.
+    const flags = ["--only-failures", "--max-concurrency=5"];
+    const words = [process.execPath, "test", ...flags, "./tests/public"];
     const child = Bun.spawn(isOnHosts === true ? [...inNamespaces, ...words] : words, {
       cwd: suite,
       env: { ...env, SUITE_RESULTS: file },

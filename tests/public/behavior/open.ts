@@ -75,7 +75,8 @@ test.embedded.long(
 
     const log = join(data, "node1.log");
     const { stdout } = await run(["inspect", log, "--key", "price", "--json"]);
-    expect(stdout.match(/"kind":"entry"/g) ?? []).toHaveLength(2);
+    // If a reply is slow, the log also contains the client's retry, which had no effect.
+    expect(new Set(stdout.match(/(?<="value":")\d+/g))).toEqual(new Set(["10", "12"]));
     expect((await run(["inspect", log, "--verify"])).exit).toBe(0);
   },
 );
