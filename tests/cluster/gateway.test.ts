@@ -15,6 +15,7 @@ import {
   executable,
   RealCluster,
   runExecutable,
+  steadyLeaderFlag,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
 import { posixTest } from "../harness/skip.ts";
@@ -26,7 +27,7 @@ let authorization = "";
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: [steadyLeaderFlag] });
   authorization = `Bearer ${readClusterFile(cluster.folder)?.supervisor?.token}`;
   await eventually("the server responds", () => fetch(`${url}/livez`).catch(() => null));
 });
@@ -47,9 +48,11 @@ async function execute(operation: Operation, key: Record<string, string>) {
 
 test("on localhost, health checks, metrics and status do not require a key", async () => {
   await eventually("ready", async () => ((await fetch(`${url}/readyz`)).ok ? true : null));
-  expect(await (await fetch(`${url}/metrics`)).text()).toContain(
-    'etcd_server_has_leader{node="3"} 1',
-  );
+  // The gateway leaves out a node that does not respond within a second.
+  await eventually("the metrics show that node 3 has a leader", async () => {
+    const metrics = await (await fetch(`${url}/metrics`)).text();
+    return metrics.includes('etcd_server_has_leader{node="3"} 1') || null;
+  });
   expect(await (await fetch(`${url}/status`)).json()).toMatchObject({ nodes: [{ id: 1 }, {}, {}] });
   expect(await (await fetch(url)).text()).toStartWith("<!doctype html>");
 });
@@ -100,20 +103,14 @@ test("the feed contains the elections and writes of all nodes since they started
 });
 
 posixTest("a killed gateway is restarted, and the leader and term do not change", async () => {
-  // A status has no leader if the leader was too slow to respond.
-  const statusWithLeader = () =>
-    eventually("a leader", async () => {
-      const status = await cluster.status();
-      return status.leader === null ? null : status;
-    });
-  const before = await statusWithLeader();
+  const before = await cluster.completeStatus();
   const pid = await cluster.gatewayPid();
   process.kill(pid, "SIGKILL");
   await eventually("another process", async () =>
     (await cluster.gatewayPid()) === pid ? null : true,
   );
   await eventually("it responds", () => fetch(`${url}/livez`).catch(() => null));
-  const after = await statusWithLeader();
+  const after = await cluster.completeStatus();
   expect([after.leader, after.term]).toEqual([before.leader, before.term]);
 });
 
@@ -206,7 +203,7 @@ test("without a certificate, a gateway that listens on all interfaces serves onl
   const answers = (path: string) =>
     fetch(`http://127.0.0.1:${basePort + 7}${path}`, { headers: headers() });
   await eventually("it responds", () => answers("/livez").catch(() => null));
-  expect((await answers("/readyz")).status).toBe(200);
+  await eventually("it is ready", async () => (await answers("/readyz")).status === 200 || null);
   for (const path of ["/", "/metrics", "/status", "/feed", "/client"])
     expect((await answers(path)).status).toBe(403);
   gateway.kill();

@@ -78,10 +78,13 @@ test.skipIf(isSkipped)("a node with a single core gets the options for a single 
   const address = `127.0.0.1:${basePort + 6}`;
   const [, core] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync("/proc/self/status", "utf8"));
   const flags = [`--listen=${address}`, `--peers=1=${address}`, `--data=${temporaryFolder()}`];
-  await using node = Bun.spawn(["taskset", "-c", core, executable, "node", "--id=1", ...flags], {
-    env: { PATH: process.env["PATH"] },
-    stderr: "ignore",
-  });
+  await using node = Bun.spawn(
+    ["taskset", "-c", core, executable, "node", "--id=1", "--insecure", ...flags],
+    {
+      env: { PATH: process.env["PATH"] },
+      stderr: "ignore",
+    },
+  );
   await eventually("the node has re-executed itself", () =>
     Object.keys(jitOptionsOf(node.pid)).length > 0 ? true : null,
   );

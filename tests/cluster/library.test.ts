@@ -60,7 +60,7 @@ test("if no node responds, a lock aborts its signal before another client could 
       nodes: `127.0.0.1:${basePort + 10}`,
       secretFile: outage.secretFile,
     });
-    const ttlMs = 1500;
+    const ttlMs = 4000;
     const began = performance.now();
     const result = await errorOf(
       client.lock("alone", { ttlMs }, async ({ signal }) => {

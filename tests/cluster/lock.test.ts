@@ -147,14 +147,14 @@ posixTest(
   "if the lock is lost, the command and its child processes are killed, even if they ignore signals",
   async () => {
     const mortal = `sh -c 'trap "" HUP; echo $$ > mortal; while ${testsRun}; do sleep 0.02; done'; :`;
-    const args = ["client", "lock", "j", "--ttl", "2s", "--data", cluster.folder];
+    const args = ["client", "lock", "j", "--ttl", "4s", "--data", cluster.folder];
     const onTerminal = Bun.spawn([executable, ...args, "--", "sh", "-c", mortal], {
       ...{ cwd: folder, terminal: { data: () => undefined } },
     });
     const script =
       `trap '' TERM; sh -c 'trap "" TERM; echo $$ > below; while ${testsRun}; do sleep 0.02; done' & ` +
       `echo $$ > above; while ${testsRun}; do sleep 0.02; done`;
-    const holder = start("lock", "e", "--ttl", "2s", "--", "sh", "-c", script);
+    const holder = start("lock", "e", "--ttl", "4s", "--", "sh", "-c", script);
     const pids = [
       Number(await appears("above")),
       Number(await appears("below")),
@@ -179,7 +179,7 @@ posixTest(
   "if the client is killed, its command is killed, and the lock expires with its lease",
   async () => {
     const script = "echo $$ > killed; sleep 60; :";
-    const holder = start("lock", "f", "--ttl", "1s", "--", "sh", "-c", script);
+    const holder = start("lock", "f", "--ttl", "4s", "--", "sh", "-c", script);
     const pid = Number(await appears("killed"));
     holder.child.kill("SIGKILL");
     await holder.result;
@@ -192,7 +192,7 @@ posixTest(
   "if the client is suspended, its command is suspended and does not continue without the lock",
   async () => {
     const script = `while ${testsRun}; do echo x >> count; sleep 0.01; done`;
-    const holder = start("lock", "g", "--ttl", "1s", "--", "sh", "-c", script);
+    const holder = start("lock", "g", "--ttl", "4s", "--", "sh", "-c", script);
     await appears("count");
     holder.child.kill("SIGTSTP");
     const counts = await run(

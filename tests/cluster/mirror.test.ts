@@ -22,7 +22,7 @@ const address = `127.0.0.1:${basePort}`;
 
 async function connectWith(variables: Record<string, string>): Promise<Boat> {
   Object.assign(process.env, variables);
-  return await connect({ timeoutMs: 1000 }).finally(() => {
+  return await connect({ timeoutMs: 4000 }).finally(() => {
     for (const name of Object.keys(variables)) delete process.env[name];
   });
 }

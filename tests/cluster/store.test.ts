@@ -83,7 +83,8 @@ test("a multi-page list is a consistent snapshot, even while keys are being dele
       firstKeys.add(items[0].key);
     }
   });
-  const range = await client(["ls", "--from", name(3990), "--to", name(3995)]);
+  const first = Number((await boat.list({ prefix: "m/" }, { limit: 1 }))[0].key.slice(2));
+  const range = await client(["ls", "--from", name(first + 10), "--to", name(first + 15)]);
   expect(range.stdout.split("\n")).toHaveLength(6);
 });
 

@@ -46,7 +46,7 @@ const value = encodeUtf8("1");
 
 export const request = (client: Client, operation, more: Partial<Request> = {}) =>
   client.request({
-    ...{ operation, consistency: "linearizable", retryOf: null, deadline: client.now + 20_000 },
+    ...{ operation, consistency: "linearizable", retryOf: null, deadline: client.now + 60_000 },
     ...more,
   });
 
@@ -273,10 +273,13 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
     }
     client.close();
   }
-  await replyOf(other, putOperation(`b/${hidden}`, encodeUtf8(hidden)));
-  const leader = operator.report().find((node) => node.reachability.role?.kind === "leads")!;
-  await checkMessages(target, leader.address, { own, child });
   other.close();
+  // A client reports the role that each node had in its last response, so ask a new client.
+  const writer = await Client.open({ ...target, keys: otherKeys });
+  await replyOf(writer, putOperation(`b/${hidden}`, encodeUtf8(hidden)));
+  const leader = writer.report().find((node) => node.reachability.role?.kind === "leads")!;
+  writer.close();
+  await checkMessages(target, leader.address, { own, child });
 }
 
 const watch = { id: 1, next: 1, receiveWindow: 1 << 20, prefix: "b/" };

@@ -8,7 +8,7 @@ import { etcdWords } from "../../scripts/shared/etcd-servers.ts";
 import { prepareEtcd } from "../../scripts/shared/go-programs.ts";
 import * as m from "../../src/gateway/etcd/messages.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
-import { eventually, executable, temporaryFolder } from "./real-cluster.ts";
+import { eventually, executable, steadyLeaderFlag, temporaryFolder } from "./real-cluster.ts";
 
 export type System = "etcd" | "rusty-boat";
 
@@ -62,7 +62,7 @@ export class EtcdMembers {
     const words = this.#etcdWords?.[n - 1] ?? [
       ...[program, "node", `--id=${n}`, `--listen=${this.peerAddress(n)}`, ...flags],
       ...[`--data=${join(this.folder, `${n}`)}`, `--secret-file=${this.secretFile}`],
-      ...["--heartbeat=30ms", "--election=300ms", `--peers=${peers}`],
+      ...["--heartbeat=30ms", steadyLeaderFlag, `--peers=${peers}`],
     ];
     this.#processes.set(n, Bun.spawn(words, { stdout: "ignore", stderr: "ignore" }));
   }

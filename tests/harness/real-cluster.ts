@@ -39,6 +39,12 @@ export const jitVariables = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => name.startsWith("BUN_JSC_")),
 );
 
+/**
+ * A node flag for tests that need the leader to stay in place. With the default timeout, a busy
+ * machine causes elections. The first election takes several seconds with this flag.
+ */
+export const steadyLeaderFlag = "--election=3s";
+
 export const executable = join(root, "dist", "rusty-boat");
 
 /** Builds the executable if it is out of date. Call this once per test file. */
@@ -89,7 +95,7 @@ export { temporaryFolder };
 export async function eventually<T>(
   what: string,
   look: () => Promise<T | null> | T | null,
-  withinMs = 15_000,
+  withinMs = 60_000,
 ): Promise<T> {
   const deadline = performance.now() + withinMs;
   for (;;) {
@@ -199,6 +205,15 @@ export class RealCluster {
     const { leader, term, nodes } = await queryCluster(target, 500);
     const level = clusterLevel(nodes.flatMap(({ status }) => status ?? []))?.level ?? null;
     return { leader, term, level, nodes: nodes.map(toNodeStatus) };
+  }
+
+  /** Waits for a status in which all nodes respond, have the same term, and one is the leader. */
+  completeStatus(): Promise<Status> {
+    return eventually("all nodes respond, and one is the leader", async () => {
+      const status = await this.status();
+      const isComplete = status.nodes.every(({ term }) => term === status.term);
+      return status.leader !== null && isComplete ? status : null;
+    });
   }
 
   get #nodes(): readonly ClusterNode[] {

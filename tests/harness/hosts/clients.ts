@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { root } from "../../../scripts/shared/programs.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 import { createCertificate } from "../certificates.ts";
-import { eventually, executable, temporaryFolder } from "../real-cluster.ts";
+import { eventually, executable, steadyLeaderFlag, temporaryFolder } from "../real-cluster.ts";
 import { Hosts } from "./hosts.ts";
 
 const folder = temporaryFolder();
@@ -49,13 +49,16 @@ async function startCluster({ names, listenHost }) {
   hosts.setNames(names);
   for (const id of hosts.ids) {
     rmSync(join(folder, `host${id}`), { recursive: true, force: true });
-    // A long election timeout keeps the leader in place on a busy machine.
-    hosts.startNode(id, { listenHost, flags: ["--election=1500ms"] });
+    hosts.startNode(id, { listenHost, flags: [steadyLeaderFlag] });
   }
   await succeed(null, commandOf("client put first 1 --nodes db-1:7101 --timeout 60s"));
   const address = names.at(-1) === 4 ? hosts.addressOf(1).host : `[${hosts.ipv6Of(1)}]`;
   const status = commandOf(`cluster status --json --nodes ${address}:7101 --timeout 20s`);
-  const { leader } = JSON.parse(await succeed(null, status));
+  // Two nodes can elect a leader before the third has started.
+  const { leader } = await eventually("all nodes have applied entries", async () => {
+    const found = JSON.parse(await succeed(null, status));
+    return found.nodes.every(({ applied }) => applied > 0) ? found : null;
+  });
   return { leader, follower: (leader % 3) + 1 };
 }
 

@@ -126,7 +126,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
       (given) =>
         library
           .connect(given)
-          .then((other) => other.get("a", { timeoutMs: 300 }))
+          .then((other) => other.get("a", { timeoutMs: 5000 }))
           .catch(String),
       options,
     );

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, RealCluster } from "../../harness/real-cluster.ts";
+import { buildExecutable, RealCluster, steadyLeaderFlag } from "../../harness/real-cluster.ts";
 import { step } from "../../harness/step.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
@@ -15,7 +15,7 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
 
   beforeAll(async () => {
     await buildExecutable();
-    cluster = await RealCluster.up({ size: 3, basePort });
+    cluster = await RealCluster.up({ size: 3, basePort, flags: [steadyLeaderFlag] });
     browser = await TestBrowser.launch();
   });
 

@@ -13,6 +13,7 @@ import {
   eventually,
   executable,
   RealCluster,
+  steadyLeaderFlag,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 import { lacksProgram } from "../../harness/skip.ts";
@@ -23,7 +24,11 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort, flags: [`--etcd=${etcd}`, "--http=off"] });
+  cluster = await RealCluster.up({
+    size: 3,
+    basePort,
+    flags: [`--etcd=${etcd}`, "--http=off", steadyLeaderFlag],
+  });
   await eventually("the server responds", () => fetch(`http://${etcd}/version`).catch(() => null));
 });
 afterAll(() => cluster.destroy());

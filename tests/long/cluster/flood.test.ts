@@ -19,6 +19,7 @@ import {
   keyOf,
   RealCluster,
   request,
+  steadyLeaderFlag,
 } from "../../harness/real-cluster.ts";
 
 const datagramsEach = isSoak ? 100_000 : 10_000;
@@ -28,7 +29,11 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
+  cluster = await RealCluster.up({
+    size: 3,
+    basePort: await freePorts(),
+    flags: ["--http=off", steadyLeaderFlag],
+  });
 });
 
 afterAll(() => cluster?.destroy());
@@ -85,7 +90,7 @@ function randomBytes(random: Random): Uint8Array {
 test(`the cluster survives ${datagramsEach} random and ${datagramsEach} recorded or mutated datagrams per node`, async () => {
   const random = seededRandom(4711);
   const client = await cluster.client();
-  const before = await cluster.status();
+  const before = await cluster.completeStatus();
   const attacker = await openUdpSocket({ host: "127.0.0.1", port: 0 }, { onDatagram: () => {} });
   const key = keyOf("loaded");
   let acknowledged = 0;
@@ -121,7 +126,7 @@ test(`the cluster survives ${datagramsEach} random and ${datagramsEach} recorded
   await load;
   attacker.close();
   client.close();
-  const after = await cluster.status();
+  const after = await cluster.completeStatus();
   expect(after.leader).toBe(before.leader);
   expect(after.nodes.map((node) => node.term)).toEqual(before.nodes.map((node) => node.term));
   expect(after.nodes.map((node) => node.pid)).toEqual(before.nodes.map((node) => node.pid));

@@ -208,7 +208,7 @@ test.skipIf(lacksProgram("openssl"))(
     install(first);
     start(...nodeWords, ...httpFlags, ...etcdFlags);
     await untilOk(`https://${http}/readyz`);
-    const open = (await connectTls(ports.etcd, first))!;
+    const open = await eventually("the etcd API is served", () => connectTls(ports.etcd, first));
     expect(open.getPeerCertificate().subject.CN).toBe("first");
     install(second);
     for (const port of [ports.http, ports.etcd])

@@ -12,6 +12,7 @@ import {
   executable,
   RealCluster,
   runExecutable,
+  steadyLeaderFlag,
 } from "../../harness/real-cluster.ts";
 import { step } from "../../harness/step.ts";
 
@@ -57,7 +58,7 @@ let etcdWatch: ReturnType<typeof reader>;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off", steadyLeaderFlag] });
   access = ["--secret-file", cluster.secretFile, "--data", join(cluster.folder, "none")];
   start("cluster", "gateway", "--http", http);
   start("cluster", "etcd", "--etcd", etcd);

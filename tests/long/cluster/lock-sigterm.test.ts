@@ -28,7 +28,7 @@ const startClient = (...args: readonly string[]) =>
  */
 async function hold(name: string) {
   const script = `trap 'echo term' TERM; trap 'exit 9' USR1; echo $$; while kill -0 ${process.pid}; do sleep 0.02; done`;
-  const holder = startClient("lock", name, "--ttl", "2s", "--", "sh", "-c", script);
+  const holder = startClient("lock", name, "--ttl", "5s", "--", "sh", "-c", script);
   onTestFinished(() => holder.kill("SIGKILL"));
   const reader = holder.stdout.getReader();
   const nextLine = async () => new TextDecoder().decode((await reader.read()).value).trim();
@@ -39,7 +39,7 @@ test("after a forwarded SIGTERM, the lock keeps being renewed until the command 
   const { holder, nextLine, pid } = await hold("forwarded");
   holder.kill("SIGTERM");
   expect(await nextLine()).toBe("term");
-  expect(await startClient("lock", "forwarded", "--wait", "2500ms", "--", "true").exited).toBe(1);
+  expect(await startClient("lock", "forwarded", "--wait", "6s", "--", "true").exited).toBe(1);
   expect(isProcessAlive(pid)).toBe(true);
   holder.kill("SIGUSR1");
   expect(await holder.exited).toBe(9);

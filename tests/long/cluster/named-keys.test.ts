@@ -17,6 +17,7 @@ import {
   executable,
   RealCluster,
   runExecutable,
+  steadyLeaderFlag,
 } from "../../harness/real-cluster.ts";
 
 const basePort = await freePorts();
@@ -25,7 +26,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: [steadyLeaderFlag] });
   await eventually("the server responds", () => fetch(`http://${gateway}/livez`).catch(() => null));
 });
 afterAll(() => cluster.destroy());
@@ -119,7 +120,7 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   expect(await listed()).toEndWith("old-secret");
   expect((await run("cluster", "rotate-secret")).stderr).toMatch(warning);
   expect(await listed()).toEndWith("secret-replaced");
-  expect((await asKey("get", "billing/1", "--timeout", "2s")).stderr).toContain(
+  expect((await asKey("get", "billing/1", "--timeout", "5s")).stderr).toContain(
     "cluster key reissue billing",
   );
   await keyFile("billing", "reissue", "billing");

@@ -11,6 +11,7 @@ import {
   executable,
   RealCluster,
   runExecutable,
+  steadyLeaderFlag,
 } from "../../harness/real-cluster.ts";
 
 const basePort = await freePorts();
@@ -74,7 +75,7 @@ test("nodes known by host name serve WebSocket clients, including pages from the
   const peers = ids.map((id) => `${id}=localhost:${portOf(id)}`).join(",");
   const nodes = ids.map((id) => {
     const flags = [`--id=${id}`, `--listen=127.0.0.1:${portOf(id)}`, `--peers=${peers}`];
-    flags.push(`--data=${folder}/named${id}`, `--secret-file=${secretFile}`);
+    flags.push(`--data=${folder}/named${id}`, `--secret-file=${secretFile}`, steadyLeaderFlag);
     if (id === 1) flags.push(`--http=${http}`, "--http-origin=https://app.example");
     return Bun.spawn([executable, "node", ...flags], { stderr: "ignore" });
   });
@@ -89,12 +90,14 @@ test("nodes known by host name serve WebSocket clients, including pages from the
     expect(await statusFor("/client", "https://other.example")).toBe(403);
     expect(await statusFor("/status", "https://app.example")).toBe(403);
 
-    await using client = await connect({ nodes: `ws://${http}`, secretFile });
+    await using client = await connect({ nodes: `ws://${http}`, secretFile, timeoutMs: 60_000 });
     expect(await client.increment("visits")).toBe(1);
-    expect(await client.status()).toMatchObject({
-      quorum: "yes",
-      nodes: ids.map((id) => ({ id, error: null })),
+    // Two nodes can elect a leader before the third has started.
+    const status = await eventually("all nodes respond", async () => {
+      const found = await client.status();
+      return found.nodes.every(({ error }) => error === null) ? found : null;
     });
+    expect(status).toMatchObject({ quorum: "yes", nodes: ids.map((id) => ({ id })) });
     for (const id of ids) {
       const target = [`--nodes=127.0.0.1:${portOf(id)}`, `--secret-file=${secretFile}`];
       expect(await runExecutable(["cluster", "transfer", `${id}`, ...target])).toMatchObject({
@@ -110,7 +113,7 @@ test("nodes known by host name serve WebSocket clients, including pages from the
 
 test("1,000 clients with one watch each all receive every change", async () => {
   const { revision } = await boat.put("many", "0");
-  const options = { nodes: `ws://${server}`, secretFile: cluster.secretFile };
+  const options = { nodes: `ws://${server}`, secretFile: cluster.secretFile, timeoutMs: 60_000 };
   const clients: Boat[] = [];
   const openWatch = async () => {
     const client = await connect(options);

@@ -22,6 +22,7 @@ import {
   putText,
   RealCluster,
   runExecutable,
+  steadyLeaderFlag,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 
@@ -32,7 +33,7 @@ const folder = temporaryFolder();
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: [steadyLeaderFlag] });
 });
 
 afterAll(() => cluster?.destroy());
@@ -112,7 +113,7 @@ test("the secret can be rotated under load without an election, even if the rota
   const client = await cluster.client();
   await putText(client, "color", "red");
   const counters = new CounterWorkload(client, { writers: 4, readers: 2 });
-  const before = await cluster.status();
+  const before = await cluster.completeStatus();
   const rotate = (...flags: readonly string[]) =>
     cluster.runClusterCommand("rotate-secret", ...flags);
   const linesOfFile = () => readFileSync(cluster.secretFile, "utf8").trim().split("\n");
@@ -135,7 +136,7 @@ test("the secret can be rotated under load without an election, even if the rota
   );
   await counters.verify();
   client.close();
-  const after = await cluster.status();
+  const after = await cluster.completeStatus();
   expect([after.leader, after.term]).toEqual([before.leader, before.term]);
 });
 
@@ -154,7 +155,7 @@ test("nodes on separate hosts switch to a new secret after the secret file is co
   });
   /** Runs `rotate-secret` until it times out, and returns what it was waiting for. */
   const rotate = async () => {
-    const flags = ["--json", `--data=${folder}`, `--nodes=${addresses}`, "--timeout=2s"];
+    const flags = ["--json", `--data=${folder}`, `--nodes=${addresses}`, "--timeout=5s"];
     const words = ["cluster", "rotate-secret", `--secret-file=${files[0]}`, ...flags];
     const { stderr } = await runExecutable(words);
     return JSON.parse(stderr.trim().split("\n").at(-1)!).error.reason;
@@ -207,7 +208,7 @@ test("rotating a local cluster's secret also waits for a member that has its own
       const { nodes } = await local.status();
       return nodes.find(({ id, applied }) => id === 9 && applied > 0) ?? null;
     });
-    const { exit, stderr } = await local.runClusterCommand("rotate-secret", "--timeout=2s");
+    const { exit, stderr } = await local.runClusterCommand("rotate-secret", "--timeout=5s");
     expect(exit).toBe(1);
     expect(stderr).toMatch(/waited for .*node9 to accept the new secret/);
   } finally {

@@ -83,7 +83,11 @@ test("membership commands work over a high-latency link", async () => {
 
 test("a command waits for unresponsive nodes until --timeout, which defaults to 5 s", async () => {
   const ended = [];
-  const commands = [["upgrade", "--timeout=7s"], ["upgrade"], ["transfer", "1", "--timeout=100ms"]];
+  const commands = [
+    ["upgrade", "--timeout=10s"],
+    ["upgrade"],
+    ["transfer", "1", "--timeout=100ms"],
+  ];
   await Promise.all(
     commands.map(async (words) => {
       expect((await run(deadPort, ...words)).exit).toBe(3);

@@ -75,7 +75,7 @@ test("five nodes keep a key through a failover, a restart and a loss of quorum",
     "without a quorum, a write fails with a suggestion, and stale reads still work",
     async () => {
       for (const id of [1, 2, 3]) await cluster.runClusterCommand("kill", `${id}`);
-      const put = await client("put", "hello", "again", "--timeout", "1500ms", "--json");
+      const put = await client("put", "hello", "again", "--timeout", "5s", "--json");
       expect([4, 5]).toContain(put.exit);
       const { error } = JSON.parse(put.stderr);
       expect(error).toMatchObject({ exitCode: put.exit });

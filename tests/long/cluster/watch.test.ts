@@ -148,6 +148,8 @@ test(`watches receive all ${writes} writes exactly once and in order while the l
   const compactTo = `${Math.floor(writes / 2)}`;
   const compacted = await runExecutable(["client", "compact", compactTo, "--data", cluster.folder]);
   expect(compacted.exit, compacted.stderr).toBe(0);
+  // A follower still has the changes until it applies the compaction.
+  await cluster.caughtUp();
   // A new watch from a compacted revision fails and prints the first available revision.
   const lateWatch = ["watch", "w-", "--from", "1", "--count", "1"];
   const late = await runExecutable(["client", ...lateWatch, "--data", cluster.folder]);

@@ -21,6 +21,7 @@ import {
   eventually,
   RealCluster,
   runProgram,
+  steadyLeaderFlag,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 import { lacks } from "../../harness/skip.ts";
@@ -42,7 +43,7 @@ let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
+  cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off", steadyLeaderFlag] });
   boat = await connect({
     nodes: `127.0.0.1:${basePort}`,
     secretFile: cluster.secretFile,
