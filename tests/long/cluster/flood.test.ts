@@ -19,7 +19,6 @@ import {
   keyOf,
   RealCluster,
   request,
-  steadyLeaderFlag,
 } from "../../harness/real-cluster.ts";
 
 const datagramsEach = isSoak ? 100_000 : 10_000;
@@ -29,11 +28,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({
-    size: 3,
-    basePort: await freePorts(),
-    flags: ["--http=off", steadyLeaderFlag],
-  });
+  cluster = await RealCluster.up({ size: 3, basePort: await freePorts(), flags: ["--http=off"] });
 });
 
 afterAll(() => cluster?.destroy());

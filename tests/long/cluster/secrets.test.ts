@@ -22,7 +22,6 @@ import {
   putText,
   RealCluster,
   runExecutable,
-  steadyLeaderFlag,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 
@@ -33,7 +32,7 @@ const folder = temporaryFolder();
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort, flags: [steadyLeaderFlag] });
+  cluster = await RealCluster.up({ size: 3, basePort });
 });
 
 afterAll(() => cluster?.destroy());
