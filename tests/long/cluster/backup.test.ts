@@ -5,7 +5,7 @@
  * and with 20 restores. The S3 test needs SeaweedFS's `weed` on the PATH.
  */
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "bun:test";
-import { readdirSync, truncateSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
@@ -25,6 +25,7 @@ import {
   jitVariables,
   RealCluster,
   request,
+  runExecutable,
   temporaryFolder,
 } from "../../harness/real-cluster.ts";
 import { lacks, lacksRelease } from "../../harness/skip.ts";
@@ -265,6 +266,33 @@ test("a prefix can be restored into a running cluster, and fencing tokens keep i
       stderr: expect.stringContaining("the file ends before its last block"),
     });
   await run(restored, "client get token");
+});
+
+test("a running backup continues with a recovered cluster at the same address", async () => {
+  const lost = await startEmptyCluster();
+  onTestFinished(() => lost.destroy());
+  const { basePort } = lost;
+  await run(lost, "client put before 1");
+  const flags = `--nodes 127.0.0.1:${basePort} --secret-file ${lost.secretFile} --metrics 127.0.0.1:${ports.metrics}`;
+  start([executable, ...`cluster backup continued --follow ${flags}`.split(" ")]);
+  await caughtUp();
+  await lost.interrupt();
+  const data = join(temporaryFolder(), "recovered");
+  const recover = ["cluster", "recover", "--data", lost.folder, "--from", "1", "--out", data];
+  expect(await runExecutable(recover)).toMatchObject({ exit: 0 });
+  copyFileSync(lost.secretFile, join(data, "secret"));
+  const recovered = await RealCluster.up({
+    size: 1,
+    basePort,
+    folder: data,
+    flags: ["--http=off"],
+  });
+  onTestFinished(() => recovered.destroy());
+  await run(recovered, "client put after 2");
+  await caughtUp();
+  expect(await run(source, "cluster restore continued --dry-run")).toMatch(
+    /^\+ after\n\+ before\n/,
+  );
 });
 
 test("an export completes even if its revision is compacted repeatedly", async () => {

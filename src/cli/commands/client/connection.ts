@@ -40,8 +40,16 @@ export type CommandConnection = {
   readonly close: () => void;
 };
 
+export type ConnectionOptions = {
+  /**
+   * Whether to switch to another cluster that takes over the nodes' addresses, as a recovered one
+   * does. A client never switches if the flags or the data folder name a cluster ID.
+   */
+  readonly followsNewCluster?: boolean;
+};
+
 export type ClientContext = {
-  readonly connect: (flags: TargetFlags) => Promise<CommandConnection>;
+  readonly connect: (flags: TargetFlags, options?: ConnectionOptions) => Promise<CommandConnection>;
   readonly queryStatus: QueryStatus;
   /**
    * Returns the cluster members known to the prompt's shared connection. Set only at the

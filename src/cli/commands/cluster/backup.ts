@@ -111,10 +111,12 @@ export const backupCommand = command({
     const printEvent = createEventPrinter(context, target.encryption);
     for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {
       try {
-        await withConnection(call, (scope) => {
+        const work = (scope: OperationScope): Promise<void> => {
           isConnected = true;
           return runBackup(scope, { ...args, target }, printEvent);
-        });
+        };
+        // Following is safe, because the backup itself refuses a store that is not a successor.
+        await withConnection(call, work, { followsNewCluster: args.follow === true });
       } catch (error) {
         // With `--follow`, the command keeps trying to connect to an unreachable cluster, because
         // the failure may be temporary. For example, a containerized node's host name resolves only
