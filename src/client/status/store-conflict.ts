@@ -62,11 +62,20 @@ export function explainConflict(conflict: Conflict): string {
   return `${summarize(conflict)}: ${details.join("; ")}`;
 }
 
+/**
+ * The advice for a cluster whose fencing tokens are lower than those of a stray store. An import
+ * makes the revision jump, even if it has no keys.
+ */
+export const raiseTokensAdvice =
+  "if a resource has seen that store's higher fencing tokens, raise the cluster's tokens by piping `[]` into `rusty-boat client import -`";
+
 export function adviseOnConflict({ kind, earlier, later, real }: Conflict): string {
   if (real === later)
     return `stop ${locate(earlier)}, and keep the data folders until you are sure`;
-  if (real === earlier)
-    return `stop ${locate(later)}, and keep the data folder, which has the writes that ${nameOf(later)} has accepted`;
+  if (real === earlier) {
+    const stop = `stop ${locate(later)}, and keep the data folder, which has the writes that ${nameOf(later)} has accepted`;
+    return later.origin === "restored" ? `${stop}; then, ${raiseTokensAdvice}` : stop;
+  }
   if (kind === "contested" || kind === "superseded")
     return `to keep ${nameOf(earlier)}, stop ${locate(later)}${earlier.isLive ? "" : ` and start the other members of ${nameOf(earlier)}`}; to keep ${nameOf(later)}, stop ${locate(earlier)}; in both cases, keep the data folders`;
   return "if the clusters are meant to be separate, pass the addresses of only one; otherwise stop the nodes of one store, and keep their data folders";

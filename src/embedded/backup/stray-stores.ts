@@ -2,12 +2,14 @@
  * Keeps a stray store in the backup target from disabling the cluster that it was restored from.
  * See backup/lone-marks.ts for how such a store arises.
  */
+
 import type { Catalog } from "../../backup/catalog.ts";
 import { descendantsOf } from "../../backup/lone-marks.ts";
 import { formatCatalog, storeWord } from "../../backup/stores.ts";
 import { type BackupTarget, TargetError } from "../../backup/target.ts";
 import type { StoreId } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { raiseTokensAdvice } from "../../client/status/store-conflict.ts";
 
 export function hasSeveralMembers(status: NodeStatus | null): boolean {
   const { voters = [], learners = [] } = status?.members ?? {};
@@ -57,4 +59,4 @@ export function moveAsideAdvice({ location }: BackupTarget, stores: readonly Cat
 }
 
 export const loneSuccessorsMessage = (target: BackupTarget, stores: readonly Catalog[]): string =>
-  `backup: a single node has restored this cluster's backup and continued it as a separate store (${stores.map(formatCatalog).join("; ")}). This cluster keeps its own data. So that a restore chooses this cluster's store, stop that node and ${moveAsideAdvice(target, stores)}`;
+  `backup: a single node has restored this cluster's backup and continued it as a separate store (${stores.map(formatCatalog).join("; ")}). This cluster keeps its own data. So that a restore chooses this cluster's store, stop that node and ${moveAsideAdvice(target, stores)}. Then, ${raiseTokensAdvice}`;

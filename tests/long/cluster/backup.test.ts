@@ -268,6 +268,22 @@ test("a prefix can be restored into a running cluster, and fencing tokens keep i
   await run(restored, "client get token");
 });
 
+test("an empty import raises the fencing tokens above those of a restored copy, and keeps the keys", async () => {
+  const cluster = await startEmptyCluster();
+  const copy = await startEmptyCluster();
+  onTestFinished(async () => void (await Promise.all([cluster.destroy(), copy.destroy()])));
+  await run(cluster, "client put color blue");
+  await run(cluster, "cluster backup stray");
+  await run(copy, "cluster restore stray");
+  const strayToken = await tokenOf(copy);
+  expect(await tokenOf(cluster)).toBeLessThan(strayToken);
+  const words = wordsOf(cluster, "client import -").slice(1);
+  expect(await runExecutable(words, "[]\n")).toMatchObject({ exit: 0 });
+  expect(await tokenOf(cluster)).toBeGreaterThan(strayToken);
+  expect(await run(cluster, "client get color")).toContain("blue");
+  await run(cluster, "cluster backup stray");
+});
+
 test("a running backup continues with a recovered cluster at the same address", async () => {
   const lost = await startEmptyCluster();
   onTestFinished(() => lost.destroy());

@@ -275,6 +275,18 @@ describe("status and doctor", () => {
   });
 
   test.each([
+    ["has restored the backup", restored, true],
+    ["is empty", newer, false],
+  ])(
+    "advise on fencing tokens only if they jumped: the stray store %s",
+    async (_, stray, jumps) => {
+      const { error } = await examine([listing, stray]);
+      expect(error.suggestions).toEqual([expect.stringMatching(/^stop node 1 /)]);
+      expect(error.suggestions[0].includes("client import -")).toBe(jumps);
+    },
+  );
+
+  test.each([
     ["elsewhere", { ...restored, ...elsewhere }, [2, 7]],
     ["in a member's place", { ...restored, voters: [1, 4] }, [1, 2]],
   ])("fail if a store and its restored copy %s both have a quorum", async (_, copy, given) => {
