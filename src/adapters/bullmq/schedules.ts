@@ -46,10 +46,12 @@ function isOldStyle({ id, fields, job }: RedisSchedule): boolean {
   return isHash(id) || repeatOf(job)["key"] !== undefined;
 }
 
-function timingOf({ pattern, every, tz, utc }: Options): ScheduleTiming {
+/** In BullMQ 5, `utc` overrides `tz`. BullMQ 6 stores `utc`, but ignores it. */
+function timingOf({ pattern, every, tz, utc }: Options, majorVersion: number): ScheduleTiming {
   if (!pattern) return { everyMs: toNumber("every", every) };
-  const ownZone = utc ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone;
-  return { cron: `${pattern}`, timeZone: tz ? `${tz}` : ownZone };
+  const zone = utc && majorVersion === 5 ? "UTC" : tz;
+  const ownZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  return { cron: `${pattern}`, timeZone: zone ? `${zone}` : ownZone };
 }
 
 function removalOf(id: string, { redis }: Context, isOld: boolean): string {
@@ -88,7 +90,7 @@ export function convertSchedule(
   if (hasJob && job.fields["data"] !== (fields["data"] ?? "{}"))
     throw new Stays("the data of its next job differs from its template");
 
-  const timing = timingOf(all);
+  const timing = timingOf(all, redis.majorVersion);
   const options = parseOptions((hasJob ? job.fields : fields)["opts"]);
   if (options["de"]) throw new Stays("it uses deduplication");
   const { rules, notes, backoff } = translateOptions(options, { ...target, isSchedule: true });
@@ -179,7 +181,8 @@ function replacementOf({ id, fields, job, repeat }: Repeatable, { target, into }
   const name = job["name"] || undefined;
   const options = withoutUndefined<RepeatOptions>({
     name,
-    ...timingOf({ ...repeat, ...fields }),
+    // Only BullMQ 5 creates repeatable jobs.
+    ...timingOf({ ...repeat, ...fields }, 5),
     ...rules,
     priority: rules.priority || undefined,
   });

@@ -3,7 +3,7 @@
  *
  * `BULLMQ_TEST_JOBS=50000` runs the test of a busy system at full size.
  */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, onTestFinished, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
@@ -526,6 +526,23 @@ describe.skipIf(isSkipped).each(versions)(
         changed: false,
         nextAt: nextOf.yearly,
       });
+    });
+
+    test("a scheduler with `utc` keeps the time zone in which BullMQ runs it", async () => {
+      const { timeZone: original } = Intl.DateTimeFormat().resolvedOptions();
+      onTestFinished(() => {
+        process.env["TZ"] = original;
+      });
+      process.env["TZ"] = "America/New_York";
+      const { bull, queue, move } = newQueues();
+      await bull.upsertJobScheduler("alone", { pattern: yearly, utc: true });
+      await bull.upsertJobScheduler("both", { pattern: yearly, utc: true, tz: "Asia/Tokyo" });
+
+      // A schedule stays in Redis if its next run in our zone differs from BullMQ's.
+      expect((await move()).left).toEqual([]);
+      expect((await queue.schedules()).map(({ timeZone }) => timeZone)).toEqual(
+        version === 5 ? ["UTC", "UTC"] : ["America/New_York", "Asia/Tokyo"],
+      );
     });
 
     test("a schedule neither skips nor gains a run, even if BullMQ has just started one", async () => {
