@@ -19,7 +19,7 @@ import type { NodeStatus } from "./node-status.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
 import { formatConflict } from "./store-conflict.ts";
 import { isDisputed, judgeStores, type Verdict } from "./store-verdict.ts";
-import { findSplit } from "./stores.ts";
+import { findSplit, findStores } from "./stores.ts";
 
 export type Diagnosis = {
   /**
@@ -295,6 +295,8 @@ export function loneNodeLines(nodes: readonly NodeStatusReport[]): readonly stri
   const silent = nodes.filter((node) => node.status === null && node.id !== status?.id);
   if (status === undefined || others.length > 0 || silent.length === 0) return [];
   if (status.members.voters.length !== 1 || status.hasGrown === true) return [];
+  // A recovered node has replaced the other members, which must stay stopped.
+  if (findStores([{ status }])[0]?.origin === "recovered") return [];
   const addresses = silent.map(({ address }) => formatAddress(address)).join(", ");
   return [
     `Node ${status.id} has never had another member, and no member responds at ${addresses}. If it should have members there, it has started with an empty folder: stop it, and start them.`,

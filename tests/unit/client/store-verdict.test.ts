@@ -334,6 +334,14 @@ describe("status and doctor", () => {
       expect(loneNodeLines((await examine([store], { given })).nodes)).toEqual([]);
   });
 
+  test("do not advise stopping a recovered node once its old members are stopped", async () => {
+    const linesOf = async (store) =>
+      loneNodeLines((await examine([store], { given: [1, 2, 3] })).nodes);
+    expect(await linesOf(recovered)).toEqual([]);
+    // A node that has lost its disk may have restored the backup by itself.
+    expect(await linesOf(restored)).toEqual([expect.stringContaining("stop it")]);
+  });
+
   test("say nothing about an unrelated cluster if a cluster ID is given", async () => {
     const { state, json } = await examine([{ ...older, voters: [2] }, newer], { clusterId: 1 });
     expect([state, json.otherStore]).toEqual(["well", null]);
