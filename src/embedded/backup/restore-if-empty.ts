@@ -180,9 +180,14 @@ class Examiner {
     }
   }
 
+  /** A node that has just joined lists no members until it has received the leader's snapshot. */
+  #isInLargerCluster(status: NodeStatus | null): boolean {
+    return this.#context.hasPeers || hasSeveralMembers(status);
+  }
+
   /** Tells the operator about stray stores, which would mislead or block a later restore. */
   async reportLoneSuccessors(status: NodeStatus | null): Promise<void> {
-    if (this.#listing === null || !hasSeveralMembers(status)) return;
+    if (this.#listing === null || !this.#isInLargerCluster(status)) return;
     const { target, log } = this.#context;
     const lone = await findLoneSuccessors(target, this.#listing.store, this.#listing.saved);
     if (lone.length > 0) log({ level: "error", message: loneSuccessorsMessage(target, lone) });
@@ -211,7 +216,7 @@ class Examiner {
     const listed = await this.#listSaved(identity, isUsed);
     if (listed.length === 0) return this.#withoutBackup(identity, isUsed);
     // The reads above have confirmed a quorum, and a single node cannot supersede such a cluster.
-    const lone = hasSeveralMembers(status)
+    const lone = this.#isInLargerCluster(status)
       ? await findLoneSuccessors(target, identity.id, listed)
       : [];
     const saved = listed.filter((catalog) => !lone.includes(catalog));

@@ -29,7 +29,7 @@ const restored = { revision: 7, timeMs: 0, counts: { added: 2, unchanged: 1 } };
  * the next item of `looks`, and the last item repeats.
  *
  * An item can set the store's `keys` and `revision`, a description of the backup data that the
- * store is missing (`lack`), the `identities` that successive reads return, or an `error`. If it
+ * store is missing (`lack`, or `lackOf` to derive it from the backed-up stores), the `identities` that successive reads return, or an `error`. If it
  * sets `isSilent`, the node does not report its status.
  */
 async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}) {
@@ -53,6 +53,7 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
   const target = {
     location: "/backup",
     with: (view) => ({ ...target, ...view }),
+    loneMarks: async () => options.loneMarks ?? [],
     stores() {
       seen.lists += 1;
       return list(this);
@@ -69,7 +70,7 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
     items: (look.keys ?? []).slice(0, limit).map((key) => ({ key })),
   }));
   using _lack = spyOn(checks, "explainMissingData").mockImplementation(
-    async () => look.lack ?? null,
+    async (_candidate, catalogs) => look.lackOf?.(catalogs) ?? look.lack ?? null,
   );
   using _last = spyOn(stores, "lastSuccessor").mockImplementation((all) => all.at(-1));
   using _restore = spyOn(restoring, "restoreBackup").mockImplementation(async (given) => {
@@ -335,6 +336,21 @@ test("a member is not rejected because of a check in which it did not report its
   const status = { identity, revision: 4, members: { voters: [1], outgoing: [], learners: [] } };
   const { error, looks: count } = await run(looks, { hasPeers: true, status });
   expect([error, count]).toEqual([undefined, 2]);
+});
+
+test("a joining node that does not know the members yet opens beside a stray store, and reports it", async () => {
+  const stray = { ...saved(9), owner: { id: 9, parent: 5 }, spans: () => [] };
+  const lackOf = (catalogs) => (catalogs.includes(stray) ? "the backup has continued" : null);
+  const looks = [{ revision: 4, keys: ["a"], lackOf }];
+  const options = {
+    list: async () => [saved(5), stray],
+    loneMarks: [{ store: 9 }],
+    status: { identity: noIdentity, revision: 0, members: { voters: [], learners: [] } },
+  };
+  const { error, log } = await run(looks, { ...options, hasPeers: true });
+  expect(error).toBeUndefined();
+  expect(log).toEqual([expect.stringMatching(/^error: backup: a single node has restored/)]);
+  expect((await run(looks, options)).error.details.code).toBe("backup-of-other-store");
 });
 
 test("a node without peers needs no status to be rejected", async () => {
