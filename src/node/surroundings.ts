@@ -1,7 +1,9 @@
 /** Logs what a node assumes about its container, and warns about settings that do not suit it. */
 import { formatAddress, isLoopback } from "../base/address.ts";
 import { formatBytes } from "../base/byte-size.ts";
-import type { NodeConfig } from "./config.ts";
+import { formatClusterId } from "../base/ids.ts";
+import { isSealed } from "../platform/locks/journal-lock.ts";
+import { derivedClusterId, type NodeConfig } from "./config.ts";
 import type { Logger } from "./logger.ts";
 
 const memorySetting = ({ isEmbedded }: NodeConfig): string =>
@@ -23,10 +25,15 @@ export const outgrownWarning = (config: NodeConfig, usedBytes: number): string =
   `n${config.id} has a store of ${formatBytes(usedBytes)}, which is too large for its ${formatBytes(config.memoryBytesMax)} of memory. It keeps accepting writes, but can be killed if it runs out of memory; raise the container's limit, or delete keys`;
 
 /** Warns if a node that runs in a container cannot be reached from outside it. */
-export function warnIfOnlyOnLoopback({ id, listen }: NodeConfig, log: Logger): void {
+export function warnIfOnlyOnLoopback(config: NodeConfig, log: Logger): void {
+  const { id, listen, peers, clusterId, dataFolder } = config;
   if (!isLoopback(listen.host)) return;
   const wanted = formatAddress({ host: "::", port: listen.port });
+  // The default cluster ID changes with the address, so the node would refuse its own folder. The
+  // folder of an embedded node keeps its ID.
+  const isDerived = clusterId === derivedClusterId(peers) && !isSealed(dataFolder, id);
+  const keepId = isDerived ? ` --cluster-id ${formatClusterId(clusterId)}` : "";
   log.warn(
-    `n${id} runs in a container and listens only on loopback (${formatAddress(listen)}), so a published port or another container cannot reach it; to change that, give it a secret and --listen '${wanted}'`,
+    `n${id} runs in a container and listens only on loopback (${formatAddress(listen)}), so a published port or another container cannot reach it; to change that, give it a secret and --listen '${wanted}'${keepId}`,
   );
 }

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
+import { derivedClusterId, parseClusterId } from "../../../src/node/config.ts";
 import { logMemory, warnIfOnlyOnLoopback } from "../../../src/node/surroundings.ts";
 import { containerMemoryBytes, isInContainer } from "../../../src/platform/resources.ts";
 
@@ -24,6 +25,13 @@ test.each([
   expect(linesOf((log) => logMemory(config, limit, log))).toMatch(line);
 });
 
+function configOn(host, more = {}) {
+  const listen = { host, port: 7 };
+  const peers = new Map([[1, listen]]);
+  const clusterId = derivedClusterId(peers);
+  return { id: 1, listen, peers, clusterId, dataFolder: temporaryFolder(), ...more };
+}
+
 test.each([
   ["127.0.0.1", true],
   ["::1", true],
@@ -31,8 +39,15 @@ test.each([
   ["::", false],
   ["10.0.0.1", false],
 ])("a node in a container that listens on %s warns: %p", (host, warns) => {
-  const lines = linesOf((log) => warnIfOnlyOnLoopback({ id: 1, listen: { host, port: 7 } }, log));
+  const lines = linesOf((log) => warnIfOnlyOnLoopback(configOn(host, { clusterId: 0xabc }), log));
   expect(lines).toMatch(warns ? /^warn .*only on loopback.*--listen '\[::\]:7'$/ : /^$/);
+});
+
+test("the advice about loopback keeps a cluster ID that was derived from the address", () => {
+  const config = configOn("127.0.0.1");
+  const [, id = ""] =
+    /--cluster-id (\w+)$/.exec(linesOf((log) => warnIfOnlyOnLoopback(config, log))) ?? [];
+  expect(parseClusterId(id)).toBe(config.clusterId);
 });
 
 test("a container is recognized by its engine's file or variable", () => {
