@@ -23,13 +23,16 @@ import { clientTiming } from "./timing.ts";
 import { type ClientTransport, type ServerMessage, storeTagIn } from "./transport.ts";
 import type { Watches } from "./watches/watches.ts";
 
+/** `isSuccessor` is true if the cluster's store was restored or recovered from the client's store. */
+export type MayFollow = (cluster: number, isSuccessor: boolean) => boolean;
+
 type StoreChangesOptions = {
   readonly stores: StoreTracker;
   readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing" | "onStoreReplaced">;
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly watches: Watches;
-  readonly mayFollow: ((cluster: number) => boolean) | undefined;
+  readonly mayFollow: MayFollow | undefined;
   readonly requests: PendingRequests;
   readonly core: CoreActions;
 };
@@ -117,7 +120,7 @@ export class StoreChanges {
     const kinds = nodes.reports(now).map(({ reachability }) => reachability.kind);
     const gone = kinds.filter((kind) => kind === "other-cluster" || kind === "refused");
     const hasTakenOver = isSuccessor || 2 * gone.length > kinds.length;
-    if (!hasTakenOver || mayFollow?.(cluster) !== true) return;
+    if (!hasTakenOver || mayFollow?.(cluster, isSuccessor) !== true) return;
     this.#otherClusterSince = null;
     transport.changeCluster(cluster);
     this.#replace(storeOfOtherCluster(storeTagIn(original)));

@@ -311,6 +311,36 @@ test("a running backup continues with a recovered cluster at the same address", 
   );
 });
 
+test("a running backup resumes after an unrelated cluster has used its node's address", async () => {
+  const own = await startEmptyCluster();
+  onTestFinished(() => own.destroy());
+  const { basePort } = own;
+  await run(own, "client put before 1");
+  const flags = `--nodes 127.0.0.1:${basePort} --secret-file ${own.secretFile} --metrics 127.0.0.1:${ports.metrics}`;
+  start([executable, ...`cluster backup resumed --follow ${flags}`.split(" ")]);
+  await caughtUp();
+  await own.interrupt();
+  const data = temporaryFolder();
+  copyFileSync(own.secretFile, join(data, "secret"));
+  const other = await RealCluster.up({ size: 3, basePort, folder: data, flags: ["--http=off"] });
+  onTestFinished(() => other.destroy());
+  // Two rounds of timeouts outlast the time after which a client can switch clusters.
+  const failuresMin = (await metric("failures_total")) + 5;
+  const hasWaited = async () => ((await metric("failures_total")) >= failuresMin ? true : null);
+  await eventually("the backup has kept failing", hasWaited, 120_000);
+  expect(await other.runClusterCommand("kill", "1")).toMatchObject({ exit: 0 });
+  const back = await RealCluster.up({
+    size: 1,
+    basePort,
+    folder: own.folder,
+    flags: ["--http=off"],
+  });
+  onTestFinished(() => back.destroy());
+  await run(back, "client put after 2");
+  await caughtUp();
+  expect(await run(source, "cluster restore resumed --dry-run")).toMatch(/^\+ after\n\+ before\n/);
+});
+
 test("an export completes even if its revision is compacted repeatedly", async () => {
   const client = await source.client();
   const value = new Uint8Array(100_000).fill(65);

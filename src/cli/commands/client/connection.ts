@@ -42,10 +42,10 @@ export type CommandConnection = {
 
 export type ConnectionOptions = {
   /**
-   * Whether to switch to another cluster that takes over the nodes' addresses, as a recovered one
-   * does. A client never switches if the flags or the data folder name a cluster ID.
+   * Whether to switch to a cluster at the nodes' addresses that was recovered or restored from the
+   * client's store. A client never switches if the flags or the data folder name a cluster ID.
    */
-  readonly followsNewCluster?: boolean;
+  readonly followsSuccessor?: boolean;
 };
 
 export type ClientContext = {

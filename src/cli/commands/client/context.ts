@@ -165,11 +165,12 @@ export async function withConnection<T>(
  */
 async function openConnection(
   flags: TargetFlags,
-  { followsNewCluster = false }: ConnectionOptions = {},
+  { followsSuccessor = false }: ConnectionOptions = {},
 ): Promise<CommandConnection> {
   const target = await resolveTarget(flags);
   const endpoint = await endpointOf(target);
-  const mayFollow = (): boolean => followsNewCluster && target.clusterId === 0;
+  const mayFollow = (_cluster: number, isSuccessor: boolean): boolean =>
+    followsSuccessor && isSuccessor && target.clusterId === 0;
   const client = await Client.open({ ...endpoint, mayFollow });
   // For a local cluster, cluster.json already lists all members, so a short-lived command does not
   // need to request the member list from the nodes.

@@ -115,8 +115,7 @@ export const backupCommand = command({
           isConnected = true;
           return runBackup(scope, { ...args, target }, printEvent);
         };
-        // Following is safe, because the backup itself refuses a store that is not a successor.
-        await withConnection(call, work, { followsNewCluster: args.follow === true });
+        await withConnection(call, work, { followsSuccessor: args.follow === true });
       } catch (error) {
         // With `--follow`, the command keeps trying to connect to an unreachable cluster, because
         // the failure may be temporary. For example, a containerized node's host name resolves only
