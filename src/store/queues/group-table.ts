@@ -98,7 +98,7 @@ export class GroupTable {
     if (found !== undefined) return found;
     const entry = this.#findPacked(scope, name);
     if (entry === undefined) return undefined;
-    const group = unpack(entry);
+    const group = { ...unpack(entry) };
     this.#packed.remove(entry);
     if (group.isStale) this.#packedStale.remove(scope + name);
     return this.#keep(scope, group);
@@ -220,7 +220,12 @@ function packFields(group: Group): string {
   return String.fromCharCode(flags) + id + counts + onlyRank + lastStart + next;
 }
 
-function unpack(entry: string): MutableGroup {
+/**
+ * Returns a temporary object, of which the table keeps only a copy. If most objects from one place
+ * in the code survive, V8 allocates all further ones in the old generation. A scan of all groups
+ * would then leave about 200 bytes of garbage for each, until the next full collection.
+ */
+function unpack(entry: string): Group {
   let at = entry.indexOf(nameEnd, scopeLength);
   const name = entry.slice(scopeLength, at);
   at += nameEnd.length;
@@ -233,21 +238,21 @@ function unpack(entry: string): MutableGroup {
     return byte < 128 ? byte : byte - 128 + 128 * readCount();
   };
   const flags = entry.charCodeAt(at++);
-  const group = createGroup(
-    name.includes("\0") ? name.replaceAll(escapedZero, "\0") : name,
-    readText(scopeLength),
-  );
-  group.state = groupStates[flags & 3]!;
-  group.isPaused = (flags & flag.isPaused) !== 0;
-  group.isStale = (flags & flag.isStale) !== 0;
-  group.isNextStale = (flags & flag.isNextStale) !== 0;
-  group.ready = readCount();
-  group.later = readCount();
-  group.running = readCount();
-  group.failed = readCount();
-  group.bytes = readCount();
-  if ((flags & flag.hasRank) !== 0) group.onlyRank = readText(ranks.length);
-  if ((flags & flag.hasStart) !== 0) group.lastStart = readText(stamps.length);
-  group.next = entry.slice(at);
-  return group;
+  // The order of the fields matters, because each call reads on from the previous one.
+  return {
+    name: name.includes("\0") ? name.replaceAll(escapedZero, "\0") : name,
+    id: readText(scopeLength),
+    ready: readCount(),
+    later: readCount(),
+    running: readCount(),
+    failed: readCount(),
+    isPaused: (flags & flag.isPaused) !== 0,
+    bytes: readCount(),
+    onlyRank: (flags & flag.hasRank) === 0 ? "" : readText(ranks.length),
+    lastStart: (flags & flag.hasStart) === 0 ? "" : readText(stamps.length),
+    state: groupStates[flags & 3]!,
+    next: entry.slice(at),
+    isStale: (flags & flag.isStale) !== 0,
+    isNextStale: (flags & flag.isNextStale) !== 0,
+  };
 }
