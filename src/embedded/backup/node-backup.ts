@@ -271,7 +271,7 @@ export class NodeBackup {
         if (hasBecomeLate)
           this.#log(
             "warn",
-            "it is more than a minute behind; the backup is made by the instance whose node is the leader",
+            "it is more than a minute behind; the backup is made by the instance whose node is the leader. If the leader is a standalone node, also run `rusty-boat cluster backup TARGET --follow`, with the same target and backup key",
           );
       }
       await sleep(timing.pollMs, null, { signal }).catch(() => null);

@@ -144,7 +144,7 @@ test("a follower warns once if the backup is more than a minute behind", async (
   expect(lines).toEqual([]);
   await time.advance(2000);
   expect(lines).toEqual([
-    "warn backup: it is more than a minute behind; the backup is made by the instance whose node is the leader",
+    "warn backup: it is more than a minute behind; the backup is made by the instance whose node is the leader. If the leader is a standalone node, also run `rusty-boat cluster backup TARGET --follow`, with the same target and backup key",
   ]);
 });
 
