@@ -50,6 +50,7 @@ const warningCodes = [
   "job-data-dropped",
   "disk-full",
   "writes-slowed",
+  "snapshot-restarted",
   "clock-jumped",
   "node-removed",
   "commits-lost",

@@ -600,6 +600,10 @@ export class SnapshotManager {
         compactIndex = index;
         lagging = id;
       } else if (target !== undefined) {
+        if (this.#isResponsive(id)) {
+          const text = `n${this.#me} restarts the snapshot transfer to n${id}, because the writes since that snapshot have filled the memory that holds them; if this repeats, pause writes and queue workers until n${id} has caught up, or give n${this.#me} more memory`;
+          reportEvent(this.#options.state, "snapshot-restarted", text);
+        }
         senders.stop(id);
         this.#waitingFollowers.add(id);
         this.#isCleanupDue = true;

@@ -195,6 +195,21 @@ test("writes are throttled while a follower receives a snapshot, so that one sna
   expect(replicaOf(leader).counters.get("snapshot-sends")).toBe(1);
 });
 
+test("if writes outrun a snapshot transfer, the leader advises a pause, which lets the follower catch up", () => {
+  const trio = new Trio({ chunkBytes: 100 });
+  const { leader, follower } = trio;
+  follower.kill();
+  trio.cluster.clock.advance(2000);
+  for (let at = 0; at < 10; at++) trio.run(trio.overwrite());
+  follower.start();
+  trio.flood(() => replicaOf(leader).counters.get("snapshot-sends") === 3);
+  expect(replicaOf(follower).snapshots.current).toBeNull();
+  expect(leader.events.map(({ text }) => text)).toContainEqual(
+    expect.stringContaining(`pause writes and queue workers until n${follower.id} has caught up`),
+  );
+  trio.until(() => replicaOf(follower).applied === replicaOf(leader).applied);
+});
+
 test("writes are not throttled if the backlog fits in space that the store has freed or is not using", () => {
   const trio = new Trio({ sliceBytes: 1000, stateBytesMax: 1.02 * keyCount * value.length });
   trio.startSlowSnapshot(trio.leader);
