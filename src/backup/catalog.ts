@@ -24,7 +24,7 @@ export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): Backup
     return id === null ? [] : { ...file, ...id };
   });
 
-/** A contiguous range of restorable revisions, with the timestamps of its first and last file. */
+/** A contiguous range of restorable revisions, with times by which the store had reached its ends. */
 export type Span = {
   readonly from: Revision;
   readonly to: Revision;
@@ -106,7 +106,9 @@ export class Catalog {
       let last = full;
       for (let next: BackupFile | undefined = full; next; next = this.changesAt(last.to + 1))
         last = next;
-      spans.push({ from: full.to, to: last.to, fromMs: full.timeMs, toMs: last.timeMs });
+      // A full copy is stamped when all its keys have been read, which can be after later changes.
+      const fromMs = Math.min(full.timeMs, last.timeMs);
+      spans.push({ from: full.to, to: last.to, fromMs, toMs: last.timeMs });
     }
     return spans;
   }

@@ -80,6 +80,24 @@ const refusal = (work: Promise<unknown>) =>
     (error) => error.details ?? error,
   );
 
+test("a full copy that finishes after later changes neither reverses its span nor shifts a restore by time", async () => {
+  const { changes, load, expected, target, files, page } = compose();
+  const name = backupFileName({ kind: "full", from: 3, to: 3, timeMs: timeOf(30) });
+  const items = [keyVersion("k0", 3, "3"), keyVersion("k2", 2, "2")];
+  const pages = [{ ...page(3, 3, items), notAfterMs: timeOf(30) }];
+  files.set(name, concat([...encodeBackupFile({ name, cluster: 7, previous: 0 }, pages)]));
+  changes(2, range(2, 6));
+  for (const revision of range(3, 6))
+    expect(await load(atTime(timeOf(revision)))).toMatchObject({
+      revision,
+      keys: expected(revision),
+      warning: null,
+    });
+  expect(await refusal(load(atTime(timeOf(2))))).toMatchObject({ code: "not-in-backup" });
+  const { spans } = await verifyBackup(target, {});
+  expect(spans).toEqual([{ from: 3, to: 6, fromMs: timeOf(6), toMs: timeOf(6) }]);
+});
+
 test.each(range(1, 6))(
   "every revision matches the model, no matter how files and pages are split or overlap (seed %d)",
   async (seed) => {
