@@ -107,7 +107,8 @@ type StoreOptions = {
   readonly unixMs?: () => number;
   /**
    * Reports the number of bytes processed, so that the node can schedule garbage collection. Called
-   * for each command other than a plain put, and for each snapshot block that is written or loaded.
+   * for each command other than a plain put, for each snapshot block that is written or loaded, and
+   * for each job group that is unpacked.
    */
   readonly onWork?: (bytes: number) => void;
 };
@@ -181,6 +182,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     options: Pick<StoreOptions, "levels" | "limitsAt" | "chooseId" | "onWork"> = {},
   ) {
     this.#onWork = options.onWork;
+    store.queues.reportWorkTo(options.onWork);
     this.store = store;
     this.access = new StoreAccess(store);
     this.expiry = new StoreExpiry(store);

@@ -78,6 +78,11 @@ const unpackedMax = 1250;
 type Unpacked = { readonly byName: Map<string, MutableGroup>; readonly stale: Set<MutableGroup> };
 
 export class GroupTable {
+  /**
+   * Called with the size of each entry that is unpacked. One small request can unpack all groups,
+   * and the node must collect their garbage meanwhile.
+   */
+  onWork: ((bytes: number) => void) | undefined;
   readonly #unpacked = new Map<string, Unpacked>();
   #unpackedGroups = 0;
   readonly #packed = new OrderedKeys();
@@ -89,7 +94,7 @@ export class GroupTable {
     const group = this.#unpacked.get(scope)?.byName.get(name);
     if (group !== undefined) return group;
     const entry = this.#findPacked(scope, name);
-    return entry === undefined ? undefined : unpack(entry);
+    return entry === undefined ? undefined : this.#unpack(entry);
   }
 
   /** Returns a group for changing. It may be changed until the next `edit`, `add` or `inOrder`. */
@@ -98,7 +103,7 @@ export class GroupTable {
     if (found !== undefined) return found;
     const entry = this.#findPacked(scope, name);
     if (entry === undefined) return undefined;
-    const group = { ...unpack(entry) };
+    const group = { ...this.#unpack(entry) };
     this.#packed.remove(entry);
     if (group.isStale) this.#packedStale.remove(scope + name);
     return this.#keep(scope, group);
@@ -142,8 +147,13 @@ export class GroupTable {
     this.#pack(scope);
     for (const entry of this.#packed.keysFrom(scope)) {
       if (!entry.startsWith(scope)) return;
-      yield unpack(entry);
+      yield this.#unpack(entry);
     }
+  }
+
+  #unpack(entry: string): Group {
+    this.onWork?.(entry.length);
+    return unpack(entry);
   }
 
   #findPacked(scope: string, name: string): string | undefined {

@@ -108,6 +108,11 @@ export class QueueTable {
     this.droppable = new DroppableJobs(table.sizes);
   }
 
+  /** Sets the listener for work that produces garbage (`StoreOptions.onWork`). */
+  reportWorkTo(onWork: ((bytes: number) => void) | undefined): void {
+    this.#sets.groups.onWork = onWork;
+  }
+
   /** Frees the metadata that only lower feature levels need. */
   setLevel(level: number): void {
     if (queueRulesAt(level).dropsData === "on-demand") this.droppable.byKey = null;
