@@ -1,8 +1,10 @@
 /** Tests that packing the groups of a job index, and their ranks and stamps, changes no result. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
+import { StoreMachine } from "../../../src/store/machine.ts";
 import { GroupTable } from "../../../src/store/queues/group-table.ts";
 import { ranks, stamps } from "../../../src/store/queues/packed-hex.ts";
+import { measureGroups } from "../../../src/store/queues/queries.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, Queue, times } from "./queue-store.ts";
 
@@ -96,4 +98,19 @@ test("a group lists its lanes while it goes from one rank to several and back", 
       expect(listed.map(({ key }) => key).sort()).toEqual([...present].map(([key]) => key).sort());
     }
   }
+});
+
+test.each([
+  ["the first take", (queue) => queue.take(1)],
+  [
+    "the search for the largest group",
+    ({ store }) => measureGroups(store, "q", { topic: "largest-groups", group: "", limit: 1 }, 0),
+  ],
+])("%s lets the node collect garbage while it unpacks the groups", (_, work) => {
+  const queue = new Queue();
+  queue.add(times(5000, (id) => ({ id, group: `g${id}` })));
+  let reports = 0;
+  queue.machine = new StoreMachine(queue.store, { onWork: () => (reports += 1) });
+  work(queue);
+  expect(reports).toBeGreaterThan(3500);
 });
