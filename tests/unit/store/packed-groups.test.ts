@@ -5,6 +5,7 @@ import { StoreMachine } from "../../../src/store/machine.ts";
 import { GroupTable } from "../../../src/store/queues/group-table.ts";
 import { ranks, stamps } from "../../../src/store/queues/packed-hex.ts";
 import { measureGroups } from "../../../src/store/queues/queries.ts";
+import { serializeTurns } from "../../../src/store/queues/turn-blocks.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, Queue, times } from "./queue-store.ts";
 
@@ -101,7 +102,7 @@ test("a group lists its lanes while it goes from one rank to several and back", 
 });
 
 test.each([
-  ["the first take", (queue) => queue.take(1)],
+  ["a snapshot", ({ store }) => serializeTurns(store)],
   [
     "the search for the largest group",
     ({ store }) => measureGroups(store, "q", { topic: "largest-groups", group: "", limit: 1 }, 0),
@@ -110,7 +111,7 @@ test.each([
   const queue = new Queue();
   queue.add(times(5000, (id) => ({ id, group: `g${id}` })));
   let reports = 0;
-  queue.machine = new StoreMachine(queue.store, { onWork: () => (reports += 1) });
+  new StoreMachine(queue.store, { onWork: () => (reports += 1) });
   work(queue);
   expect(reports).toBeGreaterThan(3500);
 });
