@@ -100,8 +100,8 @@ export type ClusterStatus = {
 
 /**
  * Judges the stores that the nodes hold. If a store at one of the `given` addresses has superseded
- * another, the result omits the nodes of that predecessor, which then only gets a note. The
- * predecessor of a restored store is kept while it has a quorum, because clients may still use it.
+ * another, the result omits the nodes of that predecessor, which then only gets a note. A
+ * predecessor that has a leader is kept, because clients may still use it.
  */
 export function judgeReports(
   reports: readonly NodeStatusReport[],
@@ -121,8 +121,8 @@ export function judgeReports(
     return { nodes: reports };
   const isGiven = (node: NodeTarget): boolean =>
     given.some(({ address }) => address === node.address);
-  const isLeftover = conflict.real === conflict.later || conflict.earlier.leader === null;
-  const isReplaced = conflict.kind === "superseded" && isLeftover && later.some(isGiven);
+  const isReplaced =
+    conflict.kind === "superseded" && conflict.earlier.leader === null && later.some(isGiven);
   return { conflict, nodes: reports.filter((node) => !isReplaced || !earlier.includes(node)) };
 }
 

@@ -302,8 +302,9 @@ describe("status and doctor", () => {
       { clusterId: 2 },
       1,
     ],
-    ["a predecessor with a quorum", [listing, recovered], {}, 1],
-    ["a predecessor without one", [leftover, restored], {}, 1],
+    ["a recovered store that was selected by ID", [listing, recovered], { clusterId: 2 }, 1],
+    ["the predecessor of a recovered store, without a quorum", [leftover, recovered], {}, 1],
+    ["the predecessor of a restored store, without a quorum", [leftover, restored], {}, 1],
     ["a stray store at a former address", [replaced, newer], { clusterId: 1 }, 2],
     [
       "a store that had a member with another ID here",
@@ -318,10 +319,14 @@ describe("status and doctor", () => {
     expect(text).not.toContain("in conflict");
   });
 
-  test("do not describe a successor in place of the cluster that was asked for", async () => {
-    const { error } = await examine([listing, recovered], { given: [2] });
-    expect(error.suggestions).toEqual([expect.stringMatching(/^stop nodes 2 and 3/)]);
-  });
+  test.each([[[2]], [[1, 2]]])(
+    "fail if the old members of a recovered store have a quorum, given the nodes %j",
+    async (given) => {
+      const { state, error } = await examine([listing, recovered], { given });
+      expect([state, error?.code]).toEqual(["broken", "cluster-split"]);
+      expect(error.suggestions).toEqual([expect.stringMatching(/^stop nodes 2 and 3/)]);
+    },
+  );
 
   test("point out a node that is alone among addresses that do not respond", async () => {
     const { nodes } = await examine([newer], { given: [1, 2, 3] });
