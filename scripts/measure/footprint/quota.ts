@@ -44,6 +44,8 @@ type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "da
 type Site = {
   readonly name: string;
   readonly limitBytes: number;
+  /** More than the leader keeps of its log for a paused follower, which is half of its backlog. */
+  readonly longLogBytes: number;
   /** The memory that the manual allows for the node's backup. Undefined if there is no backup. */
   readonly backupBytes?: number;
   /** Returns a node's command line, and the baseline memory of the same process without a node. */
@@ -59,6 +61,7 @@ type Program = {
 const standalone = (memoryMib: number): Site => ({
   name: `--memory-max ${memoryMib}MiB`,
   limitBytes: memoryMib * mib,
+  longLogBytes: (memoryMib * mib) / 16,
   prepare: async () => ({
     words: ({ id, peers, listen, data }) => [
       ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data, "--insecure"],
@@ -86,6 +89,7 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
   const site = ({ name, path }: Runtime, hasBackup: boolean): Site => ({
     name: `memoryBytes of ${memoryMib} MiB on ${name}${hasBackup ? " with a backup" : ""}`,
     limitBytes: memoryBytes,
+    longLogBytes: memoryBytes / 24,
     ...(hasBackup && { backupBytes: folderBackupBytes }),
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
@@ -314,7 +318,7 @@ class Run {
    */
   #lengthenLog(boat: Boat): Promise<void> {
     const value = randomBytes(mib);
-    let leftBytes = this.#program.limitBytes / 24;
+    let leftBytes = this.#program.longLogBytes;
     return this.#withWriters(async () => {
       while (leftBytes > 0) {
         leftBytes -= value.length;
