@@ -1,10 +1,15 @@
-/** Checks the sample data of level 6, which is recorded as a fixture once that level is released. */
+/** Checks the sample data of levels 6 and 7, which is recorded as a fixture at each release. */
 import { expect, test } from "bun:test";
 import {
   expectLevel6DataToContinue,
   finishJobsBeyondQuota,
   writeLevel6Data,
 } from "../../../harness/level-6-data.ts";
+import {
+  expectLevel7DataToContinue,
+  moveJobsBeyondQuota,
+  writeLevel7Data,
+} from "../../../harness/level-7-data.ts";
 import { useBench } from "../recipe-support.ts";
 
 const t = useBench();
@@ -19,7 +24,9 @@ async function run(work: Promise<void>) {
 
 test("the sample application can continue with its data", async () => {
   await run(writeLevel6Data(t.boat, "first"));
+  await run(writeLevel7Data(t.boat, "first"));
   await run(expectLevel6DataToContinue(t.boat, "first"));
+  await run(expectLevel7DataToContinue(t.boat, "first"));
 });
 
 test("the sample data has every form of a finished job that a used-up quota leaves", async () => {
@@ -36,4 +43,20 @@ test("the sample data has every form of a finished job that a used-up quota leav
     /^~\{"group":"late"/,
   ];
   expect(forms.filter((form) => !values.some((value) => form.test(value)))).toEqual([]);
+});
+
+test("the sample data has jobs that moved without their history, because the quota was used up", async () => {
+  const [queueName, quotaBytes] = ["tight", 65_536];
+  const secret = await t.boat.createKey("tight", { write: ["queue/tight/"], quotaBytes });
+  const named = await t.cluster.connect({ secret });
+  await run(finishJobsBeyondQuota({ boat: t.boat, named }, { queueName, quotaBytes }));
+  await run(moveJobsBeyondQuota({ boat: t.boat, named }, { queueName, quotaBytes }));
+  const jobs = ["snoozed", "retried", "failed"].map((id) =>
+    t.boat.queue(queueName).get(`named-${id}`),
+  );
+  expect(await Promise.all(jobs)).toMatchObject([
+    { state: "delayed", attempts: 0 },
+    { state: "delayed", attempts: 1, errors: [] },
+    { state: "failed", attempts: 1, errors: [] },
+  ]);
 });
