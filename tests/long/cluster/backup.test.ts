@@ -268,7 +268,7 @@ test("a prefix can be restored into a running cluster, and fencing tokens keep i
   await run(restored, "client get token");
 });
 
-test("an empty import raises the fencing tokens above those of a restored copy, and keeps the keys", async () => {
+test("an empty import raises the fencing tokens above a restored copy's tokens, and keeps the keys", async () => {
   const cluster = await startEmptyCluster();
   const copy = await startEmptyCluster();
   onTestFinished(async () => void (await Promise.all([cluster.destroy(), copy.destroy()])));
@@ -284,7 +284,7 @@ test("an empty import raises the fencing tokens above those of a restored copy, 
   await run(cluster, "cluster backup stray");
 });
 
-test("a running backup continues with a recovered cluster at the same address", async () => {
+test("a running backup continues with a recovered cluster at the same address, and with the original after that", async () => {
   const lost = await startEmptyCluster();
   onTestFinished(() => lost.destroy());
   const { basePort } = lost;
@@ -308,6 +308,22 @@ test("a running backup continues with a recovered cluster at the same address", 
   await caughtUp();
   expect(await run(source, "cluster restore continued --dry-run")).toMatch(
     /^\+ after\n\+ before\n/,
+  );
+
+  // The recovery was only a drill.
+  await recovered.interrupt();
+  const back = await RealCluster.up({
+    size: 1,
+    basePort,
+    folder: lost.folder,
+    flags: ["--http=off"],
+  });
+  onTestFinished(() => back.destroy());
+  await run(back, "client put back 3");
+  await caughtUp();
+  const [, store] = /-from-(\w+)\.full/.exec(readdirSync(join(folder, "continued")).join())!;
+  expect(await run(source, `cluster restore continued --store ${store} --dry-run`)).toMatch(
+    /^\+ back\n\+ before\n/,
   );
 });
 

@@ -43,7 +43,8 @@ export type CommandConnection = {
 export type ConnectionOptions = {
   /**
    * Whether to switch to a cluster at the nodes' addresses that was recovered or restored from the
-   * client's store. A client never switches if the flags or the data folder name a cluster ID.
+   * client's store, and back if the original cluster returns. A client never switches if the flags
+   * or the data folder name a cluster ID.
    */
   readonly followsSuccessor?: boolean;
 };

@@ -169,8 +169,8 @@ async function openConnection(
 ): Promise<CommandConnection> {
   const target = await resolveTarget(flags);
   const endpoint = await endpointOf(target);
-  const mayFollow = (_cluster: number, isSuccessor: boolean): boolean =>
-    followsSuccessor && isSuccessor && target.clusterId === 0;
+  const mayFollow = (_cluster: number, isRelated: boolean): boolean =>
+    followsSuccessor && isRelated && target.clusterId === 0;
   const client = await Client.open({ ...endpoint, mayFollow });
   // For a local cluster, cluster.json already lists all members, so a short-lived command does not
   // need to request the member list from the nodes.
