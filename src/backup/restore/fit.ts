@@ -164,7 +164,7 @@ const movedJobsShare = 1 / 16;
 /**
  * Returns true if nodes with these settings can have held the keys of `saved`, although they exceed
  * the quota: because the store was using its reserve, or because it was at a level that does not
- * count the queues' index. `Fit.neededBytes` must be that of a restore of all keys.
+ * count the queues' index. `Fit.neededBytes` must cover a restore of all keys.
  */
 export function couldHaveHeld(space: ClusterSpace, saved: Size, { neededBytes }: Fit): boolean {
   const { quota, quotaBytes, earlierQuotaBytes } = space;

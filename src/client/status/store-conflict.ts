@@ -63,8 +63,8 @@ export function explainConflict(conflict: Conflict): string {
 }
 
 /**
- * The advice for a cluster whose fencing tokens are lower than those of a stray store. An import
- * makes the revision jump, even if it has no keys.
+ * The advice for a cluster if a stray store has issued higher fencing tokens. An import makes the
+ * revision jump, even if it has no keys.
  */
 export const raiseTokensAdvice =
   "if a resource has seen that store's higher fencing tokens, raise the cluster's tokens by piping `[]` into `rusty-boat client import -`";

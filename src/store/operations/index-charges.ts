@@ -30,7 +30,7 @@ type Structure =
   | ("queue" | "index" | "groups" | "group" | "lane" | "job" | "failure")
   | ("completedGroups" | "completedGroup");
 
-/** Returns the charge for a structure. `length` is that of the queue's or group's name, or the ID. */
+/** Returns the charge for a structure, given the length of its queue name, group name or ID. */
 export type IndexCharges = (structure: Structure, length: number) => number;
 
 export const sixthLevelCharges: IndexCharges = (structure, length) => {

@@ -13,7 +13,7 @@ import { eventually, executable } from "../real-cluster.ts";
 import type { Switch } from "./switch.ts";
 
 const port = 7101;
-/** The switch has the minimum MTU that IPv6 guarantees, and the bridge that of Ethernet. */
+/** The switch has the minimum MTU that IPv6 guarantees, and the bridge has Ethernet's MTU. */
 const mtus = { switch: 1280, bridge: 1500 };
 const clientHost = 100;
 
