@@ -109,6 +109,18 @@ test("a read that needs a node's feature level is sent to a node that is also kn
   }
 });
 
+test("a node's feature level does not count for another node", () => {
+  const other = { id: 2, address: { host: "10.0.0.2", port: 7101 } };
+  const known = new Nodes([...nodes, other]);
+  const transport = new ClientTransport(
+    optionsAt(() => from.host),
+    known,
+  );
+  const body = statusResponseSchema.encode({ id: membersRequestId, text });
+  transport.receive({ from, sender, kind: "status-response", body }, millis(1));
+  expect(known.all.map(({ supportedLevel }) => supportedLevel === 7)).toEqual([true, true, false]);
+});
+
 /** Starts a watch. The seed decides at which of the node's two entries it begins. */
 function startWatch(seed: number) {
   const options = { ...optionsAt(() => from.host), nodes, random: seededRandom(seed) };
@@ -133,6 +145,21 @@ test("a watch is accepted by the first response of a node that is also known by 
     return watch.isAccepted;
   });
   expect(accepted).not.toContain(false);
+});
+
+test("a watch stays with a node for as long as chunks of a large message arrive from it", () => {
+  const switchesWith = (hasChunks: boolean) => {
+    const { core } = startWatch(1);
+    const node = new Nodes(nodes).findSender(from, 1);
+    for (let now = millis(10); now < 3000; now = addMs(now, 10)) {
+      if (hasChunks) core.watches.onMessage(node, { kind: "chunk" }, now);
+      core.tick(now);
+      core.drainOutput();
+    }
+    return core.watches.counters.nodeSwitches;
+  };
+  expect(switchesWith(true)).toBe(0);
+  expect(switchesWith(false)).toBeGreaterThan(0);
 });
 
 test.each([

@@ -319,6 +319,14 @@ describe("status and doctor", () => {
     expect(text).not.toContain("in conflict");
   });
 
+  test.each([
+    ["omit the predecessor of a recovered store", recovered, [1]],
+    ["keep the member of a store that was not superseded", newer, [1, 2]],
+  ])("%s, if it has no leader", async (_, later, ids) => {
+    const { nodes } = await examine([leftover, later]);
+    expect(nodes.flatMap(({ status }) => status?.id ?? [])).toEqual(ids);
+  });
+
   test.each([[[2]], [[1, 2]]])(
     "fail if the old members of a recovered store have a quorum, given the nodes %j",
     async (given) => {

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
 import { scanLog } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { findStartError } from "../../../src/cli/commands/inspect/verify.ts";
-import { statusOfFounder } from "../../../src/client/member-search.ts";
+import { MemberSearch, statusOfFounder } from "../../../src/client/member-search.ts";
 import { findBootstrappingMembers } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { toNodeConfig } from "../../../src/embedded/config.ts";
@@ -17,6 +17,7 @@ import { createMemberSearch } from "../../../src/node/search-driver.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { freePorts } from "../../harness/ports.ts";
+import { ManualClock } from "../library/calls/support.ts";
 
 const addressOf = (id) => ({ host: "10.0.0.1", port: 7100 + id });
 const peersOf = (...ids) => new Map(ids.map((id) => [id, addressOf(id)]));
@@ -132,6 +133,17 @@ const codeOf = (node) =>
     () => "stopped",
     (error) => error.details.code,
   );
+
+test("a sender is asked when the next search begins, or at once during a search", async () => {
+  const clock = new ManualClock();
+  const asked = [];
+  const search = new MemberSearch({ clock, self: () => ({}), ask: ({ port }) => asked.push(port) });
+  search.onPeer(addressOf(2));
+  expect(asked).toEqual([]);
+  await clock.advance(clock.delays[0]);
+  search.onPeer(addressOf(3));
+  expect(asked).toEqual([7102, 7103]);
+});
 
 test("a first node that has lost its folder never runs next to its cluster", async () => {
   const startFirst = (name, options = {}) => start(name, { listen: hostPort(1), ...options });
