@@ -77,7 +77,7 @@ import type {
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { SplitCheck, splitCheckRequestId } from "./split-check.ts";
 import { Stalls } from "./stalls.ts";
-import { type MayFollow, StoreChanges } from "./store-changes.ts";
+import { StoreChanges } from "./store-changes.ts";
 import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, responseTimeoutBounds } from "./timing.ts";
 import {
@@ -110,7 +110,7 @@ type ClientCoreOptions = ClientTransportOptions & {
    * Decides whether the client may switch to a different cluster that has taken over the nodes'
    * addresses. By default it never switches.
    */
-  readonly mayFollow?: MayFollow | undefined;
+  readonly mayFollow?: ((cluster: number) => boolean) | undefined;
 };
 
 type ClientOutput = {

@@ -23,19 +23,13 @@ import { clientTiming } from "./timing.ts";
 import { type ClientTransport, type ServerMessage, storeTagIn } from "./transport.ts";
 import type { Watches } from "./watches/watches.ts";
 
-/**
- * `isRelated` is true if the cluster's store was restored or recovered from the client's store, or if
- * it is the cluster that the client first left for such a successor.
- */
-export type MayFollow = (cluster: number, isRelated: boolean) => boolean;
-
 type StoreChangesOptions = {
   readonly stores: StoreTracker;
   readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing" | "onStoreReplaced">;
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly watches: Watches;
-  readonly mayFollow: MayFollow | undefined;
+  readonly mayFollow: ((cluster: number) => boolean) | undefined;
   readonly requests: PendingRequests;
   readonly core: CoreActions;
 };
@@ -76,8 +70,6 @@ export class StoreChanges {
   readonly #awaitingChoice = new Map<Node, NodeStore>();
   /** The store that the last verdict has spoken against. */
   #wrongStore: StoreId | null = null;
-  /** The cluster that the client first left for a successor, which may have been only a drill. */
-  #originalCluster: number | null = null;
   /** True once the application has seen a reply or a watch message. */
   #hasUsedStore = false;
   /**
@@ -125,9 +117,7 @@ export class StoreChanges {
     const kinds = nodes.reports(now).map(({ reachability }) => reachability.kind);
     const gone = kinds.filter((kind) => kind === "other-cluster" || kind === "refused");
     const hasTakenOver = isSuccessor || 2 * gone.length > kinds.length;
-    const isRelated = isSuccessor || cluster === this.#originalCluster;
-    if (!hasTakenOver || mayFollow?.(cluster, isRelated) !== true) return;
-    if (isSuccessor) this.#originalCluster ??= transport.cluster;
+    if (!hasTakenOver || mayFollow?.(cluster) !== true) return;
     this.#otherClusterSince = null;
     transport.changeCluster(cluster);
     this.#replace(storeOfOtherCluster(storeTagIn(original)));

@@ -21,7 +21,6 @@ import type {
   Request,
   RequestResult,
 } from "../client/request.ts";
-import type { MayFollow } from "../client/store-changes.ts";
 import type { Watch, WatchOptions } from "../client/watches/watch.ts";
 import type { KeyInfo } from "../machine/access.ts";
 import { localAddressFor, openClientSocket } from "../platform/client-socket.ts";
@@ -94,7 +93,7 @@ export type ClientTarget = {
    * Decides whether the client may switch to a different cluster that has taken over the nodes'
    * addresses. By default it never switches.
    */
-  readonly mayFollow?: MayFollow | undefined;
+  readonly mayFollow?: ((cluster: number) => boolean) | undefined;
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   /** The machine to run on. Defaults to the real machine. */

@@ -5,7 +5,7 @@
  * and with 20 restores. The S3 test needs SeaweedFS's `weed` on the PATH.
  */
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "bun:test";
-import { copyFileSync, readdirSync, truncateSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
@@ -284,47 +284,58 @@ test("an empty import raises the fencing tokens above a restored copy's tokens, 
   await run(cluster, "cluster backup stray");
 });
 
-test("a running backup continues with a recovered cluster at the same address, and with the original after that", async () => {
-  const lost = await startEmptyCluster();
-  onTestFinished(() => lost.destroy());
-  const { basePort } = lost;
-  await run(lost, "client put before 1");
-  const flags = `--nodes 127.0.0.1:${basePort} --secret-file ${lost.secretFile} --metrics 127.0.0.1:${ports.metrics}`;
-  start([executable, ...`cluster backup continued --follow ${flags}`.split(" ")]);
-  await caughtUp();
-  await lost.interrupt();
-  const data = join(temporaryFolder(), "recovered");
-  const recover = ["cluster", "recover", "--data", lost.folder, "--from", "1", "--out", data];
-  expect(await runExecutable(recover)).toMatchObject({ exit: 0 });
-  copyFileSync(lost.secretFile, join(data, "secret"));
-  const recovered = await RealCluster.up({
-    size: 1,
-    basePort,
-    folder: data,
-    flags: ["--http=off"],
+/** Runs a backup, replaces its cluster with a recovered one, and waits for the backup's advice. */
+async function recoverDuringBackup(target: string) {
+  const original = await startEmptyCluster();
+  onTestFinished(() => original.destroy());
+  const { basePort } = original;
+  const up = async (folder: string) => {
+    const cluster = await RealCluster.up({ size: 1, basePort, folder, flags: ["--http=off"] });
+    onTestFinished(() => cluster.destroy());
+    return cluster;
+  };
+  await run(original, "client put before 1");
+  const flags = `--nodes 127.0.0.1:${basePort} --secret-file ${original.secretFile} --metrics 127.0.0.1:${ports.metrics}`;
+  const words = [executable, ...`cluster backup ${target} --follow ${flags}`.split(" ")];
+  const log = join(temporaryFolder(), "log");
+  const backup = Bun.spawn(words, {
+    cwd: folder,
+    env: jitVariables,
+    stdout: "ignore",
+    stderr: Bun.file(log),
   });
-  onTestFinished(() => recovered.destroy());
+  children.push(backup);
+  await caughtUp();
+  await original.interrupt();
+  const data = join(temporaryFolder(), "recovered");
+  const recover = ["cluster", "recover", "--data", original.folder, "--from", "1", "--out", data];
+  expect(await runExecutable(recover)).toMatchObject({ exit: 0 });
+  copyFileSync(original.secretFile, join(data, "secret"));
+  const recovered = await up(data);
   await run(recovered, "client put after 2");
+  const warnings = () => readFileSync(log, "utf8").match(/^warning: .* restart the backup.*/gm);
+  await eventually("the backup advises a restart", async () => warnings(), 120_000);
+  return { backup, words, recovered, warnings, startOriginal: () => up(original.folder) };
+}
+
+test("a backup continues with a recovered cluster after the restart that it advises", async () => {
+  const { backup, words } = await recoverDuringBackup("continued");
+  backup.kill("SIGTERM");
+  await backup.exited;
+  start(words);
   await caughtUp();
   expect(await run(source, "cluster restore continued --dry-run")).toMatch(
     /^\+ after\n\+ before\n/,
   );
+});
 
-  // The recovery was only a drill.
+test("a recovery drill at the node's address leaves nothing in a running backup", async () => {
+  const { recovered, warnings, startOriginal } = await recoverDuringBackup("drilled");
   await recovered.interrupt();
-  const back = await RealCluster.up({
-    size: 1,
-    basePort,
-    folder: lost.folder,
-    flags: ["--http=off"],
-  });
-  onTestFinished(() => back.destroy());
-  await run(back, "client put back 3");
+  await run(await startOriginal(), "client put back 3");
   await caughtUp();
-  const [, store] = /-from-(\w+)\.full/.exec(readdirSync(join(folder, "continued")).join())!;
-  expect(await run(source, `cluster restore continued --store ${store} --dry-run`)).toMatch(
-    /^\+ back\n\+ before\n/,
-  );
+  expect(await run(source, "cluster restore drilled --dry-run")).toMatch(/^\+ back\n\+ before\n/);
+  expect(warnings()).toHaveLength(1);
 });
 
 test("a running backup resumes after an unrelated cluster has used its node's address", async () => {

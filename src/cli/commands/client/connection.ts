@@ -40,17 +40,8 @@ export type CommandConnection = {
   readonly close: () => void;
 };
 
-export type ConnectionOptions = {
-  /**
-   * Whether to switch to a cluster at the nodes' addresses that was recovered or restored from the
-   * client's store, and back if the original cluster returns. A client never switches if the flags
-   * or the data folder name a cluster ID.
-   */
-  readonly followsSuccessor?: boolean;
-};
-
 export type ClientContext = {
-  readonly connect: (flags: TargetFlags, options?: ConnectionOptions) => Promise<CommandConnection>;
+  readonly connect: (flags: TargetFlags) => Promise<CommandConnection>;
   readonly queryStatus: QueryStatus;
   /**
    * Returns the cluster members known to the prompt's shared connection. Set only at the

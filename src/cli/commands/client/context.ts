@@ -25,7 +25,7 @@ import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
-import type { ClientContext, CommandConnection, ConnectionOptions } from "./connection.ts";
+import type { ClientContext, CommandConnection } from "./connection.ts";
 
 const commandLineContext: ClientContext = {
   connect: openConnection,
@@ -146,9 +146,8 @@ export async function* untilInterrupted<T>(
 export async function withConnection<T>(
   { context, args }: { readonly context: CommandContext; readonly args: ClientFlags },
   work: (scope: OperationScope) => Promise<T>,
-  options?: ConnectionOptions,
 ): Promise<T> {
-  const connection = await clientOf({ context }).connect(args, options);
+  const connection = await clientOf({ context }).connect(args);
   connection.cluster.client.onOtherStore?.(
     (text) => void context.messages.printLine(`warning: ${escapeControl(text)}`),
   );
@@ -163,15 +162,10 @@ export async function withConnection<T>(
  * Opens a connection to the cluster specified by the flags. If the process receives a signal such
  * as SIGINT, all pending requests time out immediately.
  */
-async function openConnection(
-  flags: TargetFlags,
-  { followsSuccessor = false }: ConnectionOptions = {},
-): Promise<CommandConnection> {
+async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   const target = await resolveTarget(flags);
   const endpoint = await endpointOf(target);
-  const mayFollow = (_cluster: number, isRelated: boolean): boolean =>
-    followsSuccessor && isRelated && target.clusterId === 0;
-  const client = await Client.open({ ...endpoint, mayFollow });
+  const client = await Client.open(endpoint);
   // For a local cluster, cluster.json already lists all members, so a short-lived command does not
   // need to request the member list from the nodes.
   const members = new Members(client, { asksImmediately: !target.isLocalCluster });

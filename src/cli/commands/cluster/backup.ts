@@ -18,7 +18,7 @@ import { type BackupEvent, formatEvent, isWarning } from "../../../backup/writin
 import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import type { StoreId } from "../../../base/ids.ts";
+import { formatClusterId, type StoreId } from "../../../base/ids.ts";
 import { formatBackupMetrics, metricsContentType } from "../../../client/status/metrics.ts";
 import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
 import { sleep } from "../../../platform/deferred.ts";
@@ -111,11 +111,10 @@ export const backupCommand = command({
     const printEvent = createEventPrinter(context, target.encryption);
     for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {
       try {
-        const work = (scope: OperationScope): Promise<void> => {
+        await withConnection(call, (scope) => {
           isConnected = true;
           return runBackup(scope, { ...args, target }, printEvent);
-        };
-        await withConnection(call, work, { followsSuccessor: args.follow === true });
+        });
       } catch (error) {
         // With `--follow`, the command keeps trying to connect to an unreachable cluster, because
         // the failure may be temporary. For example, a containerized node's host name resolves only
@@ -194,8 +193,10 @@ async function runBackup(
   });
   const server = metrics === undefined ? null : serveMetrics(metrics, backup);
   let shown = 0;
+  const warnOfOtherCluster = createClusterWarner(scope);
   const timer = setInterval(() => {
-    const { revision, lagMs } = backup.status();
+    const { revision, lagMs, error } = backup.status();
+    if (follow && error !== null) warnOfOtherCluster();
     if (!follow || revision === shown || !Number.isFinite(lagMs)) return;
     progress(() => {
       shown = revision;
@@ -212,6 +213,24 @@ async function runBackup(
     clearInterval(timer);
     await Promise.all([printed, server?.stop(true)]);
   }
+}
+
+/**
+ * Returns a function that warns once if another cluster responds at a node's address. The backup
+ * does not switch by itself: a recovered or restored cluster may be only a drill, and its files
+ * would then take the place of the real ones in a restore.
+ */
+function createClusterWarner({ context, connection }: OperationScope): () => void {
+  const reported = new Set<number>();
+  return () => {
+    for (const { address, reachability } of connection.nodes?.report() ?? []) {
+      if (reachability.kind !== "other-cluster" || reported.has(reachability.cluster)) continue;
+      reported.add(reachability.cluster);
+      const other = `cluster ${formatClusterId(reachability.cluster)} at ${formatAddress(address)}`;
+      const text = `warning: ${other} is not being backed up; if it replaces the previous cluster, as after \`cluster recover\`, restart the backup with the new cluster's addresses or folder`;
+      context.messages.printLine(text).catch(() => undefined);
+    }
+  };
 }
 
 type PrintEvent = (event: BackupEvent) => Promise<void>;
