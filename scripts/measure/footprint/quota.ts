@@ -30,7 +30,7 @@ const watchCount = 200_000;
 /** Minimum time for which a follower is paused. It is longer than a leader waits for a follower. */
 const pauseMsMin = 3000;
 /** What a backup to a folder adds to `memoryBytes`, according to docs/guides/embedding.md. */
-const folderBackupBytes = { node: 35 * mib, bun: 50 * mib } as const;
+const folderBackupBytes = 50 * mib;
 const backupFolder = "backup";
 
 /**
@@ -90,7 +90,7 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
     name: `memoryBytes of ${memoryMib} MiB on ${name}${hasBackup ? " with a backup" : ""}`,
     limitBytes: memoryBytes,
     longLogBytes: memoryBytes / 24,
-    ...(hasBackup && { backupBytes: folderBackupBytes[name.startsWith("Bun") ? "bun" : "node"] }),
+    ...(hasBackup && { backupBytes: folderBackupBytes }),
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
       const [bare, node] = [join(application, "bare.mjs"), join(application, "node.mjs")];
