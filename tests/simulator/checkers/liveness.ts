@@ -548,7 +548,11 @@ export class LivenessChecker {
     // down. If a server is silent, each heartbeat goes to all of its possible addresses
     // (replica/peer-addresses.ts).
     const addresses = world.servers.length + world.coverage.get("address-changes");
-    const most = 4 * rounds * addresses + 2 * refreshes * (addresses + 1);
+    // Once a second, each server also sends every other one a probe, a reply to its probe, and its
+    // capacity. In a small cluster, that traffic fits into the allowance for retries.
+    const pairs = world.servers.length * (world.servers.length - 1);
+    const extra = Math.max(rounds * addresses, 3 * pairs * (ms / 1000 + 1));
+    const most = 3 * rounds * addresses + extra + 2 * refreshes * (addresses + 1);
     const count = world.messages.peerDatagrams - sentBefore;
     if (count > most)
       throw new Violation("L4", `${count} datagrams in ${ms} ms in an idle cluster`);
