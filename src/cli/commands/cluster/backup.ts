@@ -221,12 +221,14 @@ async function runBackup(
  * would then take the place of the real ones in a restore.
  */
 function createClusterWarner({ context, connection }: OperationScope): () => void {
-  const reported = new Set<number>();
+  const reportedAt = new Map<string, number>();
   return () => {
     for (const { address, reachability } of connection.nodes?.report() ?? []) {
-      if (reachability.kind !== "other-cluster" || reported.has(reachability.cluster)) continue;
-      reported.add(reachability.cluster);
-      const other = `cluster ${formatClusterId(reachability.cluster)} at ${formatAddress(address)}`;
+      if (reachability.kind !== "other-cluster") continue;
+      const { cluster } = reachability;
+      if ([...reportedAt.values()].includes(cluster)) continue;
+      reportedAt.set(formatAddress(address), cluster);
+      const other = `cluster ${formatClusterId(cluster)} at ${formatAddress(address)}`;
       const text = `warning: ${other} is not being backed up; if it replaces the previous cluster, as after \`cluster recover\`, restart the backup with the new cluster's addresses or folder`;
       context.messages.printLine(text).catch(() => undefined);
     }
