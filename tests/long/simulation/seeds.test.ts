@@ -130,6 +130,7 @@ const regressionSeeds = [
   { seed: 88300157, was: "a key was still charged for its lease after that had become a TTL" },
   { seed: 88300515, was: "the simulator expected a single node to read its history segments" },
   { seed: 5001638, was: "the healed network still dropped the status requests of a wiped node" },
+  { seed: 350250513, was: "the limit for an idle cluster omitted the traffic between followers" },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

@@ -548,8 +548,9 @@ export class LivenessChecker {
     // down. If a server is silent, each heartbeat goes to all of its possible addresses
     // (replica/peer-addresses.ts).
     const addresses = world.servers.length + world.coverage.get("address-changes");
-    // Once a second, each server also sends every other one a probe, a reply to its probe, and its
-    // capacity. In a small cluster, that traffic fits into the allowance for retries.
+    // About once a second, each server also sends every other one a probe, a reply to its probe,
+    // and its capacity. That traffic shares the allowance for retries, unless it needs more because
+    // there are many servers or the heartbeats are slow.
     const pairs = world.servers.length * (world.servers.length - 1);
     const extra = Math.max(rounds * addresses, 3 * pairs * (ms / 1000 + 1));
     const most = 3 * rounds * addresses + extra + 2 * refreshes * (addresses + 1);
