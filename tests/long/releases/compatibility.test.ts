@@ -65,9 +65,10 @@ beforeAll(async () => {
   for (const release of isSoak ? releases.filter(hasRelease) : []) {
     const { executable: program } = await buildRelease(release);
     const running = runCommandLines({ program, release, basePort: await freePorts() });
-    // That release's tests report the failure, so avoid an unhandled rejection here.
-    running.catch(() => undefined);
     released.set(release, running);
+    // Run one cluster at a time, because a node that waits for the CPU is reported as silent. If
+    // the run fails, that release's tests report it.
+    await running.catch(() => undefined);
   }
   results = await runCommandLines({
     ...{ program: executable, release: null, basePort },
@@ -75,7 +76,6 @@ beforeAll(async () => {
       metrics = await (await fetch(`http://127.0.0.1:${basePort - 1}/metrics`)).text();
     },
   });
-  await Promise.allSettled(released.values());
 });
 
 test("every command line produces the expected exit code and output", () => {
