@@ -186,14 +186,8 @@ function work(lab: Lab, clients: readonly ChurnClient[], ms: number): void {
   }
 }
 
-test(
-  "ReliableChurn3C: a command that a client saw committed stays in the log",
-  () => churn("reliable"),
-  60_000,
-);
+test("ReliableChurn3C: a command that a client saw committed stays in the log", () =>
+  churn("reliable"));
 
-test(
-  "UnreliableChurn3C: a command that a client saw committed stays in the log, even if a tenth of all messages is lost",
-  () => churn("unreliable"),
-  60_000,
-);
+test("UnreliableChurn3C: a command that a client saw committed stays in the log, even if a tenth of all messages is lost", () =>
+  churn("unreliable"));

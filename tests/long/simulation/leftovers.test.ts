@@ -26,22 +26,18 @@ function idleWorld(seed: number): World | null {
 const firstSeed = 6;
 const count = Number(process.env.LEFTOVER_SEEDS ?? 3);
 
-test(
-  `${count} seeds leave nothing behind`,
-  () => {
-    const found: string[] = [];
-    let idleCount = 0;
-    for (let seed = firstSeed; seed < firstSeed + count; seed++) {
-      const world = idleWorld(seed);
-      if (world === null) continue;
-      idleCount += 1;
-      found.push(...findLeftovers(world).map((field) => `seed ${seed}: ${field}`));
-    }
-    expect(found).toEqual([]);
-    expect(idleCount).toBeGreaterThan(count / 2);
-  },
-  count * 30_000,
-);
+test(`${count} seeds leave nothing behind`, () => {
+  const found: string[] = [];
+  let idleCount = 0;
+  for (let seed = firstSeed; seed < firstSeed + count; seed++) {
+    const world = idleWorld(seed);
+    if (world === null) continue;
+    idleCount += 1;
+    found.push(...findLeftovers(world).map((field) => `seed ${seed}: ${field}`));
+  }
+  expect(found).toEqual([]);
+  expect(idleCount).toBeGreaterThan(count / 2);
+});
 
 test("the check finds a table that is never emptied, and sees private fields", () => {
   const world = [12, 13, 14, 15]
