@@ -30,44 +30,44 @@ export type {
   NamedKey,
   NewKeyOptions,
 } from "./library/named-keys.ts";
-export type { Range } from "./library/range.ts";
-export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
-export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
-export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
 export type {
   AddedJob,
   AddOptions,
   NewJob,
   QueueOptions,
-} from "./library/recipes/queue/add-jobs.ts";
-export type { BulkOptions } from "./library/recipes/queue/bulk-changes.ts";
-export type { FailedJob, FailedOptions } from "./library/recipes/queue/failed-jobs.ts";
+} from "./library/queue/add-jobs.ts";
+export type { BulkOptions } from "./library/queue/bulk-changes.ts";
+export type { FailedJob, FailedOptions } from "./library/queue/failed-jobs.ts";
 export {
   type JobError,
   PermanentError,
   SnoozeError,
   type SnoozeTime,
-} from "./library/recipes/queue/job-errors.ts";
-export type { JobList, JobListOptions } from "./library/recipes/queue/job-list.ts";
-export type { GroupSelector, JobSelector } from "./library/recipes/queue/job-selector.ts";
-export type { Job, JobInfo, JobState, JobTimes } from "./library/recipes/queue/job-types.ts";
-export type { JobDefaults, JobOptions, JobRules, JobTime } from "./library/recipes/queue/jobs.ts";
-export type { AsJson, JobInput } from "./library/recipes/queue/json-types.ts";
-export type { PauseOptions } from "./library/recipes/queue/pauses.ts";
-export type { FailedSelection, Queue } from "./library/recipes/queue/queue.ts";
-export type { QueueCounts, QueueSummary } from "./library/recipes/queue/queue-admin.ts";
-export type { GroupInfo, GroupListOptions } from "./library/recipes/queue/queue-groups.ts";
-export type { BlockedBy, QueueLimits } from "./library/recipes/queue/queue-limits.ts";
-export type { ScheduleTiming } from "./library/recipes/queue/schedule-times.ts";
-export type { Overlap, RepeatOptions, Schedule } from "./library/recipes/queue/schedules.ts";
-export type { QueueOf, TxJobOptions } from "./library/recipes/queue/tx-jobs.ts";
-export type { JobContext, JobHandler } from "./library/recipes/queue/worker/run-job.ts";
+} from "./library/queue/job-errors.ts";
+export type { JobList, JobListOptions } from "./library/queue/job-list.ts";
+export type { GroupSelector, JobSelector } from "./library/queue/job-selector.ts";
+export type { Job, JobInfo, JobState, JobTimes } from "./library/queue/job-types.ts";
+export type { JobDefaults, JobOptions, JobRules, JobTime } from "./library/queue/jobs.ts";
+export type { AsJson, JobInput } from "./library/queue/json-types.ts";
+export type { PauseOptions } from "./library/queue/pauses.ts";
+export type { FailedSelection, Queue } from "./library/queue/queue.ts";
+export type { QueueCounts, QueueSummary } from "./library/queue/queue-admin.ts";
+export type { GroupInfo, GroupListOptions } from "./library/queue/queue-groups.ts";
+export type { BlockedBy, QueueLimits } from "./library/queue/queue-limits.ts";
+export type { ScheduleTiming } from "./library/queue/schedule-times.ts";
+export type { Overlap, RepeatOptions, Schedule } from "./library/queue/schedules.ts";
+export type { QueueOf, TxJobOptions } from "./library/queue/tx-jobs.ts";
+export type { JobContext, JobHandler } from "./library/queue/worker/run-job.ts";
 export type {
   JobCompletion,
   JobLimit,
   WorkOptions,
-} from "./library/recipes/queue/worker/work-options.ts";
-export type { Worker } from "./library/recipes/queue/worker/worker.ts";
+} from "./library/queue/worker/work-options.ts";
+export type { Worker } from "./library/queue/worker/worker.ts";
+export type { Range } from "./library/range.ts";
+export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
+export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
+export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
 export type { RateLimitOptions, RateLimitResult } from "./library/recipes/rate-limit.ts";
 export type {
   SchemaIssue,

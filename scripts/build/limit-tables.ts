@@ -13,17 +13,10 @@ import { rangeLimits } from "../../src/gateway/etcd/keys/range-buffers.ts";
 import { snapshotCallLimits } from "../../src/gateway/etcd/maintenance.ts";
 import { relayLimits } from "../../src/gateway/relay.ts";
 import { httpLimits } from "../../src/gateway/server.ts";
-import {
-  jobBytesMax,
-  jobNameBytesMax,
-  keepIdMsDefault,
-} from "../../src/library/recipes/queue/jobs.ts";
-import { resultLimit } from "../../src/library/recipes/queue/worker/kept-jobs.ts";
-import { progressLimit } from "../../src/library/recipes/queue/worker/taken-job.ts";
-import {
-  backoffMsDefault,
-  checkWorkOptions,
-} from "../../src/library/recipes/queue/worker/work-options.ts";
+import { jobBytesMax, jobNameBytesMax, keepIdMsDefault } from "../../src/library/queue/jobs.ts";
+import { resultLimit } from "../../src/library/queue/worker/kept-jobs.ts";
+import { progressLimit } from "../../src/library/queue/worker/taken-job.ts";
+import { backoffMsDefault, checkWorkOptions } from "../../src/library/queue/worker/work-options.ts";
 import { latestLevel } from "../../src/machine/feature-level.ts";
 import { budgetsFor } from "../../src/node/budgets.ts";
 import { nodeLimits } from "../../src/node/config.ts";

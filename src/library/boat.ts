@@ -33,6 +33,9 @@ import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.t
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
 import { namespacedRequests } from "./namespace.ts";
+import type { QueueOptions } from "./queue/add-jobs.ts";
+import { Queue } from "./queue/queue.ts";
+import { queueNames } from "./queue/queue-admin.ts";
 import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
@@ -47,9 +50,6 @@ import {
 import type { Host } from "./recipes/host.ts";
 import { Latches } from "./recipes/latches.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
-import type { QueueOptions } from "./recipes/queue/add-jobs.ts";
-import { Queue } from "./recipes/queue/queue.ts";
-import { queueNames } from "./recipes/queue/queue-admin.ts";
 import {
   type RateLimitOptions,
   type RateLimitResult,

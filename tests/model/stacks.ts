@@ -3,8 +3,8 @@
  * the checkout's path and the run's callers. Their length affects the number of datagrams, so the
  * same seed would otherwise behave differently in a different folder.
  */
-import type { JobError } from "../../src/library/recipes/queue/job-errors.ts";
-import { TakenJob } from "../../src/library/recipes/queue/worker/taken-job.ts";
+import type { JobError } from "../../src/library/queue/job-errors.ts";
+import { TakenJob } from "../../src/library/queue/worker/taken-job.ts";
 
 const fixedStack = "    at handler (/app/src/worker.ts:10:5)\n".repeat(10);
 

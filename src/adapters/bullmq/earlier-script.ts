@@ -2,7 +2,7 @@
  * Takes over a move from the script in the manual of release 0.5.0. Whatever that script had on
  * hold when it stopped returns to BullMQ, unless it was committed, and is then moved like the rest.
  */
-import type { JobImport } from "../../library/recipes/queue/job-import.ts";
+import type { JobImport } from "../../library/queue/job-import.ts";
 import { type Description, moveError, type RedisQueue } from "./redis-queue.ts";
 import { halfMovedField } from "./schedules.ts";
 

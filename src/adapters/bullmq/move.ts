@@ -15,7 +15,7 @@ import type {
   Imported,
   ImportPosition,
   JobImport,
-} from "../../library/recipes/queue/job-import.ts";
+} from "../../library/queue/job-import.ts";
 import { Backoffs } from "./backoffs.ts";
 import { type Conversion, convertJob, type Target } from "./jobs.ts";
 import { Notes } from "./notes.ts";

@@ -1,6 +1,6 @@
 /** Reads and changes a BullMQ queue through the connection of the application's own `Queue`. */
 import { BoatError } from "../../index.ts";
-import type { ImportBatch, Imported } from "../../library/recipes/queue/job-import.ts";
+import type { ImportBatch, Imported } from "../../library/queue/job-import.ts";
 import { type ScriptName, scripts } from "./scripts.ts";
 
 /** The members of BullMQ's `Queue` that we use. Version 5 has `client`, version 6 `getBackend`. */

@@ -5,7 +5,7 @@
  * is due. That job is therefore deleted, and its due time becomes the schedule's next run.
  */
 import type { RepeatOptions, ScheduleTiming } from "../../index.ts";
-import type { ImportedSchedule, JobImport } from "../../library/recipes/queue/job-import.ts";
+import type { ImportedSchedule, JobImport } from "../../library/queue/job-import.ts";
 import { type Conversion, dataOf, type Target } from "./jobs.ts";
 import {
   checkKnown,

@@ -9,17 +9,17 @@ import { sampleLine } from "../../client/status/metrics.ts";
 import { deferred } from "../../platform/deferred.ts";
 import type { QueueTotals } from "../../store/operations/queue-totals.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { jobStates } from "../recipes/queue/job-types.ts";
-import { keysOfQueue } from "../recipes/queue/jobs.ts";
+import { jobStates } from "../queue/job-types.ts";
+import { keysOfQueue } from "../queue/jobs.ts";
 import {
   type QueueSummary,
   readCrashes,
   readTotals,
   summarizeQueue,
-} from "../recipes/queue/queue-admin.ts";
-import { blockedByOfCause } from "../recipes/queue/queue-limits.ts";
-import { listSchedules, type Schedule } from "../recipes/queue/schedules.ts";
-import { pageOfQueues } from "../recipes/queue-names.ts";
+} from "../queue/queue-admin.ts";
+import { blockedByOfCause } from "../queue/queue-limits.ts";
+import { pageOfQueues } from "../queue/queue-names.ts";
+import { listSchedules, type Schedule } from "../queue/schedules.ts";
 
 export const queueMetricLimits = {
   queuesMax: 200,

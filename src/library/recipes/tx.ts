@@ -22,17 +22,17 @@ import {
   type Value,
 } from "../entry.ts";
 import { BoatError, hasCode, quote, replyError } from "../errors.ts";
+import { explainFullGroup } from "../queue/full-groups.ts";
+import { findJob } from "../queue/job-lookup.ts";
+import type { StoredJob } from "../queue/job-types.ts";
+import type { QueueKeys } from "../queue/jobs.ts";
+import { type QueueOf, type TxJobOptions, TxJobs } from "../queue/tx-jobs.ts";
 import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { ExpiredReads } from "./expired-reads.ts";
 import type { Host } from "./host.ts";
 import { PendingReads, tooLargeError } from "./pending-reads.ts";
-import { explainFullGroup } from "./queue/full-groups.ts";
-import { findJob } from "./queue/job-lookup.ts";
-import type { StoredJob } from "./queue/job-types.ts";
-import type { QueueKeys } from "./queue/jobs.ts";
-import { type QueueOf, type TxJobOptions, TxJobs } from "./queue/tx-jobs.ts";
 import { isInexact, ReadSet, rangeOfKey } from "./read-set.ts";
 
 type Write =

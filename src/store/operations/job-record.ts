@@ -1,6 +1,6 @@
 /**
  * Reads and edits a job's value, which is a JSON object written by the library
- * (library/recipes/queue/jobs.ts). The store looks only at top-level fields and never parses the
+ * (library/queue/jobs.ts). The store looks only at top-level fields and never parses the
  * user's data. Parsing would be slow, because the data can be a megabyte in size. Runtimes also
  * differ in how much nesting they accept, so parsing could give different results on different
  * nodes.

@@ -15,7 +15,7 @@
  *
  * Setting the wall clock back, or correcting it, changes the difference between wall-clock time and
  * real time. At feature level 4 and above, the store then adjusts the TTLs that expire at a fixed
- * time, and workers adjust the jobs that run at a fixed time (library/recipes/queue/moments.ts).
+ * time, and workers adjust the jobs that run at a fixed time (library/queue/moments.ts).
  */
 import type { Millis } from "../../base/ids.ts";
 import { realTimeMin, type TimeCommand } from "../operations/time.ts";

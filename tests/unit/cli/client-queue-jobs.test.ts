@@ -5,8 +5,8 @@
 import { expect, spyOn, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { BoatError } from "../../../src/index.ts";
-import * as jobChanges from "../../../src/library/recipes/queue/job-changes.ts";
-import * as queueNames from "../../../src/library/recipes/queue-names.ts";
+import * as jobChanges from "../../../src/library/queue/job-changes.ts";
+import * as queueNames from "../../../src/library/queue/queue-names.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
 

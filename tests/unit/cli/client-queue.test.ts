@@ -1,6 +1,6 @@
 /** Tests `client queue`. */
 import { expect, test } from "bun:test";
-import { labelOfError } from "../../../src/library/recipes/queue/queue-texts.ts";
+import { labelOfError } from "../../../src/library/queue/queue-texts.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 function clusterWithJobs(error = "no\x1broute"): FakeCluster {

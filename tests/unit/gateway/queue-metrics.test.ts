@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { QueueMetrics, queueMetricLimits } from "../../../src/library/monitoring/queue-metrics.ts";
-import { pageOfQueues } from "../../../src/library/recipes/queue-names.ts";
+import { pageOfQueues } from "../../../src/library/queue/queue-names.ts";
 import { gate, requestsOf, times, useBench } from "../library/recipe-support.ts";
 
 const t = useBench();

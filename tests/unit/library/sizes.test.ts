@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { previewJson, toJson } from "../../../src/library/json-value.ts";
-import { describeThrown } from "../../../src/library/recipes/queue/job-errors.ts";
+import { describeThrown } from "../../../src/library/queue/job-errors.ts";
 import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();

@@ -12,7 +12,7 @@ import {
   listSuspects,
   noSuspects,
   type Suspects,
-} from "../../../library/recipes/queue/suspects.ts";
+} from "../../../library/queue/suspects.ts";
 import type { Operation } from "../../../store/operations/command.ts";
 import { queuesPrefix } from "../../../store/operations/queue-keys.ts";
 import { endpointOf, type Target } from "../../args/target.ts";

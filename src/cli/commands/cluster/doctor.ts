@@ -37,7 +37,7 @@ import { conflictJson, formatConflict } from "../../../client/status/store-confl
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
-import { noSuspects } from "../../../library/recipes/queue/suspects.ts";
+import { noSuspects } from "../../../library/queue/suspects.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";

@@ -4,15 +4,15 @@
  */
 import { useState } from "preact/hooks";
 import { parseDuration } from "../../../base/duration.ts";
-import { changeJobs, countSelected } from "../../../library/recipes/queue/bulk-changes.ts";
+import { changeJobs, countSelected } from "../../../library/queue/bulk-changes.ts";
 import {
   type BulkCall,
   checkSelector,
   selectableStates,
-} from "../../../library/recipes/queue/job-selector.ts";
-import type { JobState } from "../../../library/recipes/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import { describeSelection } from "../../../library/recipes/queue/queue-texts.ts";
+} from "../../../library/queue/job-selector.ts";
+import type { JobState } from "../../../library/queue/job-types.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { describeSelection } from "../../../library/queue/queue-texts.ts";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { formatCount, upperFirst } from "../../format.ts";
 import { report, useAction } from "../controls.tsx";

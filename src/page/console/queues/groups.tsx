@@ -4,10 +4,10 @@
  */
 import { formatBytes } from "../../../base/byte-size.ts";
 import { ifSupported } from "../../../connection/features.ts";
-import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import { pause, resume } from "../../../library/recipes/queue/pauses.ts";
-import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
-import { type GroupInfo, listGroups } from "../../../library/recipes/queue/queue-groups.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { pause, resume } from "../../../library/queue/pauses.ts";
+import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
+import { type GroupInfo, listGroups } from "../../../library/queue/queue-groups.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";

@@ -3,18 +3,14 @@
  * available for each job.
  */
 import { useState } from "preact/hooks";
-import { resolveJobs } from "../../../library/recipes/queue/bulk-changes.ts";
-import { cancelJob, rescheduleJob } from "../../../library/recipes/queue/job-changes.ts";
-import { listJobs } from "../../../library/recipes/queue/job-list.ts";
-import { getJob } from "../../../library/recipes/queue/job-lookup.ts";
-import {
-  type JobInfo,
-  type JobState,
-  jobStates,
-} from "../../../library/recipes/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
-import { readGroup } from "../../../library/recipes/queue/queue-groups.ts";
+import { resolveJobs } from "../../../library/queue/bulk-changes.ts";
+import { cancelJob, rescheduleJob } from "../../../library/queue/job-changes.ts";
+import { listJobs } from "../../../library/queue/job-list.ts";
+import { getJob } from "../../../library/queue/job-lookup.ts";
+import { type JobInfo, type JobState, jobStates } from "../../../library/queue/job-types.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
+import { readGroup } from "../../../library/queue/queue-groups.ts";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name } from "../../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";

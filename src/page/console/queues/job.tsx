@@ -6,8 +6,8 @@
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { encodeUtf8 } from "../../../base/bytes.ts";
-import type { JobInfo } from "../../../library/recipes/queue/job-types.ts";
-import { labelOfError } from "../../../library/recipes/queue/queue-texts.ts";
+import type { JobInfo } from "../../../library/queue/job-types.ts";
+import { labelOfError } from "../../../library/queue/queue-texts.ts";
 import { Name, Pieces, ValuePreview } from "../../components/stored-text.tsx";
 import { formatCount, formatDateTime, formatMs, toKey, upperFirst } from "../../format.ts";
 import { previewOf } from "../../model/folders.ts";

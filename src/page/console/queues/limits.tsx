@@ -2,11 +2,11 @@
 import { useState } from "preact/hooks";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
-import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import type { ExplainedQueue } from "../../../library/recipes/queue/queue-admin.ts";
-import { readLargestQueue } from "../../../library/recipes/queue/queue-groups.ts";
-import { type QueueLimits, setLimits } from "../../../library/recipes/queue/queue-limits.ts";
-import { blockTexts, describeLimits } from "../../../library/recipes/queue/queue-texts.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import type { ExplainedQueue } from "../../../library/queue/queue-admin.ts";
+import { readLargestQueue } from "../../../library/queue/queue-groups.ts";
+import { type QueueLimits, setLimits } from "../../../library/queue/queue-limits.ts";
+import { blockTexts, describeLimits } from "../../../library/queue/queue-texts.ts";
 import { queueLimitMax } from "../../../store/operations/throttling/queue-limits.ts";
 import { useLoaded } from "../../loading.ts";
 import { useAction } from "../controls.tsx";

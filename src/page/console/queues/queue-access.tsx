@@ -1,21 +1,21 @@
 /**
  * Helpers shared by the components of the "Queues" view: labels, and access to the library's queue
- * functions (library/recipes/queue/), which the `client queue` command also uses.
+ * functions (library/queue/), which the `client queue` command also uses.
  */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Committed } from "../../../connection/connection.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
-import { keysOfQueue, type QueueCalls } from "../../../library/recipes/queue/jobs.ts";
-import type { PauseState } from "../../../library/recipes/queue/pauses.ts";
+import { keysOfQueue, type QueueCalls } from "../../../library/queue/jobs.ts";
+import type { PauseState } from "../../../library/queue/pauses.ts";
 import {
   type ExplainedQueue,
   explainQueue,
   type QueueSummary,
-} from "../../../library/recipes/queue/queue-admin.ts";
-import type { GroupInfo } from "../../../library/recipes/queue/queue-groups.ts";
-import { blockTexts, fullnessOf } from "../../../library/recipes/queue/queue-texts.ts";
+} from "../../../library/queue/queue-admin.ts";
+import type { GroupInfo } from "../../../library/queue/queue-groups.ts";
+import { blockTexts, fullnessOf } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";

@@ -4,18 +4,14 @@
  */
 
 import { formatDuration } from "../../../base/duration.ts";
-import { removeQueue } from "../../../library/recipes/queue/bulk-changes.ts";
-import { jobStates } from "../../../library/recipes/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
-import { pause, resume } from "../../../library/recipes/queue/pauses.ts";
-import { summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
-import { describeOverlap } from "../../../library/recipes/queue/queue-texts.ts";
-import {
-  listSchedules,
-  removeSchedule,
-  type Schedule,
-} from "../../../library/recipes/queue/schedules.ts";
-import { queueExists } from "../../../library/recipes/queue-names.ts";
+import { removeQueue } from "../../../library/queue/bulk-changes.ts";
+import { jobStates } from "../../../library/queue/job-types.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { pause, resume } from "../../../library/queue/pauses.ts";
+import { summarizeQueue } from "../../../library/queue/queue-admin.ts";
+import { queueExists } from "../../../library/queue/queue-names.ts";
+import { describeOverlap } from "../../../library/queue/queue-texts.ts";
+import { listSchedules, removeSchedule, type Schedule } from "../../../library/queue/schedules.ts";
 import { Chart } from "../../components/charts.tsx";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";

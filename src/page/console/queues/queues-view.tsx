@@ -2,8 +2,8 @@
  * The "Queues" view, which shows either a list of all queues with their job counts or the details
  * of one queue.
  */
-import { jobStates } from "../../../library/recipes/queue/job-types.ts";
-import { pageOfQueues } from "../../../library/recipes/queue-names.ts";
+import { jobStates } from "../../../library/queue/job-types.ts";
+import { pageOfQueues } from "../../../library/queue/queue-names.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";

@@ -2,9 +2,9 @@
 
 import { afterEach, expect, mock, test } from "bun:test";
 import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.ts";
-import * as admin from "../../../../src/library/recipes/queue/queue-admin.ts";
-import * as schedules from "../../../../src/library/recipes/queue/schedules.ts";
-import * as names from "../../../../src/library/recipes/queue-names.ts";
+import * as admin from "../../../../src/library/queue/queue-admin.ts";
+import * as names from "../../../../src/library/queue/queue-names.ts";
+import * as schedules from "../../../../src/library/queue/schedules.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
 import { restoreStubs, stub } from "../../../harness/stubs.ts";
 import { createMemoryStore } from "../memory-store.ts";

@@ -1,6 +1,6 @@
 /** Tests what cancelling a job changes, and which workers are notified. */
 import { expect, test } from "bun:test";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { gate, useBench } from "../recipe-support.ts";
 
 const t = useBench();

@@ -1,7 +1,7 @@
 /** Tests jobs in a full store. tests/model/outage.ts does so with many jobs at once. */
 import { describe, expect, test } from "bun:test";
 import { BoatError, SnoozeError } from "../../../../src/index.ts";
-import { unlessFull } from "../../../../src/library/recipes/queue/jobs.ts";
+import { unlessFull } from "../../../../src/library/queue/jobs.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";

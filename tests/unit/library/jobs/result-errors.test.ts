@@ -1,6 +1,6 @@
 /** Tests the errors that `result` rejects with. */
 import { expect, test } from "bun:test";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { errorOf, useBench } from "../recipe-support.ts";
 
 const t = useBench();

@@ -3,8 +3,8 @@
  * features.
  */
 import { expect, test } from "bun:test";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
-import { runTrigger } from "../../../../src/library/recipes/queue/schedules.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
+import { runTrigger } from "../../../../src/library/queue/schedules.ts";
 import { requestsOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 

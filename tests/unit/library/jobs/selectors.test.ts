@@ -1,8 +1,8 @@
 /** Tests administrative operations on one group, on many jobs at once, and on a whole queue. */
 import { describe, expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
-import { changeJobs } from "../../../../src/library/recipes/queue/bulk-changes.ts";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { changeJobs } from "../../../../src/library/queue/bulk-changes.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 

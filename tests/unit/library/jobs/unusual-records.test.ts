@@ -1,7 +1,7 @@
 /** Tests queue calls on records written by an earlier release or by another program. */
 import { expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";
 import { earlierRelease } from "./support.ts";
 

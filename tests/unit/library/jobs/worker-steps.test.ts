@@ -3,12 +3,12 @@
  * that the worker returns.
  */
 import { expect, test } from "bun:test";
-import { createWorkerState } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
+import { createWorkerState } from "../../../../src/library/queue/worker/worker-state.ts";
 import {
   jobsToTake,
   prefetchDeadline,
   step,
-} from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
+} from "../../../../src/library/queue/worker/worker-steps.ts";
 import { fc } from "../../../harness/properties.ts";
 
 type Job = { id: string; revision: number; expiries: number; arrivedAt: number };

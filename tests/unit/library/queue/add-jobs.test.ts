@@ -1,9 +1,9 @@
 /** Tests the options, size limits and warnings of `add` and `addMany`. */
 
 import { beforeEach, expect, test } from "bun:test";
-import { limitsIn, newJob } from "../../../../src/library/recipes/queue/jobs.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
+import { limitsIn, newJob } from "../../../../src/library/queue/jobs.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import { useWarnings } from "../jobs/support.ts";
 import { committed, epoch, job, keys, readable, useScriptedHost } from "./scripted-host.ts";
 

@@ -1,7 +1,7 @@
 /** Checks the error message for each invalid argument of a queue call. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Boat, Queue } from "../../../../src/index.ts";
-import { checkWorkOptions } from "../../../../src/library/recipes/queue/worker/work-options.ts";
+import { checkWorkOptions } from "../../../../src/library/queue/worker/work-options.ts";
 import { type TestCluster, testCluster } from "../../../../src/testing.ts";
 import { errorOf } from "../recipe-support.ts";
 

@@ -2,7 +2,7 @@
  * Tests which job completions are batched into one transaction, and what happens if a batch fails.
  */
 import { expect, test } from "bun:test";
-import { Completions } from "../../../../src/library/recipes/queue/worker/completions.ts";
+import { Completions } from "../../../../src/library/queue/worker/completions.ts";
 import { committed, failure, keys, observe, refused, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

@@ -1,8 +1,8 @@
 /** Tests `discard` of failed jobs below feature level 5 when some of its commits fail. */
 import { expect, test } from "bun:test";
 import { TimeoutError } from "../../../../src/index.ts";
-import { changeJobs } from "../../../../src/library/recipes/queue/bulk-changes.ts";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { changeJobs } from "../../../../src/library/queue/bulk-changes.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { errorOf } from "../recipe-support.ts";
 
 const keys = keysOfQueue("q");

@@ -1,6 +1,6 @@
 /** Tests how an idle worker finds out that a job is due. */
 import { beforeEach, expect, test } from "bun:test";
-import { DueJobs } from "../../../../src/library/recipes/queue/worker/due-jobs.ts";
+import { DueJobs } from "../../../../src/library/queue/worker/due-jobs.ts";
 import { failure, keys, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

@@ -1,9 +1,9 @@
 /** Tests `cancel` and `reschedule` on a job whose state changes during the call. */
 
 import { expect, test } from "bun:test";
-import { rescheduleJob } from "../../../../src/library/recipes/queue/job-changes.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
+import { rescheduleJob } from "../../../../src/library/queue/job-changes.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import {
   committed,
   entry,

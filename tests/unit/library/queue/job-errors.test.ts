@@ -6,7 +6,7 @@ import {
   isPermanent,
   PermanentError,
   withError,
-} from "../../../../src/library/recipes/queue/job-errors.ts";
+} from "../../../../src/library/queue/job-errors.ts";
 import { times } from "../recipe-support.ts";
 
 const kept = (thrown) => describeThrown(thrown, 2, 7);

@@ -4,7 +4,7 @@
  */
 
 import { beforeEach, expect, test } from "bun:test";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import {
   cluster,
   everything,

@@ -1,7 +1,7 @@
 /** Tests how a job is looked up by its ID. */
 import { expect, test } from "bun:test";
-import { findJob } from "../../../../src/library/recipes/queue/job-lookup.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { findJob } from "../../../../src/library/queue/job-lookup.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import { entry, job, keys, runningKey, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

@@ -1,6 +1,6 @@
 /** Tests parsing a job's stored record. */
 import { expect, test } from "bun:test";
-import { parseJob } from "../../../../src/library/recipes/queue/jobs.ts";
+import { parseJob } from "../../../../src/library/queue/jobs.ts";
 
 const record = { id: "a", failures: 1, expiries: 2, data: "d" };
 

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { TimeoutError } from "../../../../src/library/errors.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import {
   entry,
   failure,

@@ -1,12 +1,12 @@
 /** Tests how a worker claims jobs at each feature level. */
 
 import { expect, test } from "bun:test";
-import { readQueueTime } from "../../../../src/library/recipes/queue/older-levels.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { readQueueTime } from "../../../../src/library/queue/older-levels.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import {
   keepingLabels,
   takeAtAnyLevel,
-} from "../../../../src/library/recipes/queue/worker/older-levels.ts";
+} from "../../../../src/library/queue/worker/older-levels.ts";
 import {
   committed,
   epoch,

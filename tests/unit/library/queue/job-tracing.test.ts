@@ -1,11 +1,7 @@
 /** Tests the trace context that a job carries from `add` to its handler. */
 import { beforeEach, expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
-import {
-  runMessage,
-  traceAdd,
-  withTrace,
-} from "../../../../src/library/recipes/queue/job-tracing.ts";
+import { runMessage, traceAdd, withTrace } from "../../../../src/library/queue/job-tracing.ts";
 import { committed, entry, job, keys, readable, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

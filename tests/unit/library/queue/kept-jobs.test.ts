@@ -1,13 +1,13 @@
 /** Tests what is retained about a job after it completes. */
 
 import { expect, test } from "bun:test";
-import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
+import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import {
   encodeBare,
   encodeCompleted,
   joinCompletions,
   keepSteps,
-} from "../../../../src/library/recipes/queue/worker/kept-jobs.ts";
+} from "../../../../src/library/queue/worker/kept-jobs.ts";
 import { createMemoryStore } from "../memory-store.ts";
 
 const keys = keysOfQueue("q");

@@ -1,6 +1,6 @@
 /** Tests the extended leases given to jobs that have blocked the event loop. */
 import { expect, test } from "bun:test";
-import { LongLeases } from "../../../../src/library/recipes/queue/worker/long-leases.ts";
+import { LongLeases } from "../../../../src/library/queue/worker/long-leases.ts";
 import { times } from "../recipe-support.ts";
 
 test("the last 1,000 jobs that blocked the event loop get a lease of 2 * (blocked time + TTL)", () => {

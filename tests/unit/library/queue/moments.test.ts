@@ -1,8 +1,8 @@
 /** Tests how delayed jobs are moved after the wall-clock time has been corrected. */
 
 import { expect, test } from "bun:test";
-import { realignDelayedJobs } from "../../../../src/library/recipes/queue/moments.ts";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { realignDelayedJobs } from "../../../../src/library/queue/moments.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import {
   committed,
   entry,

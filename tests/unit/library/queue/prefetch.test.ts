@@ -1,6 +1,6 @@
 /** Tests how many jobs a worker prefetches. */
 import { expect, test } from "bun:test";
-import { Prefetch } from "../../../../src/library/recipes/queue/worker/prefetch.ts";
+import { Prefetch } from "../../../../src/library/queue/worker/prefetch.ts";
 import { times } from "../recipe-support.ts";
 
 test("prefetching doubles until it covers one round trip, and halves when completions back up", () => {

@@ -1,6 +1,6 @@
 /** Tests the calls that an operator uses to manage a queue. */
 import { expect, test } from "bun:test";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import { everything, failed } from "./queue-contents.ts";
 import { job, keys, useScriptedHost } from "./scripted-host.ts";
 

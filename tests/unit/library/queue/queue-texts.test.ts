@@ -1,9 +1,6 @@
 /** Tests the messages that describe a queue's limits and schedules. */
 import { expect, test } from "bun:test";
-import {
-  describeLimits,
-  describeOverlap,
-} from "../../../../src/library/recipes/queue/queue-texts.ts";
+import { describeLimits, describeOverlap } from "../../../../src/library/queue/queue-texts.ts";
 
 test("limits and overlap settings are described in words", () => {
   expect(describeLimits({})).toEqual([]);

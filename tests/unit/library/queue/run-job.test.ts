@@ -1,13 +1,13 @@
 /** Tests a single job attempt: what it writes and reports for each possible outcome. */
 import { expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
-import { Completions } from "../../../../src/library/recipes/queue/worker/completions.ts";
-import { FullStore } from "../../../../src/library/recipes/queue/worker/full-store.ts";
-import { Reports } from "../../../../src/library/recipes/queue/worker/job-reports.ts";
-import { LongLeases } from "../../../../src/library/recipes/queue/worker/long-leases.ts";
-import { JobRun } from "../../../../src/library/recipes/queue/worker/run-job.ts";
-import { TakenJob } from "../../../../src/library/recipes/queue/worker/taken-job.ts";
-import { checkWorkOptions } from "../../../../src/library/recipes/queue/worker/work-options.ts";
+import { Completions } from "../../../../src/library/queue/worker/completions.ts";
+import { FullStore } from "../../../../src/library/queue/worker/full-store.ts";
+import { Reports } from "../../../../src/library/queue/worker/job-reports.ts";
+import { LongLeases } from "../../../../src/library/queue/worker/long-leases.ts";
+import { JobRun } from "../../../../src/library/queue/worker/run-job.ts";
+import { TakenJob } from "../../../../src/library/queue/worker/taken-job.ts";
+import { checkWorkOptions } from "../../../../src/library/queue/worker/work-options.ts";
 import { useWarnings } from "../jobs/support.ts";
 import {
   committed,

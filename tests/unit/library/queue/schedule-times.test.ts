@@ -1,10 +1,6 @@
 /** Tests how cron expressions and time zones are parsed, and when a schedule runs. */
 import { expect, test } from "bun:test";
-import {
-  checkTiming,
-  nextRun,
-  rewoundRun,
-} from "../../../../src/library/recipes/queue/schedule-times.ts";
+import { checkTiming, nextRun, rewoundRun } from "../../../../src/library/queue/schedule-times.ts";
 import { useWarnings } from "../jobs/support.ts";
 import { epoch } from "./scripted-host.ts";
 

@@ -1,15 +1,15 @@
 /** Tests the transactions that create, trigger and remove schedules. */
 
 import { beforeEach, expect, test } from "bun:test";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import {
   listSchedules,
   removeSchedule,
   rewindSchedules,
   runTrigger,
   setSchedule,
-} from "../../../../src/library/recipes/queue/schedules.ts";
-import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
+} from "../../../../src/library/queue/schedules.ts";
+import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import { timedNameKey } from "../../../../src/store/operations/queue-keys.ts";
 import { useWarnings } from "../jobs/support.ts";
 import {

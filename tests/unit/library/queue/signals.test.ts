@@ -1,6 +1,6 @@
 /** Tests the watch through which a worker receives signals from other processes. */
 import { expect, test } from "bun:test";
-import { followSignals } from "../../../../src/library/recipes/queue/worker/signals.ts";
+import { followSignals } from "../../../../src/library/queue/worker/signals.ts";
 import { entry, failure, keys, observe, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

@@ -1,7 +1,7 @@
 /** Tests a queue's `summary`: its counts, its oldest job, and whether a limit is blocking it. */
 
 import { beforeEach, expect, test } from "bun:test";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
 import {
   cluster,
   everything,

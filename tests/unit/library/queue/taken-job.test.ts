@@ -1,10 +1,10 @@
 /** Tests a claimed job's lease and every change that a worker makes to the job's key. */
 
 import { expect, test } from "bun:test";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { takeJobs } from "../../../../src/library/recipes/queue/worker/job-source.ts";
-import { LongLeases } from "../../../../src/library/recipes/queue/worker/long-leases.ts";
-import { TakenJob } from "../../../../src/library/recipes/queue/worker/taken-job.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
+import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
+import { LongLeases } from "../../../../src/library/queue/worker/long-leases.ts";
+import { TakenJob } from "../../../../src/library/queue/worker/taken-job.ts";
 import {
   committed,
   entry,

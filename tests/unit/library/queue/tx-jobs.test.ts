@@ -1,7 +1,7 @@
 /** Tests adding and cancelling jobs inside `transact`. */
 import { expect, test } from "bun:test";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { TxJobs } from "../../../../src/library/recipes/queue/tx-jobs.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
+import { TxJobs } from "../../../../src/library/queue/tx-jobs.ts";
 import { entry, failure, job, keys, settle, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

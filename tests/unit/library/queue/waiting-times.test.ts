@@ -1,6 +1,6 @@
 /** Tests how a worker measures the time that a job has waited. */
 import { expect, test } from "bun:test";
-import { WaitingTimes } from "../../../../src/library/recipes/queue/worker/waiting-times.ts";
+import { WaitingTimes } from "../../../../src/library/queue/worker/waiting-times.ts";
 import { epoch, failure, keys, runningKey, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();

@@ -1,10 +1,7 @@
 /** Tests the invariants of a worker's state. */
 import { expect, test } from "bun:test";
-import {
-  checkInvariants,
-  setJobState,
-} from "../../../../src/library/recipes/queue/worker/worker-state.ts";
-import { step } from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
+import { checkInvariants, setJobState } from "../../../../src/library/queue/worker/worker-state.ts";
+import { step } from "../../../../src/library/queue/worker/worker-steps.ts";
 import { paths, stateWith } from "./worker-states.ts";
 
 const allStates = Object.keys(paths).filter((kind) => kind !== "absent");

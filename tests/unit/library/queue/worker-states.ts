@@ -2,7 +2,7 @@
 import {
   createWorkerState,
   setJobState,
-} from "../../../../src/library/recipes/queue/worker/worker-state.ts";
+} from "../../../../src/library/queue/worker/worker-state.ts";
 
 /** For each job state, the sequence of states that leads to it. */
 export const paths = {

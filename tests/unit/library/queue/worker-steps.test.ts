@@ -3,12 +3,12 @@
  * random events.
  */
 import { expect, test } from "bun:test";
-import { stateOf } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
+import { stateOf } from "../../../../src/library/queue/worker/worker-state.ts";
 import {
   hasOutrunTake,
   jobsToTake,
   step,
-} from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
+} from "../../../../src/library/queue/worker/worker-steps.ts";
 import { stateWith } from "./worker-states.ts";
 
 test.each([

@@ -5,8 +5,8 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { getEventListeners } from "node:events";
-import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
-import { Worker } from "../../../../src/library/recipes/queue/worker/worker.ts";
+import { Queue } from "../../../../src/library/queue/queue.ts";
+import { Worker } from "../../../../src/library/queue/worker/worker.ts";
 import { useWarnings } from "../jobs/support.ts";
 import {
   committed,

@@ -4,13 +4,9 @@
  */
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { parseDuration } from "../../../../base/duration.ts";
-import { listGroups } from "../../../../library/recipes/queue/queue-groups.ts";
-import {
-  type QueueLimits,
-  readLimits,
-  setLimits,
-} from "../../../../library/recipes/queue/queue-limits.ts";
-import { describeLimits } from "../../../../library/recipes/queue/queue-texts.ts";
+import { listGroups } from "../../../../library/queue/queue-groups.ts";
+import { type QueueLimits, readLimits, setLimits } from "../../../../library/queue/queue-limits.ts";
+import { describeLimits } from "../../../../library/queue/queue-texts.ts";
 import {
   groupSizeMax,
   queueLimitMax,

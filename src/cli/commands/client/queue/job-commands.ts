@@ -3,18 +3,18 @@
  * schedules.
  */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import { rescheduleJob } from "../../../../library/recipes/queue/job-changes.ts";
-import { listJobs } from "../../../../library/recipes/queue/job-list.ts";
-import { getJob } from "../../../../library/recipes/queue/job-lookup.ts";
-import { checkSelectedGroup } from "../../../../library/recipes/queue/job-selector.ts";
-import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
-import type { QueueCalls, QueueKeys } from "../../../../library/recipes/queue/jobs.ts";
-import { pause, readPause, resume } from "../../../../library/recipes/queue/pauses.ts";
-import { explainQueue } from "../../../../library/recipes/queue/queue-admin.ts";
-import { readGroup, readLargestQueue } from "../../../../library/recipes/queue/queue-groups.ts";
-import { readLimits } from "../../../../library/recipes/queue/queue-limits.ts";
-import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
-import { listSuspects } from "../../../../library/recipes/queue/suspects.ts";
+import { rescheduleJob } from "../../../../library/queue/job-changes.ts";
+import { listJobs } from "../../../../library/queue/job-list.ts";
+import { getJob } from "../../../../library/queue/job-lookup.ts";
+import { checkSelectedGroup } from "../../../../library/queue/job-selector.ts";
+import { type JobState, jobStates } from "../../../../library/queue/job-types.ts";
+import type { QueueCalls, QueueKeys } from "../../../../library/queue/jobs.ts";
+import { pause, readPause, resume } from "../../../../library/queue/pauses.ts";
+import { explainQueue } from "../../../../library/queue/queue-admin.ts";
+import { readGroup, readLargestQueue } from "../../../../library/queue/queue-groups.ts";
+import { readLimits } from "../../../../library/queue/queue-limits.ts";
+import { listSchedules, removeSchedule } from "../../../../library/queue/schedules.ts";
+import { listSuspects } from "../../../../library/queue/suspects.ts";
 import {
   argument,
   countIn,

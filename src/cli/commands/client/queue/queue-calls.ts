@@ -6,13 +6,9 @@ import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
+import { keysOfQueue, type QueueCalls, type QueueKeys } from "../../../../library/queue/jobs.ts";
+import { pageOfQueues, queueExists } from "../../../../library/queue/queue-names.ts";
 import { OutpacedError } from "../../../../library/queue-requests.ts";
-import {
-  keysOfQueue,
-  type QueueCalls,
-  type QueueKeys,
-} from "../../../../library/recipes/queue/jobs.ts";
-import { pageOfQueues, queueExists } from "../../../../library/recipes/queue-names.ts";
 import type { Operation } from "../../../../store/operations/command.ts";
 import { argument, option, text } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";

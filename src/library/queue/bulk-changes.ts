@@ -1,0 +1,194 @@
+/**
+ * Cancels, retries or discards all jobs that match a selector, and removes whole queues. The store
+ * processes one page of jobs per step (store/queues/sweep.ts) and serves other requests between
+ * steps.
+ */
+import { ifSupported } from "../../connection/features.ts";
+import { removeQueueInSteps } from "../../connection/queue-removal.ts";
+import { checkOptions, checkValue } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import { encodeKey } from "../entry.ts";
+import { BoatError } from "../errors.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import { resolveFailedJob, resolveFailedOneByOne } from "./failed-jobs.ts";
+import {
+  type BulkCall,
+  checkSelector,
+  encodeGroup,
+  type JobSelector,
+  type Selection,
+} from "./job-selector.ts";
+import { checkJobId, type QueueKeys } from "./jobs.ts";
+
+/**
+ * Options for calls that change many jobs. `timeoutMs` applies to each step rather than to the
+ * whole call.
+ */
+export type BulkOptions = CallOptions & {
+  /** Called after each step with the total number of jobs changed so far. */
+  readonly onProgress?: (jobs: number) => void;
+};
+
+/** @internal */
+export type BulkChange = { readonly call: BulkCall; readonly selector: JobSelector };
+
+/**
+ * @internal Cancels, retries or discards the selected jobs, and returns how many there were. Jobs
+ * added after the first step are not affected.
+ */
+export async function changeJobs(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { call, selector }: BulkChange,
+  options: BulkOptions,
+): Promise<number> {
+  const selection = checkSelector(selector, call);
+  const action = call === "retry" ? "retry" : "delete";
+  return await sumSteps(call, options, (limits) =>
+    pagesAtAnyLevel(root, keys, { action, selection }, limits),
+  );
+}
+
+/**
+ * @internal Implements `retry` and `discard`. `target` is either the ID of one failed job or a job
+ * selector. Returns the number of jobs changed.
+ */
+export async function resolveJobs(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { call, target }: { readonly call: "retry" | "discard"; readonly target: string | JobSelector },
+  options: BulkOptions,
+): Promise<number> {
+  if (isSelector(target)) return await changeJobs(root, keys, { call, selector: target }, options);
+  const { limits } = checkBulkOptions(options, call);
+  checkJobId(keys, target, call);
+  const entry = await root.get(keys.failed + target, limits);
+  const action = call === "retry" ? "retry" : "delete";
+  return Number(entry !== null && (await resolveFailedJob(root, keys, { action, entry }, limits)));
+}
+
+/**
+ * @internal Returns whether the argument is a selector rather than a job ID. An accidental
+ * undefined or null is treated as an ID, so the caller gets an error about an invalid ID.
+ */
+export const isSelector = (target: string | JobSelector): target is JobSelector =>
+  typeof target === "object" && target !== null;
+
+/** @internal Returns the number of jobs that `changeJobs` would change right now. */
+export async function countSelected(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { call, selector }: BulkChange,
+): Promise<number> {
+  const selection = checkSelector(selector, call);
+  let jobs = 0;
+  for await (const count of pagesAtAnyLevel(root, keys, { action: "count", selection }, {}))
+    jobs += count;
+  return jobs;
+}
+
+type Sweep = { readonly action: "count" | "delete" | "retry"; readonly selection: Selection };
+
+/**
+ * Processes the selected jobs page by page, and yields the number of jobs in each page. This
+ * normally uses the store's `sweep` step. Clusters below feature level 5 lack that step, so the
+ * client falls back to processing failed jobs one by one.
+ */
+async function* pagesAtAnyLevel(
+  root: KeyCalls,
+  keys: QueueKeys,
+  sweep: Sweep,
+  options: CallOptions,
+): AsyncGenerator<number, undefined> {
+  const pages = sweepPages(root, keys, sweep, options);
+  const hasFallback = sweep.selection.states[0] === "failed";
+  const first = await (hasFallback ? ifSupported(pages.next()) : pages.next());
+  if (first === null) return yield* resolveFailedOneByOne(root, keys, sweep, options);
+  yield first.value!;
+  yield* pages;
+}
+
+async function* sweepPages(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { action, selection }: Sweep,
+  options: CallOptions,
+): AsyncGenerator<number, undefined> {
+  const { olderThanMs } = selection;
+  const group = encodeGroup(selection.group);
+  const fields = {
+    kind: "sweep",
+    prefix: encodeKey(keys.all),
+    action,
+    group,
+    olderThanMs,
+  } as const;
+  const { states } = selection;
+  // While the first pass runs, a job can move into a state that the pass has already visited. For
+  // example, a running job becomes delayed when it is retried. A second pass over the states
+  // catches such jobs. Few jobs are left by then, so the second pass is fast enough to reach each
+  // job before its state changes again.
+  const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
+  let untilRevision: number | undefined;
+  for (const state of passes)
+    for (let after: string | null = ""; after !== null; ) {
+      const reply = await root.sweepQueue({ ...fields, state, after, untilRevision }, options);
+      untilRevision ??= reply.revision;
+      after = reply.continueAfter;
+      yield reply.jobs;
+    }
+}
+
+/**
+ * @internal Deletes a queue and returns the number of jobs that it had, including completed ones.
+ */
+export function removeQueue(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: BulkOptions,
+): Promise<number> {
+  return sumSteps("remove", options, async function* (limits) {
+    for await (const { jobs } of removeQueueInSteps(
+      root.removalRequests(limits),
+      encodeKey(keys.name),
+    ))
+      yield jobs;
+  });
+}
+
+function checkBulkOptions(options: BulkOptions, call: string) {
+  checkOptions(options, ["onProgress", ...callOptions], call);
+  const { onProgress = () => undefined, ...limits } = options;
+  checkValue(onProgress, typeof onProgress === "function", "`onProgress` must be a function", call);
+  return { onProgress, limits };
+}
+
+/**
+ * Validates the options and runs a bulk change step by step, reporting progress after each step.
+ * Returns the total number of jobs processed.
+ */
+async function sumSteps(
+  call: string,
+  options: BulkOptions,
+  steps: (limits: CallOptions) => AsyncIterable<number>,
+): Promise<number> {
+  const { onProgress, limits } = checkBulkOptions(options, call);
+  let count = 0;
+  try {
+    for await (const jobs of steps(limits)) {
+      count += jobs;
+      onProgress(count);
+    }
+    return count;
+  } catch (error) {
+    if (!(error instanceof BoatError) || (count === 0 && error.applied !== "unknown")) throw error;
+    // Wrap the error, because its `applied` field only describes the last step. Earlier steps may
+    // already have changed jobs.
+    const text = `${call}: at least ${count} jobs were processed; call again to process the rest: ${error.message}`;
+    throw new (error.constructor as typeof BoatError)(text, {
+      code: error.code,
+      applied: "unknown",
+      cause: error,
+    });
+  }
+}

@@ -1,0 +1,202 @@
+/**
+ * Lists a queue's failed jobs (its dead-letter list) by ID, and retries or discards them
+ * individually. Also adds a job directly to that list.
+ */
+import { decodeUtf8 } from "../../base/bytes.ts";
+import { storeLimits } from "../../store/operations/command.ts";
+import { checkCount, checkOptions } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import type { Entry } from "../entry.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import type { AnyTxnStep } from "../transaction.ts";
+import { describeThrown } from "./job-errors.ts";
+import { failureKey } from "./job-list.ts";
+import { failedJob } from "./job-lookup.ts";
+import type { Selection } from "./job-selector.ts";
+import {
+  type CheckedJob,
+  checkJobId,
+  deleteId,
+  enqueueAgain,
+  type JobRecord,
+  nameOf,
+  needsLevel3,
+  needsLevel4,
+  type Producer,
+  type QueueKeys,
+} from "./jobs.ts";
+import { explainFullStore } from "./queue-groups.ts";
+
+/** A job that has failed and will not be retried automatically. */
+export type FailedJob<Data = unknown> = {
+  readonly id: string;
+  readonly name?: string;
+  readonly data: Data;
+  readonly attempts: number;
+  /** The message of the last error, truncated to 1,000 characters. */
+  readonly error: string;
+};
+
+/** Options for `failed`. */
+export type FailedOptions = CallOptions & {
+  /** The maximum number of jobs to return. Default: no limit. */
+  readonly limit?: number;
+  /** Returns only jobs whose ID sorts after this one. Use it for pagination. */
+  readonly after?: string;
+};
+
+const partJobsMax = 500;
+
+/** @internal Returns a queue's failed jobs, sorted by ID. */
+export async function failedJobs(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  options: FailedOptions,
+): Promise<FailedJob[]> {
+  return (await failedRecords(boat, keys, options)).map(toFailedJob);
+}
+
+/** @internal */
+export function toFailedJob(record: JobRecord): FailedJob {
+  const { id, data, failures, error = "" } = record;
+  const name = nameOf(record);
+  return { id, ...(name === undefined ? {} : { name }), data, attempts: failures, error };
+}
+
+/** @internal Returns the records of a queue's failed jobs, sorted by ID. */
+export async function failedRecords(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  options: FailedOptions,
+): Promise<JobRecord[]> {
+  checkOptions(options, ["limit", "after", ...callOptions], "failed");
+  const { after, limit, ...limits } = options;
+  const count = checkCount(limit, { call: "failed", name: "limit" });
+  if (after !== undefined) checkJobId(keys, after, "failed");
+  const from = keys.failed + (after ?? "");
+  const entries = await boat.list({ prefix: keys.failed, from }, { ...limits, limit: count + 1 });
+  return entries
+    .filter(({ key }) => key !== from)
+    .slice(0, count)
+    .map((entry) => failedJob(keys, entry).record);
+}
+
+/**
+ * @internal Stores a new job as if its last attempt had just failed. Returns false if the queue
+ * already has a job with the same ID.
+ */
+export async function addFailedJob(
+  { host, keys }: Producer,
+  { job, thrown }: { readonly job: CheckedJob; readonly thrown: unknown },
+  options: CallOptions,
+): Promise<boolean> {
+  const waiting: JobRecord = JSON.parse(decodeUtf8((job.step as { value: Uint8Array }).value)!);
+  const { data, ...fields } = waiting;
+  const { id, attempts = 1 } = fields;
+  const finishedAt = host.unixMs();
+  const error = describeThrown(thrown, attempts, finishedAt);
+  const record = {
+    ...fields,
+    failures: attempts,
+    error: error.message,
+    errors: [error],
+    end: { finishedAt },
+    data,
+  };
+  const steps = failedSteps(keys, record, 0);
+  const isNew = [keys.id, keys.failed].map((prefix) => ({ key: prefix + id, exists: false }));
+  // Require the feature level that a retry of the job will need.
+  const guard = fields.group === undefined ? needsLevel3(keys) : needsLevel4(keys);
+  try {
+    return (await host.root.txn({ if: isNew, do: steps, else: [guard] }, options)).succeeded;
+  } catch (error) {
+    await explainFullStore(host, keys, error);
+    throw error;
+  }
+}
+
+/** @internal Returns the steps that store a new job that failed `ageMs` ago. */
+export function failedSteps(keys: QueueKeys, record: JobRecord, ageMs: number): AnyTxnStep[] {
+  const { id, keepFailedMs } = record;
+  const expiry =
+    keepFailedMs === undefined
+      ? {}
+      : { ttlMs: Math.max(keepFailedMs - ageMs, storeLimits.leaseMsMin) };
+  return [
+    { put: keys.failed + id, value: record, ...expiry },
+    { put: failureKey(keys, record)!, value: "", ...expiry },
+    { put: keys.id + id, value: "", ...expiry },
+  ];
+}
+
+type Action = "retry" | "delete";
+
+/**
+ * @internal Retries or deletes one failed job. A retry resets the job's attempt count. Returns
+ * false if the job has changed since `entry` was read.
+ */
+export async function resolveFailedJob(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  { action, entry }: { readonly action: Action; readonly entry: Entry },
+  options: CallOptions,
+): Promise<boolean> {
+  const { record } = failedJob(keys, entry);
+  const again = {
+    ...record,
+    failures: 0,
+    expiries: 0,
+    error: undefined,
+    end: undefined,
+    failedAt: undefined,
+    progress: undefined,
+  };
+  const steps: AnyTxnStep[] = [
+    ...[entry.key, failureKey(keys, record)].flatMap((key) =>
+      key === null ? [] : { delete: key },
+    ),
+    ...(action === "retry" ? enqueueAgain(keys, again, { delayMs: 0 }) : deleteId(keys, record)),
+  ];
+  const isUnchanged = { key: entry.key, revision: entry.revision };
+  return (await boat.txn({ if: [isUnchanged], do: steps }, options)).succeeded;
+}
+
+/**
+ * @internal Retries, deletes or counts the selected failed jobs, one page at a time. This is the
+ * client-side fallback for clusters below feature level 5. Yields the number of jobs in each page.
+ */
+export async function* resolveFailedOneByOne(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  { action, selection }: { readonly action: Action | "count"; readonly selection: Selection },
+  options: CallOptions,
+): AsyncGenerator<number, undefined> {
+  const { group, olderThanMs } = selection;
+  const until =
+    olderThanMs === undefined
+      ? Number.POSITIVE_INFINITY
+      : (await boat.readTime(options)).unixMs - olderThanMs;
+  const isSelected = (entry: Entry): boolean => {
+    const { record } = failedJob(keys, entry);
+    const since = record.end?.finishedAt ?? record.failedAt ?? record.addedAt ?? 0;
+    return (group === undefined || record.group === group) && since <= until;
+  };
+  // The loop terminates even if a retried job fails again. The job's new key sorts before `from`,
+  // so the loop does not list the job a second time.
+  for (let from = ""; ; ) {
+    const part = await boat.list({ prefix: keys.failed, from }, { ...options, limit: partJobsMax });
+    const outcomes = await Promise.allSettled(
+      part
+        .filter((entry) => entry.key !== from && isSelected(entry))
+        .map(
+          async (entry) =>
+            action === "count" || (await resolveFailedJob(boat, keys, { action, entry }, options)),
+        ),
+    );
+    yield outcomes.filter((one) => one.status === "fulfilled" && one.value).length;
+    const errors = outcomes.flatMap((one) => (one.status === "rejected" ? [one.reason] : []));
+    if (errors.length > 0) throw errors.find((error) => error.applied === "unknown") ?? errors[0];
+    if (!part.hasMore) return;
+    from = part.at(-1)!.key;
+  }
+}

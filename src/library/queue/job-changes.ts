@@ -1,0 +1,161 @@
+/** Cancels and reschedules jobs. Both require at least feature level 3. */
+import { checkArgument, checkOptions } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import type { ListedKey } from "../entry.ts";
+import { racesLostError } from "../errors.ts";
+import type { AnyTxnStep } from "../transaction.ts";
+import { findJob, findRenewed } from "./job-lookup.ts";
+import type { StoredJob } from "./job-types.ts";
+import {
+  attemptLimit,
+  checkJobId,
+  checkJobTime,
+  deleteId,
+  enqueueAgain,
+  type JobRecord,
+  type JobTime,
+  needsLevel3,
+  type QueueCalls,
+  type QueueKeys,
+  type Signal,
+  timeOptions,
+} from "./jobs.ts";
+import { prefetchedMsMax } from "./worker/prefetch.ts";
+
+/** @internal */
+export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
+  put: keys.signal,
+  value: signal,
+});
+
+/** A stored job whose `entry` is reduced to its key and revision. */
+type LocatedJob = Omit<StoredJob, "entry"> & {
+  readonly entry: Pick<ListedKey, "key" | "revision">;
+};
+
+/**
+ * @internal Returns the transaction steps that cancel a job, or null if the job has already
+ * finished. The steps delete the job's key. That also prevents a worker from completing the job,
+ * because the worker's commit requires the key to exist.
+ */
+export const cancelSteps = (
+  keys: QueueKeys,
+  { place, entry, record }: LocatedJob,
+): AnyTxnStep[] | null =>
+  place === "queued" || place === "running"
+    ? [{ delete: entry.key }, ...deleteId(keys, record)]
+    : null;
+
+/** @internal */
+export async function cancelJob(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  id: string,
+  options: CallOptions,
+): Promise<boolean> {
+  checkJobId(keys, id, "cancel");
+  checkOptions(options, callOptions, "cancel");
+  return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
+    const steps = cancelSteps(keys, job);
+    // Write the `signal` key even if the job is not running, so that the queue still has at least
+    // one key. If the queue had no keys left, an import would treat the queue as empty and fill it
+    // again. The canceled job would then come back.
+    return (
+      steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
+    );
+  });
+}
+
+/**
+ * The number of times that `reschedule` sleeps and rechecks a job that appears to be running. A
+ * worker may only have prefetched the job. In that case, the worker will start or requeue the job
+ * within one sleep. The additional sleeps allow for request latency.
+ */
+const pausesForPrefetched = 3;
+
+type ReschedulingCalls = QueueCalls & { readonly sleep?: (ms: number) => Promise<unknown> };
+
+/**
+ * @internal Changes the due time of a waiting or delayed job. Returns true if the job was
+ * rescheduled.
+ *
+ * A job that appears to be running may only have been prefetched by a worker. The store cannot tell
+ * the difference. If `calls.sleep` is provided, this function waits long enough for the worker to
+ * requeue a prefetched job, and then tries again.
+ */
+export async function rescheduleJob(
+  calls: ReschedulingCalls,
+  keys: QueueKeys,
+  id: string,
+  options: JobTime & CallOptions,
+): Promise<boolean> {
+  const call = "reschedule";
+  checkJobId(keys, id, call);
+  checkOptions(options, [...timeOptions, ...callOptions], call);
+  const { delayMs, runAt, ...limits } = options;
+  checkArgument((delayMs ?? runAt) !== undefined, "pass `delayMs` or `runAt`", call);
+  const time = checkJobTime(options, call);
+  for (let pauses = 0; ; pauses++) {
+    let isRunning = false;
+    const isChanged = await changeJob(calls, keys, { call, id, options: limits }, (job) => {
+      isRunning = job.place === "running";
+      if (job.place !== "queued") return null;
+      return [{ delete: job.entry.key }, ...enqueueAgain(keys, withIdKey(job.record), time)];
+    });
+    if (!isRunning || calls.sleep === undefined || pauses === pausesForPrefetched) return isChanged;
+    await calls.sleep(prefetchedMsMax);
+  }
+}
+
+/**
+ * Adjusts `record` so that the job gets an `id/ID` key when it is requeued. The job may not have
+ * that key yet, because producers at feature level 2 omit it for generated IDs.
+ */
+const withIdKey = (record: JobRecord): JobRecord =>
+  record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;
+
+/**
+ * Looks up a job and commits the steps that `stepsFor` returns, retrying if the job's key changes
+ * in between. Returns whether the job was changed.
+ */
+async function changeJob(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  {
+    call,
+    id,
+    options,
+  }: { readonly call: string; readonly id: string; readonly options: CallOptions },
+  stepsFor: (job: LocatedJob) => AnyTxnStep[] | null,
+): Promise<boolean> {
+  const { root } = calls;
+  const mayRepeat = attemptLimit(calls, options);
+  let renewed: LocatedJob | null = null;
+  for (let attempt = 1; ; attempt++) {
+    const job: LocatedJob | null = renewed ?? (await findJob(root, keys, id, options)).job;
+    const steps = job && stepsFor(job);
+    if (job === null || steps === null) return false;
+    // For a running job, only require that the key still exists, because progress updates change
+    // its revision.
+    const { key, revision }: LocatedJob["entry"] = job.entry;
+    const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
+    const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
+    if ((await root.txn(change, options)).succeeded) return true;
+    // A lease renewal may have moved the running job to a new key. Find that key with a single
+    // read. If we called `findJob` instead, the search would take several round trips, and another
+    // renewal of a short lease could move the job again in the meantime.
+    const entry: ListedKey | null =
+      job.place === "running" ? await findRenewed(root, keys, key, options) : null;
+    renewed = entry && { ...job, entry };
+    if (mayRepeat(attempt)) continue;
+    const [event, advice] =
+      renewed === null
+        ? ["starts or ends a run", "pause the queue first"]
+        : [
+            "has its lease renewed",
+            "raise its worker's `ttlMs`, or call from a machine closer to the cluster",
+          ];
+    const cause = `job ${JSON.stringify(id)} ${event} between each read and the change`;
+    throw racesLostError(call, attempt, { cause, advice });
+  }
+}

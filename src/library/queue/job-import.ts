@@ -1,0 +1,215 @@
+/**
+ * Adds jobs and schedules that come from another system, for adapters/bullmq.ts. Unlike `add` and
+ * `repeat`, an import keeps their history: failed attempts, the time of adding, and the next run.
+ *
+ * An import consists of batches, and each batch is one commit. The key `moved/SOURCE` holds the ID
+ * of the last batch from a source, so a batch that is sent again after a crash adds nothing.
+ */
+import { hasCode, racesLostError, racesMax } from "../errors.ts";
+import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
+import { failedSteps } from "./failed-jobs.ts";
+import { describeThrown } from "./job-errors.ts";
+import { findJob } from "./job-lookup.ts";
+import type { StoredJob } from "./job-types.ts";
+import {
+  checkJobData,
+  checkJobId,
+  checkJobRules,
+  checkJobTime,
+  encodeJob,
+  type JobRecord,
+  type JobRules,
+  needsLevel3,
+  type Producer,
+  scheduleStep,
+} from "./jobs.ts";
+import { explainFullStore } from "./queue-groups.ts";
+import { checkTiming, nextRun, type ScheduleTiming } from "./schedule-times.ts";
+import { newScheduleSteps, type RepeatOptions } from "./schedules.ts";
+
+/** @internal The options are final: the queue's defaults are not applied to them. */
+export type ImportedJob = {
+  readonly kind: "job";
+  readonly id: string;
+  /** True if the application chose the ID, so that it may use the same ID again. */
+  readonly isOwnId: boolean;
+  readonly data: unknown;
+  readonly options: JobRules & { readonly name?: string };
+  readonly addedAt: number;
+  readonly failures: number;
+  readonly lastError?: { readonly message: string; readonly stack?: string; readonly at: number };
+  /** When a delayed job is due. */
+  readonly runAt?: number;
+  /** When a failed job failed. */
+  readonly failedAt?: number;
+};
+
+/** @internal */
+export type ImportedSchedule = {
+  readonly kind: "schedule";
+  readonly id: string;
+  readonly data: unknown;
+  readonly options: RepeatOptions;
+  readonly nextAt: number | null;
+  readonly lastAt?: number;
+};
+
+/** @internal */
+export type Imported = ImportedJob | ImportedSchedule;
+
+/** @internal */
+export type ImportBatch = { readonly id: string; readonly items: readonly Imported[] };
+
+/** @internal The last batch that was committed, and the revision of the key that records it. */
+export type ImportPosition = {
+  readonly key: string;
+  readonly batchId: string;
+  readonly revision: number;
+};
+
+/**
+ * @internal What a commit did with an item. An "existing" item was not added, because the queue has
+ * a schedule with that name, or the same job. A job is "renamed" if a different job has its ID.
+ */
+export type ImportOutcome = "added" | "existing" | "renamed";
+
+const call = "moveQueue";
+
+/** @internal */
+export class JobImport {
+  readonly #producer: Producer;
+
+  constructor(producer: Producer) {
+    this.#producer = { ...producer, host: producer.host.inOneStore({}), defaults: {} };
+  }
+
+  now(): number {
+    return this.#producer.host.unixMs();
+  }
+
+  newId(): string {
+    const { random } = this.#producer.host;
+    return [0, 1].map(() => random.below(2 ** 48).toString(36)).join("");
+  }
+
+  /** Returns the first run after `last` that is also after `now`. Throws if `timing` is invalid. */
+  nextRun(timing: ScheduleTiming, times: Readonly<Record<"last" | "now", number>>): number | null {
+    return nextRun(checkTiming(timing, times.now), times);
+  }
+
+  /** Returns whether a key outside the queue starts with `prefix`, or null if we may not know. */
+  async hasKeys(prefix: string): Promise<boolean | null> {
+    try {
+      const { root } = this.#producer.host;
+      return (await root.list({ prefix }, { limit: 1, keysOnly: true })).length > 0;
+    } catch (error) {
+      if (hasCode(error, "not-permitted")) return null;
+      throw error;
+    }
+  }
+
+  /** Throws a BoatError if a commit would reject the item. */
+  check(item: Imported): void {
+    this.#stepsOf(item);
+  }
+
+  /**
+   * Returns whether the item's ID is free, belongs to an item that makes this one redundant, or is
+   * taken by a different job.
+   */
+  async lookUp(item: Imported): Promise<"free" | "existing" | "taken"> {
+    const { host, keys } = this.#producer;
+    if ((await host.root.get(this.#keyOf(item))) === null) return "free";
+    if (item.kind === "schedule") return "existing";
+    const { job } = await findJob(host.root, keys, item.id, {});
+    if (job === null) return "free";
+    return isDuplicate(item, job) ? "existing" : "taken";
+  }
+
+  /**
+   * Creates the source's key if necessary, and returns the position. Fails if the client may not
+   * write to the queue, or if the cluster's feature level is too low.
+   */
+  async start(source: string): Promise<ImportPosition> {
+    const { host, keys } = this.#producer;
+    const key = `${keys.all}moved/${source}`;
+    const guard = needsLevel3(keys);
+    await host.root.txn({ if: [{ key, exists: false }], do: [{ put: key, value: "" }, guard] });
+    return await this.refresh({ key });
+  }
+
+  async refresh({ key }: Pick<ImportPosition, "key">): Promise<ImportPosition> {
+    const entry = await this.#producer.host.root.get(key);
+    return { key, batchId: entry?.text() ?? "", revision: entry?.revision ?? 0 };
+  }
+
+  /**
+   * Commits a batch, and returns the outcome of each item. Returns null if another process has
+   * committed a batch since `position` was read. The caller must read the position before it reads
+   * the batch, or it could add a batch that is older than the last one.
+   */
+  async commit(batch: ImportBatch, position: ImportPosition): Promise<ImportOutcome[] | null> {
+    const { host, keys } = this.#producer;
+    const { key, revision } = position;
+    // The caller has usually just looked the IDs up, so the first attempt assumes that they are free.
+    let outcomes = batch.items.map((): ImportOutcome => "added");
+    for (let attempt = 1; attempt <= racesMax; attempt++) {
+      const items = batch.items.flatMap((item, at) => {
+        if (outcomes[at] === "existing") return [];
+        return outcomes[at] === "renamed" ? { ...item, id: `${batch.id}-${at}` } : item;
+      });
+      const areFree = items.map(
+        (item): TxnCondition => ({ key: this.#keyOf(item), exists: false }),
+      );
+      const steps = [{ put: key, value: batch.id }, ...items.flatMap((one) => this.#stepsOf(one))];
+      try {
+        const change = { if: [{ key, revision }, ...areFree], do: steps };
+        if ((await host.root.txn(change)).succeeded) return outcomes;
+      } catch (error) {
+        await explainFullStore(host, keys, error);
+        throw error;
+      }
+      if ((await this.refresh(position)).revision !== revision) return null;
+      const found = await Promise.all(batch.items.map((item) => this.lookUp(item)));
+      outcomes = found.map((one) => outcomeOfLookup[one]);
+    }
+    const cause = "producers keep adding jobs with the same IDs";
+    throw racesLostError(call, racesMax, { cause, advice: "call again" });
+  }
+
+  #keyOf({ kind, id }: Imported): string {
+    return this.#producer.keys[kind === "job" ? "id" : "repeat"] + id;
+  }
+
+  #stepsOf(item: Imported): AnyTxnStep[] {
+    if (item.kind === "schedule") return newScheduleSteps(this.#producer, item);
+    const { keys } = this.#producer;
+    const { id, data, options, addedAt, failures, lastError, runAt, failedAt } = item;
+    checkJobId(keys, id, call);
+    const rules = checkJobRules(options, { call, hasId: item.isOwnId });
+    const record = { id, failures, expiries: 0, ...rules, addedAt, runAt };
+    const json = checkJobData(keys, data, call);
+    const errors = lastError && [describeThrown(lastError, failures, lastError.at)];
+    const value = encodeJob({ ...record, errors }, json, call);
+    if (failedAt === undefined) {
+      const time = checkJobTime(runAt === undefined ? {} : { runAt }, call);
+      return [scheduleStep(keys, record, { value, ...time })];
+    }
+    const error = errors?.[0]?.message ?? "";
+    const failed: JobRecord = { ...record, error, errors, end: { finishedAt: failedAt }, data };
+    return failedSteps(keys, failed, Math.max(0, this.now() - failedAt));
+  }
+}
+
+const outcomeOfLookup = { free: "added", existing: "existing", taken: "renamed" } as const;
+
+/**
+ * Returns whether a producer has merely added a stored job again. The stored job must not have
+ * started, or it could miss the change that the producer wanted it to see.
+ */
+const isDuplicate = (item: ImportedJob, { place, record }: StoredJob): boolean =>
+  item.isOwnId &&
+  item.failedAt === undefined &&
+  place === "queued" &&
+  record.name === item.options.name &&
+  JSON.stringify(record.data) === JSON.stringify(item.data);

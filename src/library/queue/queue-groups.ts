@@ -1,0 +1,182 @@
+/** Reports a queue's groups and its space usage, using the index that nodes keep in memory. */
+
+import { formatBytes } from "../../base/byte-size.ts";
+import { type Advice, formatAdvice } from "../../base/command-line.ts";
+import { dataFlag } from "../../base/data-flag.ts";
+import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
+import { ifSupported } from "../../connection/features.ts";
+import { storeLimits } from "../../store/operations/limits.ts";
+import { parseGroup, queuesPrefix } from "../../store/operations/queue-keys.ts";
+import { type GroupCounts, totalBytes } from "../../store/operations/queue-operations.ts";
+import { explainUsage } from "../../store/operations/queue-usage.ts";
+import { decodeLimits } from "../../store/operations/throttling/queue-limits.ts";
+import { checkCount, checkOptions } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import { decodeKey, encodeKey } from "../entry.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import type { Query } from "../queue-requests.ts";
+import type { Host } from "../recipes/host.ts";
+import { encodeGroup } from "./job-selector.ts";
+import { isFullError, keysOfQueue, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import { readPause } from "./pauses.ts";
+
+/** The job counts and pause state of one group. */
+export type GroupInfo = {
+  readonly group: string;
+  readonly waiting: number;
+  readonly delayed: number;
+  readonly running: number;
+  readonly failed: number;
+  /** True if this group is paused. This is independent of whether the whole queue is paused. */
+  readonly isPaused: boolean;
+  /** When the group's pause ends, in Unix milliseconds. Present only for a pause with `forMs`. */
+  readonly pausedUntil?: number;
+  /**
+   * The size of the group's jobs in all states, as the `bytesPerGroup` limit counts it. Missing if
+   * the node runs an earlier release. The property is enumerable only if the queue has that limit.
+   */
+  readonly bytes?: number;
+};
+
+/** Options for `groups`. */
+export type GroupListOptions = CallOptions & {
+  /** The maximum number of groups to return, up to 1,000. Default: 100. */
+  readonly limit?: number;
+};
+
+/** @internal Lists a queue's groups, starting with the largest backlog. */
+export async function listGroups(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: GroupListOptions,
+): Promise<GroupInfo[]> {
+  const call = "groups";
+  checkOptions(options, ["limit", ...callOptions], call);
+  const { limit = 100, ...limits } = options;
+  checkCount(limit, { call, name: "limit" }, storeLimits.listKeysMax);
+  const groups = await queryGroups(root, { prefix: encodeKey(keys.all), limit }, limits);
+  return await Promise.all(groups.map((info) => withEndOfPause(root, keys, info, limits)));
+}
+
+/** Adds `pausedUntil` to a paused group. The client batches the reads for several groups. */
+async function withEndOfPause(
+  root: KeyCalls,
+  keys: QueueKeys,
+  info: GroupInfo,
+  options: CallOptions,
+): Promise<GroupInfo> {
+  return info.isPaused
+    ? Object.assign(info, await readPause(root, keys, info.group, options))
+    : info;
+}
+
+/** Reads groups with their sizes, or without them if the node runs an earlier release. */
+async function queryGroups(
+  root: KeyCalls,
+  query: Omit<Query<"groups">, "topic">,
+  options: CallOptions,
+  topic: "sized-groups" | "largest-groups" = "sized-groups",
+): Promise<GroupInfo[]> {
+  const withName = (counts: GroupCounts): GroupInfo => ({
+    ...counts,
+    group: parseGroup(decodeKey(counts.group)),
+  });
+  const sized = await ifSupported(root.queryQueue({ ...query, topic }, options));
+  if (sized === null)
+    return (await root.queryQueue({ ...query, topic: "groups" }, options)).items.map(withName);
+  // Applications that were written before groups had sizes compare them for deep equality.
+  return sized.items.map(({ bytes, ...counts }) =>
+    Object.defineProperty(withName(counts), "bytes", { value: bytes, enumerable: sized.hasLimit }),
+  );
+}
+
+/** @internal Returns the counts for one group. They are all zero if the group has no jobs. */
+export async function readGroup(
+  root: KeyCalls,
+  keys: QueueKeys,
+  group: string,
+  options: CallOptions,
+): Promise<GroupInfo> {
+  const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
+  const [info] = await queryGroups(root, query, options);
+  if (info !== undefined) return await withEndOfPause(root, keys, info, options);
+  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, group };
+}
+
+/** @internal */
+export type QueueSpace = ReturnType<typeof explainUsage> & {
+  readonly queue: string;
+  readonly bytes: number;
+};
+
+/**
+ * @internal Returns the space usage of the largest queue under the key prefix `prefix`. Returns
+ * null if there is no such queue or the node's release is too old.
+ */
+export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<QueueSpace | null> {
+  const query = { topic: "usage", prefix: encodeKey(prefix), limit: 1 } as const;
+  const usage = (await ifSupported(root.queryQueue(query, {})))?.items[0];
+  if (usage === undefined) return null;
+  const queue = decodeKey(usage.queue);
+  const keys = keysOfQueue(queue);
+  const [[largest], stored] = await Promise.all([
+    queryGroups(root, { prefix: encodeKey(keys.all), limit: 1 }, {}, "largest-groups"),
+    root.get(keys.limits),
+  ]);
+  const limits = decodeLimits(stored?.bytes);
+  return { queue, bytes: totalBytes(usage), ...explainUsage({ ...usage, queue, limits, largest }) };
+}
+
+/**
+ * How long an explanation for "store-full" errors is cached, so that a flood of rejected writes
+ * does not cause a flood of reads.
+ */
+const explanationMs = 1000;
+/** Queues smaller than this are not reported as the cause of a full store. */
+const explainedBytesMin = 64 << 10;
+const explanations = new WeakMap<
+  QueueKeys,
+  { readonly at: number; readonly advice: Promise<Advice> }
+>();
+
+/**
+ * @internal Extends the message of a "store-full" error with the name of the largest queue and
+ * advice on freeing that queue's space. Other errors are left unchanged.
+ */
+export async function explainFullStore(
+  { root, unixMs, dataFolder }: QueueCalls & Pick<Host, "dataFolder">,
+  keys: QueueKeys,
+  error: unknown,
+): Promise<void> {
+  if (!isFullError(error)) return;
+  let known = explanations.get(keys);
+  if (known === undefined || Math.abs(unixMs() - known.at) > explanationMs) {
+    known = { at: unixMs(), advice: describeFillingQueue(root, keys) };
+    explanations.set(keys, known);
+  }
+  const folder = dataFolder?.();
+  const flags = folder === undefined ? [] : [dataFlag(folder)];
+  error.message += toSafeMessage(formatAdvice(await known.advice, () => flags));
+}
+
+/**
+ * @internal Returns a sentence about the largest queue, to be appended to a "store-full" error.
+ * The sentence is empty if the client finds no queue large enough to mention.
+ */
+export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<Advice> {
+  return (
+    readLargestQueue(root, queuesPrefix)
+      // Reading all queues can fail if the client's credential is limited to this queue. Fall back
+      // to reading just this one.
+      .catch(() => readLargestQueue(root, keys.all))
+      .then(describeSpace, () => [])
+  );
+}
+
+const describeSpace = (space: QueueSpace | null): Advice =>
+  space === null || space.bytes < explainedBytesMin
+    ? []
+    : [
+        `. Queue ${formatJson(space.queue)} uses ${formatBytes(space.bytes)}, ${space.content}: `,
+        ...space.remedy,
+      ];

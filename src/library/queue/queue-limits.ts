@@ -1,0 +1,187 @@
+/**
+ * Reads and writes a queue's limits, and works out why a queue is not starting jobs. The limits
+ * themselves are enforced by the store (store/queues/take-jobs.ts).
+ */
+import {
+  rateKey,
+  timeOfStamp,
+  turnPrefix,
+  windowOfKey,
+} from "../../store/operations/queue-keys.ts";
+import type { GroupsReply } from "../../store/operations/queue-operations.ts";
+import {
+  decodeLimits,
+  groupSizeMax,
+  type QueueLimits,
+  queueLimitMax,
+} from "../../store/operations/throttling/queue-limits.ts";
+import { isWindowFull } from "../../store/operations/throttling/rate-window.ts";
+import { formatDue } from "../../store/operations/timed-command.ts";
+import { checkCount, checkFields, checkOptions, checkTtl } from "../arguments.ts";
+import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import type { Range } from "../range.ts";
+import { signalStep } from "./job-changes.ts";
+import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import { type QueueTime, queuedRanges } from "./queue-time.ts";
+
+export type { QueueLimits };
+
+/**
+ * The reason why a queue is not starting any of its waiting jobs:
+ *
+ * - "pause": the queue is paused, or every group with waiting jobs is paused.
+ * - "rate": the queue's `rate` limit or its workers' `limit` is reached.
+ * - "running": the `running` limit is reached, or every group with waiting jobs is at its limit.
+ * - "no-worker": no job holds a lease, and no job has started for a second.
+ */
+export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
+
+/** @internal The exact causes of a blocked queue, and the `BlockedBy` that reports each of them. */
+export const blockedByOfCause = {
+  "queue-pause": "pause",
+  "group-pause": "pause",
+  "queue-rate": "rate",
+  "worker-rate": "rate",
+  "queue-running": "running",
+  "group-running": "running",
+  "no-worker": "no-worker",
+} as const satisfies Record<string, BlockedBy>;
+
+/** @internal */
+export type BlockCause = keyof typeof blockedByOfCause;
+
+/**
+ * A queue is reported as "no-worker" only after it has gone this long without starting a job. A
+ * live worker would start an eligible job within one round trip.
+ */
+const idleMsMin = 1000;
+const windowsMax = 20;
+const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
+
+function checkLimits(limits: QueueLimits): QueueLimits {
+  const call = "setLimits";
+  checkFields(limits, [...countLimits, "bytesPerGroup", "rate"], call, "the limits");
+  const checked: { -readonly [Name in keyof QueueLimits]: QueueLimits[Name] } = {};
+  for (const name of countLimits)
+    if (limits[name] !== undefined && limits[name] !== Number.POSITIVE_INFINITY)
+      checked[name] = checkCount(limits[name] ?? 0, { call, name }, queueLimitMax);
+  const { bytesPerGroup, rate } = limits;
+  if (bytesPerGroup !== undefined && bytesPerGroup !== Number.POSITIVE_INFINITY)
+    checked.bytesPerGroup = checkCount(
+      bytesPerGroup ?? 0,
+      { call, name: "bytesPerGroup" },
+      groupSizeMax,
+    );
+  if (rate === undefined) return checked;
+  checkFields(rate, ["jobs", "windowMs"], call, "`rate`");
+  const jobs = checkCount(rate.jobs ?? 0, { call, name: "rate.jobs" }, queueLimitMax);
+  const windowMs = checkTtl(rate.windowMs ?? 0, { call, name: "rate.windowMs" })!;
+  return { ...checked, rate: { jobs, windowMs } };
+}
+
+/** @internal Validates the given limits and replaces all of the queue's limits with them. */
+export async function setLimits(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  limits: QueueLimits,
+  options: CallOptions,
+): Promise<void> {
+  const value = checkLimits(limits);
+  checkOptions(options, callOptions, "setLimits");
+  const change =
+    Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
+  // When a rate limit is set, make workers requeue their prefetched jobs. Those jobs were not
+  // counted against the limit, so the queue could exceed the limit if the workers started them.
+  const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
+  const olderGuard = value.waitingPerGroup === undefined ? needsLevel4 : needsLevel5;
+  const guard = value.bytesPerGroup === undefined ? olderGuard(keys) : needsLevel6(keys);
+  await root.txn(
+    { do: [change, { put: keys.wake, value: "" }, ...signal], else: [guard] },
+    options,
+  );
+}
+
+/** @internal */
+export async function readLimits(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<QueueLimits> {
+  checkOptions(options, callOptions, "limits");
+  return decodeLimits((await root.get(keys.limits, options))?.bytes);
+}
+
+/** Describes a queue, using the data that `summary` has already read. */
+type QueueState = {
+  readonly keys: QueueKeys;
+  readonly limits: QueueLimits;
+  readonly isPaused: boolean;
+  readonly waiting: number;
+  readonly running: number;
+  readonly now: QueueTime;
+  /**
+   * The node's report on the queue's groups. Null if the node runs an earlier release. Those
+   * releases do not provide this report, and keep their index of groups in store keys instead.
+   */
+  readonly groups: GroupsReply | null;
+};
+
+/**
+ * @internal Returns the reason why the waiting jobs are blocked, or undefined if no job is waiting
+ * or one can start. Every report to a user takes its answer from this function, which needs no write
+ * access. The `blockedBy` in the reply to a "take" only tells that worker when to ask again.
+ */
+export async function findBlocker(
+  root: KeyCalls,
+  queue: QueueState,
+  at: ReadOptions,
+): Promise<BlockCause | undefined> {
+  const { keys, limits, isPaused, waiting, running, now, groups } = queue;
+  if (waiting === 0) return undefined;
+  if (isPaused) return "queue-pause";
+  const hasKey = async (...ranges: Range[]): Promise<boolean> => {
+    const first = { ...at, limit: 1, keysOnly: true };
+    const pages = await Promise.all(ranges.map((range) => root.list(range, first)));
+    return pages.some((page) => page.length > 0);
+  };
+  const leased = (prefix: string): Range => ({ prefix, from: prefix + formatDue(now.cluster + 1) });
+  const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
+  const [fullWindows, hasLease, hasFreeJob, clock] = await Promise.all([
+    listFullWindows(root, queue, at),
+    hasKey(leased(keys.running), leased(keys.groupedRunning)),
+    groups === null
+      ? hasKey(...plain, ready, unsorted, groupedUnsorted, { prefix: turnPrefix(keys, "open") })
+      : groups.open > 0 || hasKey(...plain, ready, unsorted),
+    root.get(keys.clock, at),
+  ]);
+  if (!hasFreeJob && groups !== null && groups.paused > 0 && groups.full === 0)
+    return "group-pause";
+  if (fullWindows.length > 0)
+    return fullWindows.includes(rateKey(keys)) ? "queue-rate" : "worker-rate";
+  // Every job start writes the clock key, so that key holds the time of the last start.
+  const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
+  // Report "no-worker" only if a worker would have something to do. Waiting jobs may be blocked
+  // even when no job is running. For example, while a job from a schedule is waiting to be retried,
+  // it blocks that schedule's later jobs.
+  if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
+  if (running >= (limits.running ?? Number.POSITIVE_INFINITY)) return "queue-running";
+  return hasFreeJob ? undefined : "group-running";
+}
+
+/** Returns the keys of the rate limits that have been reached. */
+async function listFullWindows(
+  root: KeyCalls,
+  { keys, limits: { rate }, now }: QueueState,
+  at: ReadOptions,
+): Promise<readonly string[]> {
+  const entries = await root.list({ prefix: keys.limit }, { ...at, limit: windowsMax });
+  const full = entries.filter(({ key, bytes, expiresAt = 0 }) => {
+    const stored = { value: bytes, remainingMs: expiresAt - now.unixMs };
+    if (key !== rateKey(keys)) return isWindowFull(stored, { windowMs: windowOfKey(keys, key) });
+    return (
+      rate !== undefined && isWindowFull(stored, { windowMs: rate.windowMs, limit: rate.jobs })
+    );
+  });
+  return full.map(({ key }) => key);
+}

@@ -1,0 +1,110 @@
+/**
+ * Text shared by the web UI and `client queue` for describing limits, blocked queues, job
+ * selections and schedules.
+ */
+
+import { formatBytes } from "../../base/byte-size.ts";
+import { formatDuration } from "../../base/duration.ts";
+import { quotaWarningShare } from "../../machine/quota.ts";
+import type { JobError } from "./job-errors.ts";
+import type { Selection } from "./job-selector.ts";
+import type { QueueSummary } from "./queue-admin.ts";
+import type { GroupInfo } from "./queue-groups.ts";
+import type { BlockCause, QueueLimits } from "./queue-limits.ts";
+import type { Schedule } from "./schedules.ts";
+
+/**
+ * @internal The text for each cause of a blocked queue. `label` is the short form shown next to the
+ * queue name, and `reason` completes the sentence "jobs wait because …".
+ */
+export const blockTexts: Readonly<Record<BlockCause, Record<"label" | "reason", string>>> = {
+  "queue-pause": { label: "paused", reason: "the queue is paused" },
+  "group-pause": { label: "groups paused", reason: "every group with waiting jobs is paused" },
+  "queue-rate": { label: "rate limit", reason: "the rate limit has been reached" },
+  "worker-rate": { label: "rate limit", reason: "a worker's rate limit has been reached" },
+  "queue-running": {
+    label: "running limit",
+    reason: "the queue's limit on running jobs has been reached",
+  },
+  "group-running": {
+    label: "running limit",
+    reason: "every group with waiting jobs has reached its limit on running jobs",
+  },
+  "no-worker": { label: "no worker", reason: "no worker is taking jobs" },
+};
+
+/**
+ * @internal Describes each limit, for example `20 running`, `2 running per group` or
+ * `10 starts in 1s`.
+ */
+export function describeLimits({ limits = {} }: Pick<QueueSummary, "limits">): string[] {
+  const { running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate } = limits;
+  const parts: string[] = [];
+  if (running !== undefined) parts.push(`${running} running`);
+  if (runningPerGroup !== undefined) parts.push(`${runningPerGroup} running per group`);
+  if (waitingPerGroup !== undefined) parts.push(`${waitingPerGroup} waiting per group`);
+  if (bytesPerGroup !== undefined) parts.push(`${formatBytes(bytesPerGroup)} per group`);
+  if (rate !== undefined) {
+    const starts = rate.jobs === 1 ? "1 start" : `${rate.jobs} starts`;
+    parts.push(`${starts} in ${formatDuration(rate.windowMs)}`);
+  }
+  return parts;
+}
+
+/** @internal Names each limit that rejects a group's new jobs, together with its value. */
+export const groupLimitTexts = {
+  waitingPerGroup: (jobs: number): string => `\`waitingPerGroup\` limit of ${jobs}`,
+  bytesPerGroup: (bytes: number): string => `\`bytesPerGroup\` limit of ${formatBytes(bytes)}`,
+} as const;
+
+/** @internal */
+export type Fullness = { readonly label: "full" | "nearly full"; readonly limit: string };
+
+/**
+ * @internal Returns the limit that a group has reached, if any. `bytesPerGroup` rejects the first
+ * job that does not fit, which usually leaves the group just below it. Such a group is "nearly
+ * full".
+ */
+export function fullnessOf(
+  { waiting, delayed, bytes = 0 }: GroupInfo,
+  { waitingPerGroup = Infinity, bytesPerGroup = Infinity }: QueueLimits,
+): Fullness | undefined {
+  if (waiting + delayed >= waitingPerGroup)
+    return { label: "full", limit: groupLimitTexts.waitingPerGroup(waitingPerGroup) };
+  if (bytes < quotaWarningShare * bytesPerGroup) return undefined;
+  const label = bytes >= bytesPerGroup ? "full" : "nearly full";
+  return { label, limit: groupLimitTexts.bytesPerGroup(bytesPerGroup) };
+}
+
+/**
+ * @internal Describes a selection of jobs, for example
+ * `1,200 failed jobs of group "acme" older than 2h`.
+ */
+export function describeSelection(
+  { states, group, olderThanMs }: Selection,
+  count: number,
+): string {
+  const kinds = states.length === 1 ? states[0] : "waiting, delayed and running";
+  return [
+    `${count.toLocaleString("en")} ${kinds} ${count === 1 ? "job" : "jobs"}`,
+    ...(group === undefined ? [] : [`of group ${JSON.stringify(group)}`]),
+    ...(olderThanMs === undefined ? [] : [`older than ${formatDuration(olderThanMs)}`]),
+  ].join(" ");
+}
+
+/** @internal */
+export function describeOverlap({ overlap, skipped = 0 }: Schedule): string | undefined {
+  if (overlap === undefined) return undefined;
+  const rule = overlap === "skip" ? "skips a scheduled run" : "delays its next job";
+  const count = skipped === 0 && overlap === "wait" ? "" : `; ${skipped} skipped`;
+  return `${rule} while a run is unfinished${count}`;
+}
+
+/**
+ * @internal Returns the heading for one of a job's errors. The error of a job that crashed too often
+ * belongs to no attempt. It has no stack trace, because no handler threw it.
+ */
+export function labelOfError({ attempt, code, stack }: JobError): string {
+  if (code === "job-lost" && stack === undefined) return "too many crashes";
+  return attempt === 0 ? "error" : `attempt ${attempt}`;
+}

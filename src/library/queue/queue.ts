@@ -1,0 +1,353 @@
+/**
+ * The public `Queue` class. Job records are defined in jobs.ts, jobs are run by worker/worker.ts,
+ * and administrative queries are in queue-admin.ts.
+ */
+
+import { fieldsOf } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import { type Host, sleep } from "../recipes/host.ts";
+import { warnOnce } from "../recipes/warnings.ts";
+import { isTraced, traced } from "../tracing.ts";
+import {
+  type AddedJob,
+  type AddOptions,
+  addJob,
+  addJobs,
+  checkDefaults,
+  type NewJob,
+  type QueueOptions,
+} from "./add-jobs.ts";
+import {
+  type BulkOptions,
+  changeJobs,
+  isSelector,
+  removeQueue,
+  resolveJobs,
+} from "./bulk-changes.ts";
+import { type FailedJob, type FailedOptions, failedJobs } from "./failed-jobs.ts";
+import { forgetGroupLimits } from "./full-groups.ts";
+import { cancelJob, rescheduleJob } from "./job-changes.ts";
+import { JobImport } from "./job-import.ts";
+import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
+import { getJob } from "./job-lookup.ts";
+import { awaitResult } from "./job-result.ts";
+import type { GroupSelector, JobSelector } from "./job-selector.ts";
+import type { Job, JobInfo } from "./job-types.ts";
+import {
+  type JobDefaults,
+  type JobOptions,
+  type JobTime,
+  jobOptions,
+  keysOfQueue,
+  type Producer,
+  type QueueKeys,
+} from "./jobs.ts";
+import type { JobInput, OtherResult } from "./json-types.ts";
+import { type PauseOptions, pause, resume } from "./pauses.ts";
+import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-admin.ts";
+import { type GroupInfo, type GroupListOptions, listGroups } from "./queue-groups.ts";
+import { type QueueLimits, readLimits, setLimits } from "./queue-limits.ts";
+import {
+  listSchedules,
+  type RepeatOptions,
+  removeSchedule,
+  type Schedule,
+  setSchedule,
+} from "./schedules.ts";
+import type { JobContext, JobHandler } from "./worker/run-job.ts";
+import type { WorkOptions } from "./worker/work-options.ts";
+import { Worker } from "./worker/worker.ts";
+
+/** Options for `retry` and `discard`. */
+export type FailedSelection = BulkOptions;
+
+/**
+ * A job queue, returned by `boat.queue(name)`. Job data and results are stored as JSON. Requires
+ * feature level 2.
+ */
+export class Queue<Data = unknown, Result = unknown> {
+  /** The queue name, including the namespace prefix. */
+  readonly name: string;
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #producer: Producer;
+
+  /** @internal */
+  constructor(host: Host, name: string, options: QueueOptions | undefined) {
+    this.name = name;
+    this.#host = host;
+    this.#keys = keysOfQueue(name);
+    this.#producer = { host, keys: this.#keys, defaults: checkDefaults(name, options) };
+  }
+
+  /**
+   * @internal The default job options. Exposed for `tx.add`, which may come from another copy of
+   * the library.
+   */
+  get defaults(): JobDefaults {
+    return this.#producer.defaults;
+  }
+
+  /** @internal Gives `rusty-boat/bullmq`, which is bundled separately, access to this queue. */
+  startImport(): JobImport {
+    return new JobImport(this.#producer);
+  }
+
+  /**
+   * Adds a job and returns its ID. If the queue already has a job with that ID, nothing is added
+   * and `added` is false.
+   */
+  add(data: JobInput<Data>, options?: AddOptions): Promise<AddedJob>;
+  async add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {
+    if (mayBeNameAndData(data, options, surplus)) {
+      const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. To name a job, call add(data, { name })`;
+      warnOnce("job-name", text);
+    }
+    return await addJob(this.#producer, data, options === undefined ? {} : options);
+  }
+
+  /**
+   * Adds up to 100,000 jobs in order, in commits of up to 2,000 jobs each. `timeoutMs` applies to
+   * each commit.
+   *
+   * If any job is invalid, nothing is added. If a commit fails, the call throws an AddManyError
+   * that reports which jobs were added.
+   */
+  addMany(jobs: readonly NewJob<JobInput<Data>>[], options: CallOptions = {}): Promise<AddedJob[]> {
+    return addJobs(this.#producer, jobs, options);
+  }
+
+  /**
+   * Starts a worker that calls `handler` for each job until the worker is stopped.
+   *
+   * The handler may run more than once for the same job. However, the handler's writes through `tx`
+   * are committed exactly once, together with the job's completion.
+   */
+  work<const Returned = never>(
+    handler: (
+      job: Job<Data>,
+      context: JobContext,
+    ) => Result | PromiseLike<Result> | OtherResult<Returned, Result>,
+    options: WorkOptions<Data, Result> = {},
+  ): Promise<Worker> {
+    const start = (): Promise<Worker> =>
+      Worker.start(this.#host, this.#keys, handler as JobHandler, options as WorkOptions);
+    // Start the worker in its own span, so that its later requests do not become children of the
+    // caller's span.
+    return isTraced() ? traced("work", this.name, start) : start();
+  }
+
+  /**
+   * Returns the job with this ID, or null if the queue has no such job. A completed job is
+   * usually available until its `keepIdMs` has passed.
+   */
+  get(id: string, options: CallOptions = {}): Promise<JobInfo<Data, Result> | null> {
+    return getJob(this.#host, this.#keys, id, options) as Promise<JobInfo<Data, Result> | null>;
+  }
+
+  /**
+   * Returns a page of the jobs in one state.
+   *
+   * Waiting jobs are sorted by priority and then by group. The jobs may start in a different order,
+   * because groups are served round-robin. Delayed jobs are listed soonest first. Failed and
+   * completed jobs are listed most recent first.
+   */
+  list(options: JobListOptions): Promise<JobList<Data, Result>> {
+    return listJobs(this.#host, this.#keys, options) as Promise<JobList<Data, Result>>;
+  }
+
+  /**
+   * Waits for a job to finish and returns the handler's result. If the job fails, the call throws a
+   * BoatError with the code "job-failed" and the handler's last error as its `cause`. Without
+   * `timeoutMs`, the call waits indefinitely.
+   */
+  result(id: string, options: CallOptions = {}): Promise<Result> {
+    return awaitResult(this.#host, this.#keys, id, options) as Promise<Result>;
+  }
+
+  /**
+   * Cancels a waiting, delayed or running job, and returns whether there was such a job. If the job
+   * is running, its `signal` is aborted and its writes through `tx` are discarded. The ID can be
+   * reused afterwards. Requires feature level 3.
+   */
+  cancel(id: string, options?: CallOptions): Promise<boolean>;
+  /**
+   * Cancels all jobs that match the selector and returns the number of jobs canceled. The call
+   * works in batches and is not atomic. Jobs added during the call are not affected. Requires
+   * feature level 5.
+   */
+  // `Unused` is always `never` in a call. The compiler erases type parameters when it compares a
+  // function with overloads, so a mock that implements only the form with an ID still compiles.
+  cancel<Unused extends never = never>(
+    selector: JobSelector<"waiting" | "delayed" | "running"> | Unused,
+    options?: BulkOptions,
+  ): Promise<number | Unused>;
+  // Repeated, because `Parameters`, `ReturnType` and generic wrappers use the last overload.
+  /** Cancels one job, and returns whether there was such a job. */
+  cancel(id: string, options?: CallOptions): Promise<boolean>;
+  cancel(target: string | JobSelector, options: BulkOptions = {}): Promise<boolean | number> {
+    if (!isSelector(target)) return cancelJob(this.#host, this.#keys, target, options);
+    return changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options);
+  }
+
+  /**
+   * The client methods to use when an operation takes several requests. They send every request to
+   * the same store, so the operation fails if a restore replaces the store partway through.
+   */
+  get #oneStore(): Host["root"] {
+    return this.#host.inOneStore({}).root;
+  }
+
+  /**
+   * Deletes the queue with all its jobs, schedules, limits and pauses, and returns the number of
+   * jobs deleted. The call works in batches, and aborts the `signal` of any running job.
+   *
+   * Workers and producers can keep running: a job added after the last batch creates the queue
+   * again. Requires feature level 5.
+   */
+  remove(options: BulkOptions = {}): Promise<number> {
+    return removeQueue(this.#oneStore, this.#keys, options);
+  }
+
+  /**
+   * Changes a job's earliest start time. Returns false if the job does not exist or its handler has
+   * already started. Requires feature level 3.
+   */
+  reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
+    const host = this.#host;
+    const wait = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
+    return rescheduleJob({ ...host, sleep: wait }, this.#keys, id, options);
+  }
+
+  /**
+   * Pauses the queue, or one `group`, so that workers start no more of its jobs until `resume` is
+   * called or `forMs` has passed. Running jobs continue, and new jobs can still be added. Requires
+   * feature level 3, level 5 with `group`, or level 6 with both `group` and `forMs`.
+   */
+  pause(options: PauseOptions = {}): Promise<void> {
+    return pause(this.#host, this.#keys, options);
+  }
+
+  /**
+   * Resumes the queue, or one `group`. Resuming the queue does not resume groups that were paused
+   * individually.
+   */
+  resume(options: GroupSelector & CallOptions = {}): Promise<void> {
+    return resume(this.#host, this.#keys, options);
+  }
+
+  /**
+   * Replaces the queue's limits, which apply across all of the queue's workers. Pass `{}` to remove
+   * the limits.
+   *
+   * Jobs that are held back by a limit stay in the "waiting" state. Lowering a limit does not
+   * interrupt running jobs. Requires feature level 4, level 5 with `waitingPerGroup`, or level 6
+   * with `bytesPerGroup`.
+   */
+  setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
+    return setLimits(this.#host, this.#keys, limits, options).then(() =>
+      forgetGroupLimits(this.#host),
+    );
+  }
+
+  /** Returns the queue's limits, or `{}` if it has none. */
+  limits(options: CallOptions = {}): Promise<QueueLimits> {
+    return readLimits(this.#host, this.#keys, options);
+  }
+
+  /**
+   * Creates or updates a named schedule for a recurring job. This method is idempotent, so every
+   * process can call it at startup.
+   *
+   * Workers add one job for each scheduled run. If several runs were missed while no worker was
+   * running, a single job is added for all the missed runs. Requires feature level 3.
+   */
+  repeat(
+    name: string,
+    data: JobInput<Data>,
+    options: RepeatOptions,
+  ): Promise<{ changed: boolean; nextAt: number | null }> {
+    return setSchedule(this.#producer, { name, data }, options);
+  }
+
+  /** Returns the queue's schedules, sorted by name. */
+  schedules(options: CallOptions = {}): Promise<Schedule<Data>[]> {
+    return listSchedules(this.#host, this.#keys, options) as Promise<Schedule<Data>[]>;
+  }
+
+  /** Removes a schedule and returns whether it existed. Jobs that it has already added are kept. */
+  removeSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
+    return removeSchedule(this.#host, this.#keys, name, options);
+  }
+
+  /**
+   * Returns an overview of the queue: the job counts (including completed jobs), whether the queue
+   * is paused, the limits, and how long the oldest job has been waiting. If jobs are blocked, the
+   * overview also gives the reason.
+   */
+  summary(options: CallOptions = {}): Promise<QueueSummary> {
+    return summarizeQueue(this.#host, this.#keys, options);
+  }
+
+  /**
+   * Returns the groups that are paused or have jobs, largest backlog first. Completed jobs count
+   * only if `bytesPerGroup` is set. Requires feature level 5.
+   */
+  groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
+    return listGroups(this.#host.root, this.#keys, options);
+  }
+
+  /**
+   * Returns the number of waiting, delayed, running and failed jobs in the queue, or in one
+   * `group`.
+   */
+  counts(options: GroupSelector & CallOptions = {}): Promise<QueueCounts> {
+    return countJobs(this.#host.root, this.#keys, options);
+  }
+
+  /** Returns the failed jobs (the dead-letter list), sorted by ID. */
+  failed(options: FailedOptions = {}): Promise<FailedJob<Data>[]> {
+    return failedJobs(this.#host.root, this.#keys, options) as Promise<FailedJob<Data>[]>;
+  }
+
+  /**
+   * Retries one failed job, or all failed jobs that match a selector. Each job goes to the end of
+   * the queue with its attempt count reset. Returns the number of jobs retried.
+   */
+  retry(id: string | JobSelector<"failed">, options: FailedSelection = {}): Promise<number> {
+    return resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options);
+  }
+
+  /**
+   * Deletes one failed job, or all failed or completed jobs that match a selector. Their IDs can be
+   * reused afterwards. Returns the number of jobs deleted.
+   */
+  discard(
+    id: string | JobSelector<"failed" | "completed">,
+    options: FailedSelection = {},
+  ): Promise<number> {
+    return resolveJobs(this.#oneStore, this.#keys, { call: "discard", target: id }, options);
+  }
+}
+
+/**
+ * Returns whether a call to `add` looks like BullMQ's `add(name, data)`, with a string followed by
+ * an object.
+ *
+ * If the object contains one of this library's options, the call is assumed to be a correct
+ * `add(data, options)`. However, job data often has an `id` or `name` field too. `name` therefore
+ * never counts as an option, and `id` counts only if its value equals the first argument.
+ */
+function mayBeNameAndData(
+  data: unknown,
+  options: JobOptions | undefined,
+  surplus: readonly unknown[],
+): boolean {
+  if (typeof data !== "string" || typeof options !== "object" || options === null) return false;
+  if (surplus.length > 0) return true;
+  const known: readonly string[] = [...jobOptions, ...callOptions];
+  const hasOption = fieldsOf(options)?.some(
+    (field) => field !== "id" && field !== "name" && known.includes(field),
+  );
+  return !hasOption && options.id !== data && /^[A-Za-z_][\w .:/-]{0,63}$/.test(data);
+}

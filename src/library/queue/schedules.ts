@@ -1,0 +1,529 @@
+/**
+ * Schedules for recurring jobs.
+ *
+ * `repeat/NAME` holds a schedule's definition and the time of its next run. The trigger keys
+ * `tick/TIME-NAME` sort schedules by that time. When a run is due, any worker can add the job for
+ * that run (worker/scheduler.ts). The transaction that adds the job also advances the schedule, so
+ * each run produces only one job.
+ *
+ * Workers rewrite `repeat/NAME` every time they advance the schedule. A client with high latency
+ * might never manage to read and update the key between two rewrites. After repeated conflicts,
+ * `repeat` therefore reserves the schedule (reservations.ts).
+ */
+
+import { describeValue } from "../../base/describe-value.ts";
+import { groupOf } from "../../store/operations/job-record.ts";
+import {
+  groupOfSchedule,
+  parseTrigger,
+  placePrefix,
+  readyPrefix,
+  timedNameKey,
+} from "../../store/operations/queue-keys.ts";
+import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import { type Entry, encodeKey } from "../entry.ts";
+import { racesLostError } from "../errors.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import type { Host } from "../recipes/host.ts";
+import { notReserved, type Reservable, reserve } from "../recipes/reservations.ts";
+import { warn } from "../recipes/warnings.ts";
+import type { JobTrace } from "../tracing.ts";
+import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../transaction.ts";
+import { bullmqJobOptions } from "./bullmq-options.ts";
+import { signalStep } from "./job-changes.ts";
+import { completedJob, findJob } from "./job-lookup.ts";
+import { traceAdd, withTrace } from "./job-tracing.ts";
+import {
+  attemptLimit,
+  checkGroup,
+  checkJobData,
+  checkJobId,
+  checkJobRules,
+  checkKeyLength,
+  encodeJob,
+  type JobRecord,
+  type JobRules,
+  limitsIn,
+  nameOf,
+  needsLevel3,
+  needsLevel4,
+  type Producer,
+  type QueueCalls,
+  type QueueKeys,
+  ruleOptions,
+  scheduleStep,
+  withDefaults,
+} from "./jobs.ts";
+import {
+  checkTiming,
+  nextRun,
+  rewoundRun,
+  type ScheduleTiming,
+  setBackMsMax,
+} from "./schedule-times.ts";
+
+/**
+ * What to do when a scheduled run is due while an earlier job of the same schedule is still
+ * waiting, delayed or running:
+ *
+ * - "allow": add a job anyway.
+ * - "skip": do not add a job.
+ * - "wait": add a job that starts after the earlier one finishes, unless a job is already waiting.
+ */
+export type Overlap = "allow" | "skip" | "wait";
+
+/** Options for `repeat`. */
+export type RepeatOptions = ScheduleTiming &
+  JobRules &
+  CallOptions & {
+    /** The `name` of the jobs that the schedule adds. Default: the jobs have no name. */
+    readonly name?: string;
+    /**
+     * How to handle overlapping runs. Default: "allow". The other values cannot be combined with
+     * `group`, and require feature level 4.
+     */
+    readonly overlap?: Overlap;
+  };
+
+/** A queue's schedule, as returned by `schedules`. Times are in Unix milliseconds. */
+export type Schedule<Data = unknown> = ScheduleTiming & {
+  readonly name: string;
+  /** The name of the jobs that the schedule adds, if they have one. */
+  readonly jobName?: string;
+  readonly data: Data;
+  /** The time of the next run, or null if the `cron` expression matches no future time. */
+  readonly nextAt: number | null;
+  /** The scheduled time of the last run for which a job was added. */
+  readonly lastAt?: number;
+  readonly group?: string;
+  /** The schedule's `overlap` option. Absent if it is "allow". */
+  readonly overlap?: Exclude<Overlap, "allow">;
+  /**
+   * The number of runs that were skipped because of the `overlap` option. Absent if that option is
+   * "allow".
+   */
+  readonly skipped?: number;
+};
+
+/** The value stored in `repeat/NAME`. */
+type ScheduleRecord = {
+  readonly timing: ScheduleTiming;
+  readonly rules: Partial<JobRecord>;
+  readonly nextAt: number | null;
+  readonly lastAt?: number | undefined;
+  readonly skipped?: number | undefined;
+  /**
+   * The value that `nextAt` had before clocks were set back. It is cleared when the schedule next
+   * fires.
+   */
+  readonly rewoundFrom?: number | undefined;
+  /**
+   * The trace context of the last `repeat` call that changed the schedule. The schedule's jobs link
+   * to it.
+   */
+  readonly trace?: JobTrace | undefined;
+  readonly data: unknown;
+};
+
+/** The validated arguments of `repeat`. `json` is the job data. */
+type Definition = Pick<ScheduleRecord, "timing" | "rules" | "trace"> & {
+  readonly name: string;
+  readonly json: string;
+};
+
+/**
+ * The number of write conflicts after which `repeat` reserves the schedule. Processes that create
+ * the same schedule simultaneously conflict only once, so they never need a reservation.
+ */
+const lossesBeforeReservation = 2;
+
+/** Returns the job ID for the run of a schedule at time `at`. */
+const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
+/**
+ * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix
+ * that workers from earlier releases do not read. If such a worker saw the trigger key, it would
+ * add the job without the group.
+ */
+const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
+  groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
+/**
+ * Returns the key and name used to reserve a schedule. The key is under the queue's prefix, so any
+ * client with write access to the queue can reserve the schedule.
+ */
+const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
+  key: keys.reserved + name,
+  name,
+});
+const isSame = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b);
+
+function parseSchedule(entry: Entry | null): ScheduleRecord | null {
+  try {
+    const record = entry?.json<ScheduleRecord>();
+    return typeof record?.timing === "object" && typeof record.rules === "object" ? record : null;
+  } catch {
+    return null;
+  }
+}
+
+/** Returns the steps that create, replace or delete a schedule together with its trigger key. */
+function replaceSteps(
+  keys: QueueKeys,
+  name: string,
+  { before, after }: Readonly<Record<"before" | "after", ScheduleRecord | null>>,
+): AnyTxnStep[] {
+  const triggerOf = (record: ScheduleRecord | null): string[] =>
+    typeof record?.nextAt === "number"
+      ? [timedNameKey(triggerPrefix(keys, record), record.nextAt, name)]
+      : [];
+  return [
+    ...triggerOf(before).map((key) => ({ delete: key })),
+    ...triggerOf(after).map((key) => ({ put: key, value: "" })),
+    after === null ? { delete: keys.repeat + name } : { put: keys.repeat + name, value: after },
+  ];
+}
+
+function checkOverlap(
+  name: string,
+  { overlap = "allow", group }: RepeatOptions,
+): JobRecord["overlap"] {
+  const call = "repeat";
+  if (overlap === "allow") return undefined;
+  if (overlap !== "skip" && overlap !== "wait")
+    throw fieldError(
+      { call, name: "overlap" },
+      `"allow", "skip" or "wait", not ${describeValue(overlap)}`,
+    );
+  const reason = "the runs of such a schedule form their own group";
+  checkArgument(
+    group === undefined,
+    `pass either \`group\` or \`overlap\`, not both: ${reason}`,
+    call,
+  );
+  checkGroup(name, { call, name: "name" }, groupOfSchedule);
+  return overlap;
+}
+
+/**
+ * @internal Creates or updates a schedule. Writes nothing if the queue already has an identical
+ * one.
+ */
+export async function setSchedule(
+  producer: Producer,
+  schedule: { readonly name: string; readonly data: unknown },
+  options: RepeatOptions,
+): Promise<{ changed: boolean; nextAt: number | null }> {
+  const { host, keys } = producer;
+  const definition = checkSchedule(producer, schedule, options);
+  return await traceAdd({ keys, operation: "create", name: options.name }, (trace) =>
+    writeWithRetries(host, keys, { ...definition, trace }, limitsIn(options)),
+  );
+}
+
+type NewSchedule = Pick<ScheduleRecord, "data" | "nextAt" | "lastAt"> & {
+  readonly id: string;
+  readonly options: RepeatOptions;
+};
+
+/** @internal Returns the steps that create a schedule whose next run is already known. */
+export function newScheduleSteps(
+  producer: Producer,
+  { id: name, data, options, nextAt, lastAt }: NewSchedule,
+): AnyTxnStep[] {
+  const { keys } = producer;
+  const { timing, rules } = checkSchedule(producer, { name, data }, options);
+  const after = { timing, rules, nextAt, lastAt, data };
+  return [...replaceSteps(keys, name, { before: null, after }), signalStep(keys, {})];
+}
+
+function checkSchedule(
+  { host, keys, defaults }: Producer,
+  { name, data }: { readonly name: string; readonly data: unknown },
+  options: RepeatOptions,
+): Definition {
+  const call = "repeat";
+  const { unixMs } = host;
+  checkJobId(keys, name, call, "name");
+  checkKeyLength(
+    { call, name: "name" },
+    name,
+    encodeKey(keys.failed).length + jobIdOf("", 0).length,
+  );
+  checkOptions(
+    options,
+    ["cron", "timeZone", "everyMs", "overlap", "name", ...ruleOptions, ...callOptions],
+    call,
+    bullmqJobOptions,
+  );
+  const timing = checkTiming(options, unixMs());
+  const overlap = checkOverlap(name, options);
+  const { group: _group, ...withoutGroup } = defaults;
+  const all = withDefaults(options, overlap === undefined ? defaults : withoutGroup);
+  const rules = { ...checkJobRules(all, { call, hasId: false }), overlap };
+  const json = checkJobData(keys, data, call);
+  encodeJob(
+    { id: jobIdOf(name, 0), failures: 0, expiries: 0, ...rules, schedule: name, addedAt: unixMs() },
+    json,
+    call,
+  );
+  return { name, timing, rules, json };
+}
+
+async function writeWithRetries(
+  host: Host,
+  keys: QueueKeys,
+  definition: Definition,
+  limits: CallOptions,
+): Promise<{ changed: boolean; nextAt: number | null }> {
+  const { name } = definition;
+  const reservables = [reservableOf(keys, name)];
+  const patience = { options: () => limits, onWait: () => undefined };
+  const mayRepeat = attemptLimit(host, limits);
+  for (let attempt = 1, runMs = 0; ; attempt++) {
+    const release =
+      attempt > lossesBeforeReservation
+        ? await reserve(host, { reservables, runMs }, patience)
+        : null;
+    const startedAt = host.clock.now();
+    try {
+      const outcome = await writeSchedule(host.root, keys, definition, limits);
+      if (outcome !== null) return outcome;
+      runMs = Math.max(runMs, host.clock.now() - startedAt);
+    } finally {
+      await release?.();
+    }
+    if (mayRepeat(attempt)) continue;
+    const cause = `schedule ${JSON.stringify(name)} changed between each read and the write`;
+    throw racesLostError("repeat", attempt, {
+      cause,
+      advice: "allow more time, or remove the schedule first",
+    });
+  }
+}
+
+/**
+ * Makes one attempt to write a schedule. Returns null if the schedule changed between the read and
+ * the write.
+ */
+async function writeSchedule(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { name, timing, rules, json, trace }: Definition,
+  limits: CallOptions,
+): Promise<{ changed: boolean; nextAt: number | null } | null> {
+  const key = keys.repeat + name;
+  const entry = await root.get(key, limits);
+  const before = parseSchedule(entry);
+  const keepsTiming = before !== null && isSame(before.timing, timing);
+  if (keepsTiming && isSame(before.rules, rules) && JSON.stringify(before.data) === json)
+    return { changed: false, nextAt: before.nextAt };
+  const { unixMs: now } = await root.readTime(limits);
+  const { lastAt, skipped } = before ?? {};
+  // Compute a cron schedule's next run from its last run, not from the current time. The clocks may
+  // have been set back slightly, and using the current time would then add jobs for the same runs
+  // again.
+  const last = timing.cron === undefined ? now : (lastAt ?? now);
+  const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
+  const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
+  const after = { timing, rules, nextAt, lastAt, skipped, data: JSON.parse(json) };
+  const steps = replaceSteps(keys, name, { before, after });
+  const change = {
+    if: [{ key, revision: entry?.revision ?? 0 }],
+    do: [
+      ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
+      // Release the reservation in the same commit that signals the workers, so that they do not
+      // wake up to find the schedule still reserved.
+      { delete: reservableOf(keys, name).key },
+      signalStep(keys, {}),
+    ],
+    else: [groupOf(rules) === undefined ? needsLevel3(keys) : needsLevel4(keys)],
+  };
+  return (await root.txn(change, limits)).succeeded ? { changed: true, nextAt } : null;
+}
+
+/** @internal Returns a queue's schedules, sorted by name. */
+export async function listSchedules(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+  { from = "", ...page }: { readonly from?: string; readonly limit?: number } = {},
+): Promise<Schedule[]> {
+  checkOptions(options, callOptions, "schedules");
+  return (
+    await root.list({ prefix: keys.repeat, from: keys.repeat + from }, { ...options, ...page })
+  ).flatMap((entry) => {
+    const record = parseSchedule(entry);
+    if (record === null) return [];
+    const { timing, rules, data, nextAt, lastAt, skipped = 0 } = record;
+    const { group, overlap } = rules ?? {};
+    const name = entry.key.slice(keys.repeat.length);
+    const jobName = nameOf(rules ?? {});
+    return {
+      name,
+      ...(jobName === undefined ? {} : { jobName }),
+      data,
+      ...timing,
+      nextAt,
+      ...(lastAt === undefined ? {} : { lastAt }),
+      ...(group === undefined ? {} : { group }),
+      ...(overlap === undefined ? {} : { overlap, skipped }),
+    };
+  });
+}
+
+/** @internal */
+export async function removeSchedule(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  name: string,
+  options: CallOptions,
+): Promise<boolean> {
+  checkJobId(keys, name, "removeSchedule", "name");
+  checkOptions(options, callOptions, "removeSchedule");
+  const entry = await root.get(keys.repeat + name, options);
+  if (entry === null) return false;
+  const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
+  // Since our read, a worker may have advanced the schedule and written a new trigger key. This
+  // transaction would not delete that key. That is harmless: `runTrigger` deletes it later without
+  // adding a job.
+  return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
+}
+
+/**
+ * @internal Corrects the queue's schedules after the clocks have been set back. If a schedule's
+ * next run was computed while the clocks were ahead, that run is moved to an earlier time. Returns
+ * true if any schedule needed this correction.
+ */
+export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<boolean> {
+  const entries = await root.list({ prefix: keys.repeat });
+  const { unixMs: now } = await root.readTime();
+  const changes = entries.flatMap((entry) => {
+    const before = parseSchedule(entry);
+    const nextAt = before && rewoundRun(before, now);
+    if (before === null || nextAt === null) return [];
+    const rewoundFrom = before.rewoundFrom ?? before.nextAt ?? undefined;
+    const after = { ...before, nextAt, rewoundFrom };
+    const name = entry.key.slice(keys.repeat.length);
+    return {
+      if: [{ key: entry.key, revision: entry.revision }],
+      do: [...replaceSteps(keys, name, { before, after }), signalStep(keys, {})],
+    };
+  });
+  await Promise.all(changes.map((change) => root.txn(change)));
+  return changes.length > 0;
+}
+
+/**
+ * @internal Adds the job for a due trigger key and advances the schedule, unless another worker has
+ * already done so. Any further runs missed before `now` are skipped. Returns false if the schedule
+ * is reserved.
+ */
+export async function runTrigger(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { key, now }: { readonly key: string; readonly now: number },
+): Promise<boolean> {
+  const { at, name } = parseTrigger(keys, key);
+  const entry = await root.get(keys.repeat + name);
+  const before = parseSchedule(entry);
+  const isUnchanged = { key: keys.repeat + name, revision: entry?.revision ?? 0 };
+  const reservable = reservableOf(keys, name);
+  const commit = (steps: AnyTxnStep[], conditions: TxnCondition[] = []) =>
+    root.txn({
+      if: [isUnchanged, notReserved(reservable), ...conditions],
+      do: [{ delete: key }, ...steps],
+      else: [{ get: reservable.key }],
+    });
+  const isSettled = ({ succeeded, results }: AnyTxnResult): boolean =>
+    succeeded || results[0] === null;
+  if (before?.nextAt !== at) return isSettled(await commit([]));
+  const { rewoundFrom, ...record } = before;
+  // The clocks were set back, so the schedule's next run was moved earlier. The clocks have since
+  // jumped forward again. Restore the original time of the next run, because the jobs for all
+  // earlier runs have already been added.
+  if (rewoundFrom !== undefined && now > at + setBackMsMax) {
+    const after = { ...record, nextAt: rewoundFrom };
+    if (rewoundRun(after, now) === null)
+      return isSettled(await commit(replaceSteps(keys, name, { before, after })));
+  }
+  const nextAt = nextRun(before.timing, { last: at, now });
+  const job = {
+    id: jobIdOf(name, at),
+    failures: 0,
+    expiries: 0,
+    ...before.rules,
+    schedule: name,
+    addedAt: now,
+    trace: before.trace,
+    data: before.data,
+  };
+  const previousId = jobIdOf(name, before.lastAt ?? 0);
+  const added = await commit(
+    [
+      ...replaceSteps(keys, name, { before, after: { ...record, nextAt, lastAt: at } }),
+      scheduleStep(keys, job, { value: job, delayMs: 0 }),
+      { get: keys.id + previousId },
+    ],
+    overlapConditions(keys, job),
+  );
+  if (job.overlap === undefined) {
+    const previous = added.succeeded ? (added.results.at(-1) as Entry | null) : null;
+    if (previous !== null && completedJob(previous) === null)
+      await warnOfPileUp(root, keys, { name, previousId, now, periodMs: (nextAt ?? at) - at });
+    return isSettled(added);
+  }
+  if (added.succeeded || !isSettled(added)) return added.succeeded;
+  // The job was not added, either because an earlier run is still unfinished or because another
+  // worker has already advanced the schedule. In the first case, the transaction below records this
+  // run as skipped. In the second case, it fails and records nothing.
+  const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
+  return isSettled(await commit(replaceSteps(keys, name, { before, after })));
+}
+
+/**
+ * Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of a
+ * schedule belong to one group, and that group runs only one job at a time. An earlier job occupies
+ * the group's only slot while it is running or delayed.
+ */
+function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
+  if (job.overlap === undefined) return [];
+  const group = groupOf(job)!;
+  const noneWaits = { prefix: readyPrefix(keys, group), exists: false };
+  const noneRuns = { prefix: placePrefix(keys, group), exists: false };
+  return job.overlap === "wait" ? [noneWaits] : [noneWaits, noneRuns];
+}
+
+/**
+ * For each `Queue` (identified by its keys object), the schedules for which an overlap warning was
+ * already issued.
+ */
+const warnedSchedules = new WeakMap<QueueKeys, Set<string>>();
+
+type AddedRun = Readonly<Record<"now" | "periodMs", number>> & {
+  readonly name: string;
+  readonly previousId: string;
+};
+
+/** Warns, once per schedule, if the job from the previous run has not finished yet. */
+async function warnOfPileUp(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { name, previousId, now, periodMs }: AddedRun,
+): Promise<void> {
+  const warned = warnedSchedules.get(keys) ?? new Set<string>();
+  warnedSchedules.set(keys, warned);
+  if (warned.has(name)) return;
+  const { job } = await findJob(root, keys, previousId, {});
+  if (job?.place !== "queued" && job?.place !== "running") return;
+  // Do not warn if the previous job was added very recently. After downtime, a worker may add the
+  // job for a missed run just before the next run is due, so an overlap is normal.
+  const ageMs = now - (job.record.addedAt ?? 0);
+  if (ageMs < periodMs / 2 || warned.has(name)) return;
+  warned.add(name);
+  warn(
+    "schedule-overlap",
+    `schedule ${JSON.stringify(name)} in queue ${JSON.stringify(keys.name)} added a job while its previous job ` +
+      `${job.place === "running" ? "is still running" : "is still waiting"}, so its jobs may pile up or run concurrently. ` +
+      'To prevent that, pass `overlap: "skip"` or `"wait"` to `repeat`',
+  );
+}

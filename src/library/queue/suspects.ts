@@ -1,0 +1,47 @@
+/**
+ * Lists the unfinished jobs that may be ending their workers' processes. Used by `cluster doctor`
+ * and `client queue show`.
+ */
+import { pluralize } from "../../base/plural.ts";
+import { ifSupported } from "../../connection/features.ts";
+import { decodeKey, encodeKey } from "../entry.ts";
+import type { KeyCalls } from "../key-calls.ts";
+
+/** @internal */
+export type SuspectJob = {
+  readonly queue: string;
+  readonly id: string;
+  readonly crashes: number;
+  readonly interruptions: number;
+};
+
+/** @internal The worst suspects. `total` also counts the ones that are not listed. */
+export type Suspects = { readonly jobs: readonly SuspectJob[]; readonly total: number };
+
+/** @internal */
+export const noSuspects: Suspects = { jobs: [], total: 0 };
+
+const listedJobsMax = 5;
+
+/**
+ * @internal Lists the suspects in the queues under a key prefix. Returns no jobs if the node's
+ * release is too old to know them.
+ */
+export async function listSuspects(root: KeyCalls, prefix: string): Promise<Suspects> {
+  const query = { topic: "suspects", prefix: encodeKey(prefix), limit: listedJobsMax } as const;
+  const reply = await ifSupported(root.queryQueue(query, {}));
+  if (reply === null) return noSuspects;
+  const jobs = reply.items.map((item) => ({
+    ...item,
+    queue: decodeKey(item.queue),
+    id: decodeKey(item.id),
+  }));
+  return { jobs, total: reply.total };
+}
+
+/** @internal Describes the evidence against a job, for example `3 crashes, 1 interruption`. */
+export const describeEvidence = ({ crashes, interruptions }: SuspectJob): string =>
+  [
+    ...(crashes === 0 ? [] : [pluralize(crashes, "crash", "crashes")]),
+    ...(interruptions === 0 ? [] : [pluralize(interruptions, "interruption")]),
+  ].join(", ");

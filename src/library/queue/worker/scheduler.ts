@@ -1,0 +1,106 @@
+/**
+ * Waits until one of a queue's schedules is due, and then adds a job for that schedule (see
+ * schedules.ts). If the queue has no schedules, the scheduler performs only two reads.
+ */
+import { parseTrigger } from "../../../store/operations/queue-keys.ts";
+import { Alarm } from "../../recipes/alarm.ts";
+import { type Host, retryMs } from "../../recipes/host.ts";
+import { Retries } from "../../recipes/retries.ts";
+import type { QueueKeys } from "../jobs.ts";
+import { setBackMsMax } from "../schedule-times.ts";
+import { rewindSchedules, runTrigger } from "../schedules.ts";
+import { waitMsMax } from "./due-jobs.ts";
+
+const triggersMax = 100;
+
+type SchedulerOptions = {
+  readonly signal: AbortSignal;
+  readonly onError: (error: unknown) => void;
+};
+
+/** @internal */
+export class Scheduler {
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #options: SchedulerOptions;
+  readonly #alarm: Alarm;
+  /** The local clock time of the next check. */
+  #dueAt = 0;
+  /**
+   * The offset between the store's real-time clock and its wall clock when the scheduler last
+   * verified that all schedules were correct. The real-time clock never goes backward, so an
+   * increase in this offset means that the wall clock was set back.
+   */
+  #checkedOffsetMs: number | null = null;
+
+  constructor(host: Host, keys: QueueKeys, options: SchedulerOptions) {
+    this.#host = host;
+    this.#keys = keys;
+    this.#options = options;
+    this.#alarm = new Alarm(host, options.signal);
+  }
+
+  /** Triggers an immediate check. Call this when the schedules may have changed. */
+  wake(): void {
+    this.#dueAt = 0;
+    this.#alarm.ring();
+  }
+
+  /** Triggers an immediate check, unless a check is already scheduled. */
+  wakeIfIdle(): void {
+    if (!Number.isFinite(this.#dueAt)) this.wake();
+  }
+
+  async run(): Promise<void> {
+    const { clock } = this.#host;
+    const { signal, onError } = this.#options;
+    const retries = new Retries(clock);
+    while (!signal.aborted) {
+      if (this.#dueAt > clock.now()) {
+        await this.#alarm.wait(this.#dueAt);
+        continue;
+      }
+      this.#dueAt = Number.POSITIVE_INFINITY;
+      let waitMs: number;
+      try {
+        waitMs = await this.#runDueTriggers();
+        retries.onSuccess();
+      } catch (error) {
+        onError(error);
+        waitMs = retries.onFailure();
+        void this.#host.whenReconnected(error, waitMs)?.then(() => this.wake());
+      }
+      this.#dueAt = Math.min(this.#dueAt, clock.now() + waitMs);
+    }
+  }
+
+  /** Runs all due triggers and returns the milliseconds until the next check. */
+  async #runDueTriggers(): Promise<number> {
+    const { root } = this.#host.inOneStore({});
+    const keys = this.#keys;
+    const list = (prefix: string) => root.list({ prefix }, { limit: triggersMax, keysOnly: true });
+    const triggers = (await Promise.all([list(keys.trigger), list(keys.groupedTrigger)])).flat();
+    if (triggers.length === 0) return Number.POSITIVE_INFINITY;
+    const { unixMs: now, realTime } = await root.readTime();
+    const offsetMs = realTime - now;
+    if (Math.abs(offsetMs - (this.#checkedOffsetMs ?? Infinity)) > setBackMsMax) {
+      if (await rewindSchedules(root, keys)) return 0;
+      this.#checkedOffsetMs = offsetMs;
+    }
+    const waitMsOf = ({ key }: { key: string }): number => parseTrigger(keys, key).at - now;
+    const outcomes = await Promise.allSettled(
+      triggers.map(async (trigger) => {
+        if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
+        // If another process has reserved the schedule, poll again later. That process normally
+        // signals the workers when it commits, but it might die first.
+        return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
+      }),
+    );
+    let waitMs = waitMsMax;
+    for (const outcome of outcomes) {
+      if (outcome.status === "rejected") throw outcome.reason;
+      waitMs = Math.min(waitMs, outcome.value);
+    }
+    return waitMs;
+  }
+}
