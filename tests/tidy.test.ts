@@ -87,7 +87,8 @@ const pureModules: Record<string, string> = {
 const modulesWithVariables: Record<string, string> = {
   "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
   "platform/libc.ts": "the C library, which is loaded once",
-  "store/operations/queue-keys.ts": "the cached result of a pure function, which is read-only",
+  "store/operations/queues/queue-keys.ts":
+    "the cached result of a pure function, which is read-only",
   "simulator/disk.ts": "inode numbers, which are only compared for equality",
 };
 

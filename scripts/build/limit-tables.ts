@@ -25,12 +25,12 @@ import { membershipLimits } from "../../src/raft/membership.ts";
 import { requestLimits } from "../../src/replica/pending-writes.ts";
 import { accessLimits } from "../../src/store/operations/access-commands.ts";
 import { storeLimits } from "../../src/store/operations/limits.ts";
+import { groupBytesMax } from "../../src/store/operations/queues/timed-steps.ts";
 import {
   attachedKeyBytes,
   leaseBytes,
   sizeRulesAt,
-} from "../../src/store/operations/size-rules.ts";
-import { groupBytesMax } from "../../src/store/operations/timed-command.ts";
+} from "../../src/store/operations/sizes/size-rules.ts";
 import { userLimits } from "../../src/store/operations/user-commands.ts";
 import { watcherLimits } from "../../src/store/operations/watch-messages.ts";
 import { table } from "./reference-pages.ts";

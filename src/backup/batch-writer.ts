@@ -14,7 +14,7 @@ import {
   putOperation,
   type Reply,
 } from "../store/operations/command.ts";
-import { chooseJump } from "../store/operations/jump.ts";
+import { chooseJump } from "../store/operations/revision-jump.ts";
 import type { Destination } from "./destination.ts";
 import { JobKeys } from "./job-keys.ts";
 import type { KeyChange, LiveKeys } from "./live-keys.ts";

@@ -41,7 +41,7 @@ import {
   noLease,
   storeLimits,
 } from "../store/operations/command.ts";
-import { withExpiry } from "../store/operations/times.ts";
+import { withExpiry } from "../store/operations/key-timestamps.ts";
 
 const formatName = "rusty-boat";
 export const exportVersion = 1;

@@ -7,10 +7,10 @@ import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
 import { firstLevel } from "../machine/feature-level.ts";
+import type { TimeReply } from "../store/operations/clock-operations.ts";
 import type { Operation, Reply, TxnOperation } from "../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
-import { queueKeysOf } from "../store/operations/queue-keys.ts";
-import type { TimeReply } from "../store/operations/time.ts";
+import { queueKeysOf } from "../store/operations/queues/queue-keys.ts";
 import type { UserAnswer } from "../store/operations/user-commands.ts";
 
 type ReplyOf<Kind> = Extract<Reply, { kind: Kind }>;

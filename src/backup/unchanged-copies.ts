@@ -15,7 +15,7 @@ import {
   pointerBytesMax,
   type QueueKeyKind,
   splitAtTimes,
-} from "../store/operations/queue-keys.ts";
+} from "../store/operations/queues/queue-keys.ts";
 import { DamagedBackupError } from "./backup-file.ts";
 import type { Catalog } from "./catalog.ts";
 import { isForOtherKeys } from "./encryption/key-check.ts";

@@ -18,8 +18,8 @@ import {
   storeLimits,
   type TxnRefusal,
 } from "../store/operations/command.ts";
-import { addedJobBytes } from "../store/operations/indexed-keys.ts";
-import { parseGroup, queueNameOf } from "../store/operations/queue-keys.ts";
+import { addedJobBytes } from "../store/operations/queues/indexed-keys.ts";
+import { parseGroup, queueNameOf } from "../store/operations/queues/queue-keys.ts";
 import {
   type InvalidOperationReason,
   invalidOperationReasons,

@@ -11,7 +11,7 @@ import { addMs, type Millis, noRevision, noStore, type StoreId } from "../base/i
 import type { Endpoint } from "../protocol/datagram.ts";
 import type { Compare, Operation } from "../store/operations/command.ts";
 import type { StoreTag } from "../store/operations/identity.ts";
-import { jumpedRevisionMin } from "../store/operations/jump.ts";
+import { jumpedRevisionMin } from "../store/operations/revision-jump.ts";
 import { operandsOf } from "../store/operations/validation.ts";
 import { clientTiming } from "./timing.ts";
 

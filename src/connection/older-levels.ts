@@ -14,8 +14,12 @@ import {
   type PutOperation,
   type Reply,
 } from "../store/operations/command.ts";
-import { itemBytes } from "../store/operations/size-rules.ts";
-import { groupOf, type SizesOperation, type SizesReply } from "../store/operations/sizes.ts";
+import { itemBytes } from "../store/operations/sizes/size-rules.ts";
+import {
+  groupOf,
+  type SizesOperation,
+  type SizesReply,
+} from "../store/operations/sizes/sizes-read.ts";
 import { ifSupported } from "./features.ts";
 import { joinPages, type Page, type PageOptions, type ReadPage, readPages } from "./pages.ts";
 

@@ -3,8 +3,8 @@
  * range deletes that are split into multiple requests.
  */
 import type { Operation } from "../store/operations/command.ts";
-import { queueKeysOf } from "../store/operations/queue-keys.ts";
-import type { SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
+import { queueKeysOf } from "../store/operations/queues/queue-keys.ts";
+import type { SweepStep, SweptReply } from "../store/operations/queues/queue-operations.ts";
 
 /**
  * The request functions needed to remove a queue, supplied by the caller. Keys are binary strings.

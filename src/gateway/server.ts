@@ -47,7 +47,7 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import { type Operation, storeLimits } from "../store/operations/command.ts";
 import { isReadOperation } from "../store/operations/declarations.ts";
 import { operationSchema, replySchema } from "../store/operations/encoding.ts";
-import { replyWithoutTimes } from "../store/operations/times.ts";
+import { replyWithoutTimes } from "../store/operations/key-timestamps.ts";
 import { needsOperator } from "../store/operations/validation.ts";
 import {
   type HttpRole,

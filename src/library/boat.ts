@@ -3,7 +3,11 @@
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
-import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
+import type {
+  QueueQuery,
+  SweepStep,
+  SweptReply,
+} from "../store/operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import {

@@ -1,12 +1,16 @@
 /**
  * Sends the store operations that query and sweep a queue's jobs
- * (store/operations/queue-operations.ts). All keys here are binary strings.
+ * (store/operations/queues/queue-operations.ts). All keys here are binary strings.
  */
 
 import { noRevision } from "../base/ids.ts";
 import { outpacedText, type RemovalRequests, sweepOperation } from "../connection/queue-removal.ts";
 import type { Reply } from "../store/operations/command.ts";
-import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
+import type {
+  QueueQuery,
+  SweepStep,
+  SweptReply,
+} from "../store/operations/queues/queue-operations.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError, replyError } from "./errors.ts";
 import { reader } from "./reads.ts";

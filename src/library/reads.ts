@@ -4,6 +4,7 @@ import { idLimits } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
 import { countPages, readPagesInOrder } from "../connection/older-levels.ts";
 import { joinPages, type Page, readHistory } from "../connection/pages.ts";
+import type { TimeOperation, TimeReply } from "../store/operations/clock-operations.ts";
 import {
   getOperation,
   type KeyRange,
@@ -13,8 +14,7 @@ import {
   type Reply,
   storeLimits,
 } from "../store/operations/command.ts";
-import type { TimeOperation, TimeReply } from "../store/operations/time.ts";
-import { readClock as clockReading } from "../store/operations/timed-command.ts";
+import { readClock as clockReading } from "../store/operations/queues/timed-steps.ts";
 import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {
   type CallOptions,

@@ -14,8 +14,8 @@ import {
   type TxnOperation,
   type TxnOperationReply,
 } from "../store/operations/command.ts";
-import type { Blocker, TimeScale } from "../store/operations/timed-command.ts";
-import { admitModes } from "../store/operations/timed-command.ts";
+import type { Blocker, TimeScale } from "../store/operations/queues/timed-steps.ts";
+import { admitModes } from "../store/operations/queues/timed-steps.ts";
 import {
   type InvalidOperationReason,
   invalidOperationReasons,

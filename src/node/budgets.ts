@@ -9,7 +9,7 @@ import { backlogLimits } from "../replica/snapshots/backlog.ts";
 import { defaultSnapshotSettings, snapshotLimits } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";
 import { reserveBytesOf } from "../store/operations/limits.ts";
-import { sizeRulesAt } from "../store/operations/size-rules.ts";
+import { sizeRulesAt } from "../store/operations/sizes/size-rules.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;

@@ -45,7 +45,7 @@ import {
 } from "../storage/open-journal.ts";
 import { readRejectionMark } from "../storage/rejection-mark.ts";
 import { storeDefinition } from "../store/machine.ts";
-import { chooseStoreId } from "../store/operations/jump.ts";
+import { chooseStoreId } from "../store/operations/revision-jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import {
   bootstrapsAlone,

@@ -40,7 +40,7 @@ import { readRejectionMark, rejectedError, writeRejectionMark } from "../storage
 import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
 import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { StoreLimits } from "../store/operations/command.ts";
-import { chooseStoreId } from "../store/operations/jump.ts";
+import { chooseStoreId } from "../store/operations/revision-jump.ts";
 import type { Store } from "../store/store.ts";
 import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";

@@ -6,7 +6,7 @@
  * Session and lease IDs also differ between stores, which protects clients that are unaware of
  * store IDs. Session IDs are offset by the store ID. Lease IDs must increase from one store to the
  * next, so they are based on wall-clock time, using the same calculation as a revision jump
- * (jump.ts).
+ * (revision-jump.ts).
  */
 
 import { formatAddress } from "../base/address.ts";
@@ -26,8 +26,8 @@ import {
   type StoreIdentity,
   suspendsQuota,
 } from "./operations/identity.ts";
-import { type JumpOperation, unixMsOfJump } from "./operations/jump.ts";
 import { type Lineage, type Origin, withMembers } from "./operations/lineage.ts";
+import { type JumpOperation, unixMsOfJump } from "./operations/revision-jump.ts";
 
 type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;

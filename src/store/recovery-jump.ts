@@ -1,5 +1,5 @@
 /**
- * Builds the log entries that give a recovered store its new ID and revision jump (jump.ts).
+ * Builds the log entries that give a recovered store its new ID and revision jump (revision-jump.ts).
  * Recovery writes these entries directly into the log, so no client can see the store before the
  * entries are applied.
  */
@@ -9,11 +9,11 @@ import { addToIndex } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Entry } from "../raft/types.ts";
-import { hasAuthor } from "./operations/authored.ts";
+import { hasAuthor } from "./operations/author-header.ts";
 import type { Operation, StoreCommand } from "./operations/command.ts";
 import { decodeCommand, encodeCommand } from "./operations/encoding.ts";
-import { chooseJump, randomStoreId } from "./operations/jump.ts";
 import { viewPlainPut } from "./operations/plain-put.ts";
+import { chooseJump, randomStoreId } from "./operations/revision-jump.ts";
 
 type Recovery = {
   readonly snapshotRevision: number;

@@ -27,11 +27,11 @@
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
+import { realTimeMin } from "./operations/clock-operations.ts";
 import { type LeaseId, noLease, type StoredValue } from "./operations/command.ts";
-import { formatPointer, formatWaiting } from "./operations/queue-keys.ts";
-import type { QueueRules } from "./operations/queue-rules.ts";
-import { realTimeMin } from "./operations/time.ts";
-import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
+import { formatPointer, formatWaiting } from "./operations/queues/queue-keys.ts";
+import type { QueueRules } from "./operations/queues/queue-rules.ts";
+import type { TimedReply, TimedStep } from "./operations/queues/timed-steps.ts";
 import {
   arrivalBytesMax,
   clockAgeMsMax,
@@ -45,7 +45,7 @@ import {
   rankedLater,
   rankedReady,
   readClock,
-} from "./operations/timed-command.ts";
+} from "./operations/queues/timed-steps.ts";
 import { deadlineAt, realTime, type StoreClock } from "./time/clock.ts";
 
 /** A transaction's read-write view of the store. */

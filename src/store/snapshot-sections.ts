@@ -21,7 +21,7 @@
  * REVISION TIMES BLOCK (kind 29, level 3): one for each non-empty tier of time/revision-times.ts.
  * See time/time-blocks.ts.
  *
- * JUMP BLOCK (kind 20, level 2): one if the store has made a revision jump (jump.ts).
+ * JUMP BLOCK (kind 20, level 2): one if the store has made a revision jump (revision-jump.ts).
  *
  *     0  u48  offset added to the log index to form a new lease's ID, at least 1
  *
@@ -130,10 +130,10 @@ import {
 } from "./operations/command.ts";
 import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
 import { identitySchema, noIdentity, type StoreIdentity } from "./operations/identity.ts";
+import { withExpiry } from "./operations/key-timestamps.ts";
 import { withLeaseTag } from "./operations/lease-tags.ts";
 import { lineageSchema, noLineage } from "./operations/lineage.ts";
-import { queuesPrefix } from "./operations/queue-keys.ts";
-import { withExpiry } from "./operations/times.ts";
+import { queuesPrefix } from "./operations/queues/queue-keys.ts";
 import { isValidTtl } from "./operations/validation.ts";
 import { deserializeTurns, restoreTurns, serializeTurns } from "./queues/turn-blocks.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";

@@ -69,6 +69,7 @@ import {
   renewLeases,
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
+import type { TimeCommand } from "./operations/clock-operations.ts";
 import {
   type HistoryItem,
   isConditionMet,
@@ -91,10 +92,9 @@ import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
 import { type Lineage, noLineage } from "./operations/lineage.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
-import { affectsSlots } from "./operations/queue-keys.ts";
-import { queueRulesAt } from "./operations/queue-rules.ts";
-import { sizeRulesAt } from "./operations/size-rules.ts";
-import type { TimeCommand } from "./operations/time.ts";
+import { affectsSlots } from "./operations/queues/queue-keys.ts";
+import { queueRulesAt } from "./operations/queues/queue-rules.ts";
+import { sizeRulesAt } from "./operations/sizes/size-rules.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { makeSpace } from "./queues/make-space.ts";
 import { dropPayloads, reportedKeyBytes } from "./queues/payloads.ts";

@@ -53,17 +53,17 @@ import {
   type TxnOperationReply,
 } from "./operations/command.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
+import { withExpiry } from "./operations/key-timestamps.ts";
 import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
 import {
   affectsSlots,
   parsePlacePrefix,
   parseQueueKey,
   queueOfTake,
-} from "./operations/queue-keys.ts";
-import { type QueueRules, queueRulesAt } from "./operations/queue-rules.ts";
-import { admit } from "./operations/throttling/rate-window.ts";
-import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
-import { withExpiry } from "./operations/times.ts";
+} from "./operations/queues/queue-keys.ts";
+import { type QueueRules, queueRulesAt } from "./operations/queues/queue-rules.ts";
+import type { TimedReply, TimedStep } from "./operations/queues/timed-steps.ts";
+import { admit } from "./operations/rate-window.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { updateQueues } from "./queues/level-4/group-index.ts";

@@ -3,7 +3,7 @@ import { afterEach, expect, setSystemTime, test } from "bun:test";
 import { chooseStore } from "../../src/backup/target.ts";
 import { formatStoreId, type Revision } from "../../src/base/ids.ts";
 import { systemRandom } from "../../src/platform/system.ts";
-import { chooseSuccessor } from "../../src/store/operations/jump.ts";
+import { chooseSuccessor } from "../../src/store/operations/revision-jump.ts";
 import {
   atRevision,
   closeWorlds,

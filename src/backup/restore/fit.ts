@@ -4,11 +4,11 @@
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
 import type { SpaceBreakdown } from "../../client/status/node-status.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
-import { droppableCharge, IndexGrowth } from "../../store/operations/index-charges.ts";
-import { droppableBytesOf } from "../../store/operations/job-record.ts";
 import { reserveBytesOf } from "../../store/operations/limits.ts";
-import { queueNameOf } from "../../store/operations/queue-keys.ts";
-import { queueRulesAt } from "../../store/operations/queue-rules.ts";
+import { droppableBytesOf } from "../../store/operations/queues/job-record.ts";
+import { queueNameOf } from "../../store/operations/queues/queue-keys.ts";
+import { queueRulesAt } from "../../store/operations/queues/queue-rules.ts";
+import { droppableCharge, IndexGrowth } from "../../store/operations/sizes/index-charges.ts";
 import {
   attachedKeyBytes,
   bytesOf,
@@ -17,7 +17,7 @@ import {
   type SizeRules,
   savingsOf,
   sizeRulesAt,
-} from "../../store/operations/size-rules.ts";
+} from "../../store/operations/sizes/size-rules.ts";
 import { Batches, batchBytesMax } from "../batch-writer.ts";
 
 export type SizeOptions = {

@@ -35,8 +35,8 @@ import {
   noLease,
 } from "../../store/operations/command.ts";
 import type { StoreIdentity } from "../../store/operations/identity.ts";
-import { chooseSuccessor } from "../../store/operations/jump.ts";
-import { isTurnKey, queuesPrefix } from "../../store/operations/queue-keys.ts";
+import { isTurnKey, queuesPrefix } from "../../store/operations/queues/queue-keys.ts";
+import { chooseSuccessor } from "../../store/operations/revision-jump.ts";
 import { Batches, BatchWriter } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference, type Page } from "../difference.ts";

@@ -4,7 +4,7 @@
  */
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
 import { latestLevel } from "../../machine/feature-level.ts";
-import { queueRulesAt } from "../../store/operations/queue-rules.ts";
+import { queueRulesAt } from "../../store/operations/queues/queue-rules.ts";
 import type { ClusterSpace } from "./cluster-space.ts";
 import { mostUpToDate } from "./cluster-status.ts";
 import { formatNodes } from "./format-nodes.ts";

@@ -6,7 +6,8 @@
  * the arrival number. A scan is only needed if a client at feature level 2 added or moved the job.
  */
 
-import { finishedAtOf, parseEndNote } from "../../store/operations/job-record.ts";
+import { realTimeMin } from "../../store/operations/clock-operations.ts";
+import { finishedAtOf, parseEndNote } from "../../store/operations/queues/job-record.ts";
 import {
   arrivalOfStamp,
   type JobPosition,
@@ -17,9 +18,8 @@ import {
   timeOfStamp,
   waitingKey,
   withTime,
-} from "../../store/operations/queue-keys.ts";
-import { realTimeMin } from "../../store/operations/time.ts";
-import { formatDue } from "../../store/operations/timed-command.ts";
+} from "../../store/operations/queues/queue-keys.ts";
+import { formatDue } from "../../store/operations/queues/timed-steps.ts";
 import { checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
 import { decodeKey, type Entry, type ListedKey } from "../entry.ts";

@@ -2,7 +2,11 @@
  * The public views of a job: the one passed to its handler, and the one returned by `get` and
  * `list`.
  */
-import { parseRunning, parseWaiting, timeOfStamp } from "../../store/operations/queue-keys.ts";
+import {
+  parseRunning,
+  parseWaiting,
+  timeOfStamp,
+} from "../../store/operations/queues/queue-keys.ts";
 import type { Entry } from "../entry.ts";
 import type { JobError } from "./job-errors.ts";
 import { type JobRecord, nameOf, type QueueKeys, snoozesOf } from "./jobs.ts";

@@ -1,19 +1,23 @@
 /**
  * Job options, the stored job record, and the transaction steps that enqueue a job. The key layout
- * is documented in store/operations/queue-keys.ts.
+ * is documented in store/operations/queues/queue-keys.ts.
  */
 
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { describeValue } from "../../base/describe-value.ts";
 import { storeLimits } from "../../store/operations/command.ts";
-import { groupOf, rankOf } from "../../store/operations/job-record.ts";
+import { groupOf, rankOf } from "../../store/operations/queues/job-record.ts";
 import {
   formatGroup,
   nameEnd,
   queueKeysOf,
   waitingPrefix,
-} from "../../store/operations/queue-keys.ts";
-import { groupBytesMax, plainRank, stampBytesMax } from "../../store/operations/timed-command.ts";
+} from "../../store/operations/queues/queue-keys.ts";
+import {
+  groupBytesMax,
+  plainRank,
+  stampBytesMax,
+} from "../../store/operations/queues/timed-steps.ts";
 import {
   type Argument,
   argumentError,
@@ -119,7 +123,7 @@ export const jobOptions: readonly (keyof JobOptions)[] = [
 
 /**
  * @internal The JSON value stored in a job's key. The store reads some of these fields too
- * (store/operations/job-record.ts). Workers at feature level 2 preserve unknown fields.
+ * (store/operations/queues/job-record.ts). Workers at feature level 2 preserve unknown fields.
  */
 export type JobRecord = {
   readonly id: string;

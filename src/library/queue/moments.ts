@@ -7,8 +7,9 @@
  * adjusted, the stored due time may therefore no longer correspond to `runAt`. The job record keeps
  * the original `runAt`, so that a worker can reschedule the job.
  */
-import { parseWaiting, timeOfStamp } from "../../store/operations/queue-keys.ts";
-import type { TimeReply } from "../../store/operations/time.ts";
+
+import type { TimeReply } from "../../store/operations/clock-operations.ts";
+import { parseWaiting, timeOfStamp } from "../../store/operations/queues/queue-keys.ts";
 import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";

@@ -4,7 +4,7 @@
  * restores, and is obeyed by the workers of every release.
  */
 import { storeLimits } from "../../store/operations/limits.ts";
-import { formatGroup } from "../../store/operations/queue-keys.ts";
+import { formatGroup } from "../../store/operations/queues/queue-keys.ts";
 import { checkArgument, checkDelay, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import type { Entry } from "../entry.ts";

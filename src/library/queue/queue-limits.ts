@@ -7,16 +7,16 @@ import {
   timeOfStamp,
   turnPrefix,
   windowOfKey,
-} from "../../store/operations/queue-keys.ts";
-import type { GroupsReply } from "../../store/operations/queue-operations.ts";
+} from "../../store/operations/queues/queue-keys.ts";
 import {
   decodeLimits,
   groupSizeMax,
   type QueueLimits,
   queueLimitMax,
-} from "../../store/operations/throttling/queue-limits.ts";
-import { isWindowFull } from "../../store/operations/throttling/rate-window.ts";
-import { formatDue } from "../../store/operations/timed-command.ts";
+} from "../../store/operations/queues/queue-limits.ts";
+import type { GroupsReply } from "../../store/operations/queues/queue-operations.ts";
+import { formatDue } from "../../store/operations/queues/timed-steps.ts";
+import { isWindowFull } from "../../store/operations/rate-window.ts";
 import { checkCount, checkFields, checkOptions, checkTtl } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";

@@ -4,7 +4,7 @@ import {
   parseQueueKey,
   queueKeysOf,
   queuesPrefix,
-} from "../../store/operations/queue-keys.ts";
+} from "../../store/operations/queues/queue-keys.ts";
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 

@@ -12,14 +12,14 @@
  */
 
 import { describeValue } from "../../base/describe-value.ts";
-import { groupOf } from "../../store/operations/job-record.ts";
+import { groupOf } from "../../store/operations/queues/job-record.ts";
 import {
   groupOfSchedule,
   parseTrigger,
   placePrefix,
   readyPrefix,
   timedNameKey,
-} from "../../store/operations/queue-keys.ts";
+} from "../../store/operations/queues/queue-keys.ts";
 import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { type Entry, encodeKey } from "../entry.ts";

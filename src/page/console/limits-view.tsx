@@ -17,7 +17,7 @@ import {
   type TopUser,
 } from "../../machine/shared-limits.ts";
 import { rightsOf } from "../../store/operations/rights.ts";
-import { remainderOf } from "../../store/operations/sizes.ts";
+import { remainderOf } from "../../store/operations/sizes/sizes-read.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
 import { formatNumber, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";

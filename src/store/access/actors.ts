@@ -6,7 +6,7 @@ import { toBinaryString, toHex } from "../../base/bytes.ts";
 import type { Caller } from "../../machine/access.ts";
 import { childDigest } from "../../protocol/named-keys.ts";
 import { childSchema } from "../operations/access-commands.ts";
-import type { Author } from "../operations/authored.ts";
+import type { Author } from "../operations/author-header.ts";
 import type { Denial } from "../operations/denial.ts";
 import { keysDenial } from "../operations/denial.ts";
 import { restoringCaller } from "../operations/identity.ts";

@@ -18,6 +18,7 @@ import { hasLease, keysOfLease, type Lease, type Leases } from "../leases/leases
 import { type Compare, type LeaseId, noLease, type Operation } from "../operations/command.ts";
 import type { Denial } from "../operations/denial.ts";
 import { keysDenial } from "../operations/denial.ts";
+import { keysOfTimedStep } from "../operations/queues/timed-steps.ts";
 import type { KeyInterval } from "../operations/rights.ts";
 import {
   covers,
@@ -26,7 +27,6 @@ import {
   type Rights,
   rangeInterval,
 } from "../operations/rights.ts";
-import { keysOfTimedStep } from "../operations/timed-command.ts";
 import { needsOperator, operandsOf, readsHash } from "../operations/validation.ts";
 import type { Actor } from "./access-table.ts";
 

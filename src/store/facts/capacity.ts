@@ -23,7 +23,7 @@ import type { FactHost } from "../../replica/machine-definition.ts";
 import { fillsUpAt } from "../keys/level-room.ts";
 import { type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
-import { sizeRulesAt } from "../operations/size-rules.ts";
+import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { DropLog } from "./drop-log.ts";

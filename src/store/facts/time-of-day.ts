@@ -18,8 +18,8 @@ import { timeLevel } from "../../machine/feature-level.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact, Heard } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
+import { type ClockStep, describeClockJump } from "../operations/clock-operations.ts";
 import { encodeCommand } from "../operations/encoding.ts";
-import { type ClockStep, describeClockJump } from "../operations/time.ts";
 import type { Store } from "../store.ts";
 import { setClock, timeOfDay } from "../time/clock.ts";
 

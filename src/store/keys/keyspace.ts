@@ -20,9 +20,9 @@ import {
   type StoredValue,
   type StoreLimits,
 } from "../operations/command.ts";
+import { withExpiry } from "../operations/key-timestamps.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
-import { attachedKeyBytes } from "../operations/size-rules.ts";
-import { withExpiry } from "../operations/times.ts";
+import { attachedKeyBytes } from "../operations/sizes/size-rules.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";
 import {

@@ -4,8 +4,8 @@
  * and are not stored in snapshots.
  */
 import type { ByteRange } from "../../base/bytes.ts";
-import { droppableBytesOf } from "../operations/job-record.ts";
 import { lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
+import { droppableBytesOf } from "../operations/queues/job-record.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
 import type { Slices } from "./slices.ts";
 

@@ -12,9 +12,9 @@ import {
   type QueueKeyKind,
   queueKeysOf,
   queuesPrefix,
-} from "../operations/queue-keys.ts";
-import { isControlKey, jobStateOfKey, queueRulesAt } from "../operations/queue-rules.ts";
-import { itemBytes } from "../operations/size-rules.ts";
+} from "../operations/queues/queue-keys.ts";
+import { isControlKey, jobStateOfKey, queueRulesAt } from "../operations/queues/queue-rules.ts";
+import { itemBytes } from "../operations/sizes/size-rules.ts";
 
 export const reserveShares = {
   /** Share of the reserve for completing a job, including the writes made by the job's handler. */

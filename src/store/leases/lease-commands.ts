@@ -12,7 +12,7 @@ import {
   type Reply,
 } from "../operations/command.ts";
 import { isLockKey } from "../operations/limits.ts";
-import { sizeRulesAt } from "../operations/size-rules.ts";
+import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
 import { makeSpace } from "../queues/make-space.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
 import type { StoreClock } from "../time/clock.ts";

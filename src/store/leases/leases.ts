@@ -24,7 +24,7 @@ import {
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
 import { lockLeasesShare } from "../operations/limits.ts";
-import { attachedKeyBytes } from "../operations/size-rules.ts";
+import { attachedKeyBytes } from "../operations/sizes/size-rules.ts";
 import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 import { type HashedKeys, TtlTable } from "./ttl-table.ts";
@@ -54,7 +54,7 @@ export type Leases = {
   readonly ttls: TtlTable;
   readonly ended: EndedLeases;
   /**
-   * Offset added to the log index to form the ID of a new lease. Only a revision jump (jump.ts) or
+   * Offset added to the log index to form the ID of a new lease. Only a revision jump (revision-jump.ts) or
    * a new store ID raises it.
    */
   idOffset: number;

@@ -12,8 +12,8 @@
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
 import { addToHash, hashTtl, removeFromHash } from "../keys/content-hash.ts";
+import { realTimeMin } from "../operations/clock-operations.ts";
 import type { LeaseId } from "../operations/command.ts";
-import { realTimeMin } from "../operations/time.ts";
 
 /**
  * A key's TTL. `deadline` is the expiry time on the real-time scale (time/clock.ts). A renewal

@@ -12,7 +12,8 @@ import type { Capacity, Resource } from "../../machine/quota.ts";
 import type { SessionId, SessionReply } from "../../machine/sessions.ts";
 import type { ClientUrls } from "../../protocol/client-urls.ts";
 import type { AccessAnswer, AccessChange, AccessQuery } from "./access-commands.ts";
-import type { Author } from "./authored.ts";
+import type { Author } from "./author-header.ts";
+import type { TimeCommand, TimeOperation, TimeReply } from "./clock-operations.ts";
 import type { Denial } from "./denial.ts";
 import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
@@ -25,10 +26,9 @@ import type {
   SweepStep,
   SweptReply,
   UsageReply,
-} from "./queue-operations.ts";
-import type { SizesOperation, SizesReply } from "./sizes.ts";
-import type { TimeCommand, TimeOperation, TimeReply } from "./time.ts";
-import type { TimedReply, TimedStep } from "./timed-command.ts";
+} from "./queues/queue-operations.ts";
+import type { TimedReply, TimedStep } from "./queues/timed-steps.ts";
+import type { SizesOperation, SizesReply } from "./sizes/sizes-read.ts";
 
 export { firstLevelLimits, type StoreLimits, storeLimits } from "./limits.ts";
 
@@ -217,7 +217,7 @@ export type Operation =
   | { readonly kind: "compact"; readonly revision: Revision }
   /**
    * Raises the store's revision to at least `revision`, and makes future lease IDs greater than
-   * `revision`. No keys change. `chooseJump` (jump.ts) builds this operation for a restore.
+   * `revision`. No keys change. `chooseJump` (revision-jump.ts) builds this operation for a restore.
    *
    * If the store has no keys or `compactsAlways` is set, all earlier revisions are compacted.
    * Otherwise the history and watches are preserved, and a read at a skipped revision sees the keys
@@ -444,7 +444,7 @@ export type ListedLease = LeaseTag & {
 };
 
 /**
- * A key's timestamps in milliseconds since the Unix epoch (see times.ts). Available at feature
+ * A key's timestamps in milliseconds since the Unix epoch (see key-timestamps.ts). Available at feature
  * level 3 and above.
  */
 export type KeyTimes = {

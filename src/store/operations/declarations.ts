@@ -13,8 +13,8 @@ import {
   type Reply,
   type TxnOperation,
 } from "./command.ts";
-import { queueKeysOf, queueNameOf, queueOfTake } from "./queue-keys.ts";
-import { keysOfTimedStep } from "./timed-command.ts";
+import { queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
+import { keysOfTimedStep } from "./queues/timed-steps.ts";
 
 type Kind = Operation["kind"];
 type Keys = readonly (string | KeyRange)[];

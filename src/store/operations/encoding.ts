@@ -35,7 +35,13 @@ import {
   union,
 } from "../../protocol/schema.ts";
 import { accessAnswerSchema, accessChangeSchema, accessQuerySchema } from "./access-commands.ts";
-import { commandOffset, decodeAuthor, encodeAuthor, hasAuthor, withAuthor } from "./authored.ts";
+import {
+  commandOffset,
+  decodeAuthor,
+  encodeAuthor,
+  hasAuthor,
+  withAuthor,
+} from "./author-header.ts";
 import {
   type Compare,
   type ComparedField,
@@ -61,7 +67,7 @@ import type { IncrementError } from "./increment.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryTtlsMax } from "./limits.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
-import { hasThirdLevelField, type TimedStep } from "./timed-command.ts";
+import { hasThirdLevelField, type TimedStep } from "./queues/timed-steps.ts";
 import { assertValid, validateOperation } from "./validation.ts";
 
 const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;

@@ -49,7 +49,7 @@ export type StoreTag = Pick<StoreIdentity, "id" | "unnamedUntil">;
 
 /**
  * The identity of the new store that a restore creates. `revision` is the revision that the new
- * store jumps to (jump.ts).
+ * store jumps to (revision-jump.ts).
  */
 export type Successor = Pick<StoreIdentity, "id" | "parent"> & { readonly revision: Revision };
 

@@ -5,7 +5,7 @@
  * 2. "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history",
  *    reversed "list", `isUnbounded`, lease tags, and TTLs in "incr" and in transactions. The quota,
  *    the members' client URLs, and larger limits (limits.ts). Principals and command authors. The
- *    steps in timed-command.ts, and comparing a key count.
+ *    steps in timed-steps.ts, and comparing a key count.
  * 3. The store ID, from which session IDs are derived, and the restore mark (identity.ts). Ranks,
  *    labels, pauses and the value of `unique` in "schedule" and "take". The "sizes" read. The
  *    reserve, the cap on rate limit storage, and quotas for named keys (keys/quota.ts). Wall-clock
@@ -37,13 +37,13 @@ import {
 } from "./command.ts";
 import { operationLevels } from "./declarations.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
-import type { QueueQuery } from "./queue-operations.ts";
+import type { QueueQuery } from "./queues/queue-operations.ts";
 import {
   hasFifthLevelField,
   hasFourthLevelField,
   hasSixthLevelField,
   hasThirdLevelField,
-} from "./timed-command.ts";
+} from "./queues/timed-steps.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
 const sixthLevelTopics: readonly QueueQuery["topic"][] = [

@@ -33,7 +33,7 @@ import {
   tagged,
 } from "../../base/sexpr.ts";
 import type { AccessChange } from "./access-commands.ts";
-import type { Author } from "./authored.ts";
+import type { Author } from "./author-header.ts";
 import {
   type Compare,
   type ComparisonOperator,
@@ -54,8 +54,8 @@ import { isTxnOperation } from "./declarations.ts";
 import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
-import { queueTopics, sweptStates } from "./queue-operations.ts";
-import { admitModes } from "./timed-command.ts";
+import { queueTopics, sweptStates } from "./queues/queue-operations.ts";
+import { admitModes } from "./queues/timed-steps.ts";
 import type { UserChange } from "./user-commands.ts";
 
 /** Describes how to parse and format the value of one field. */

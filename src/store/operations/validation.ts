@@ -25,9 +25,8 @@ import {
 import { isTxnOperation } from "./declarations.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
-import { queueKeysOf, queueNameOf, queueOfTake } from "./queue-keys.ts";
-import type { QueueQuery, SweepStep } from "./queue-operations.ts";
-import { namePrefixes } from "./rights.ts";
+import { queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
+import type { QueueQuery, SweepStep } from "./queues/queue-operations.ts";
 import {
   arrivalBytesMax,
   groupBytesMax,
@@ -42,7 +41,8 @@ import {
   rankMax,
   stampBytesMax,
   type TimedStep,
-} from "./timed-command.ts";
+} from "./queues/timed-steps.ts";
+import { namePrefixes } from "./rights.ts";
 import type { UserQuery } from "./user-commands.ts";
 
 const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =

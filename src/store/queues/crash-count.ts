@@ -7,8 +7,8 @@
  */
 import { fromBinaryString } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
-import { isRunningKind, parseQueueKey, queueKeysOf } from "../operations/queue-keys.ts";
-import { decodeCrashes } from "../operations/queue-totals.ts";
+import { isRunningKind, parseQueueKey, queueKeysOf } from "../operations/queues/queue-keys.ts";
+import { decodeCrashes } from "../operations/queues/queue-totals.ts";
 import type { Take } from "../schedule.ts";
 import type { QueueView } from "./queue-view.ts";
 

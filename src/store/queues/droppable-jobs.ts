@@ -5,9 +5,9 @@
 import { OrderedKeys } from "../keys/ordered-keys.ts";
 import type { RangeSizes } from "../keys/range-sizes.ts";
 import { accessLimits } from "../operations/access-commands.ts";
-import { finishedAtOf, type RecordFields } from "../operations/job-record.ts";
+import { finishedAtOf, type RecordFields } from "../operations/queues/job-record.ts";
+import { digits, formatDue } from "../operations/queues/timed-steps.ts";
 import { covers, type Intervals, keyInterval } from "../operations/rights.ts";
-import { digits, formatDue } from "../operations/timed-command.ts";
 
 const finishedAtMax = 16 ** digits - 1;
 

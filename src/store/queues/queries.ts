@@ -1,10 +1,10 @@
-/** Answers "queue-query" reads (operations/queue-operations.ts). */
+/** Answers "queue-query" reads (operations/queues/queue-operations.ts). */
 
 import { ownSlice } from "../../base/bytes.ts";
 import { type Millis, noRevision } from "../../base/ids.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { type KeyVersion, type ListOperation, noLease, type Reply } from "../operations/command.ts";
-import { noGroup } from "../operations/indexed-keys.ts";
+import { noGroup } from "../operations/queues/indexed-keys.ts";
 import {
   formatTurn,
   isGroupOfSchedule,
@@ -13,7 +13,8 @@ import {
   queueNameOf,
   queuePrefixOf,
   turnPrefix,
-} from "../operations/queue-keys.ts";
+} from "../operations/queues/queue-keys.ts";
+import { decodeLimits } from "../operations/queues/queue-limits.ts";
 import {
   type GroupCounts,
   type GroupSizesReply,
@@ -21,10 +22,9 @@ import {
   type QueueQuery,
   totalBytes,
   type UsageReply,
-} from "../operations/queue-operations.ts";
-import { queueRulesAt } from "../operations/queue-rules.ts";
-import { decodeLimits } from "../operations/throttling/queue-limits.ts";
-import { formatDue, readClock } from "../operations/timed-command.ts";
+} from "../operations/queues/queue-operations.ts";
+import { queueRulesAt } from "../operations/queues/queue-rules.ts";
+import { formatDue, readClock } from "../operations/queues/timed-steps.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
 import { createGroup, type Group } from "./group-table.ts";

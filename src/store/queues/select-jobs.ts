@@ -3,10 +3,10 @@
  * are read.
  */
 import type { KeyTable } from "../keys/key-table.ts";
-import { noGroup } from "../operations/indexed-keys.ts";
-import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queue-keys.ts";
-import type { SweptState } from "../operations/queue-operations.ts";
-import { formatDue, formatRank, plainRank } from "../operations/timed-command.ts";
+import { noGroup } from "../operations/queues/indexed-keys.ts";
+import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queues/queue-keys.ts";
+import type { SweptState } from "../operations/queues/queue-operations.ts";
+import { formatDue, formatRank, plainRank } from "../operations/queues/timed-steps.ts";
 import { laterTime, type Now, stampRanges } from "../schedule.ts";
 import { formatListedLane, type JobIndex, parseListedLane } from "./job-index.ts";
 

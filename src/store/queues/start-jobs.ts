@@ -8,11 +8,11 @@
  */
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
-import { noGroup } from "../operations/indexed-keys.ts";
-import { RecordFields } from "../operations/job-record.ts";
-import { groupedRunningKey, isLaterKey, timeOfStamp } from "../operations/queue-keys.ts";
-import type { QueueLimits } from "../operations/throttling/queue-limits.ts";
-import { formatDue, formatRank, plainRank, rankedLater } from "../operations/timed-command.ts";
+import { noGroup } from "../operations/queues/indexed-keys.ts";
+import { RecordFields } from "../operations/queues/job-record.ts";
+import { groupedRunningKey, isLaterKey, timeOfStamp } from "../operations/queues/queue-keys.ts";
+import type { QueueLimits } from "../operations/queues/queue-limits.ts";
+import { formatDue, formatRank, plainRank, rankedLater } from "../operations/queues/timed-steps.ts";
 import {
   byRank,
   dueOf,

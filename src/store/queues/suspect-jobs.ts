@@ -5,9 +5,9 @@
  */
 import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { RecordFields } from "../operations/job-record.ts";
-import { type QueueKeyKind, queueNameOf } from "../operations/queue-keys.ts";
-import type { QueueQuery, SuspectsReply } from "../operations/queue-operations.ts";
+import { RecordFields } from "../operations/queues/job-record.ts";
+import { type QueueKeyKind, queueNameOf } from "../operations/queues/queue-keys.ts";
+import type { QueueQuery, SuspectsReply } from "../operations/queues/queue-operations.ts";
 
 /**
  * A job is listed once this many of its runs have ended with a crash or an interruption. One such

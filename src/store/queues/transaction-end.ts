@@ -5,8 +5,9 @@
  * job with plain writes.
  */
 import { emptyBytes } from "../../base/bytes.ts";
+import { realTimeMin } from "../operations/clock-operations.ts";
 import { noLease } from "../operations/command.ts";
-import { finishedAtOf, isCompletedRecord, RecordFields } from "../operations/job-record.ts";
+import { finishedAtOf, isCompletedRecord, RecordFields } from "../operations/queues/job-record.ts";
 import {
   isGroupOfSchedule,
   isLaterKey,
@@ -16,10 +17,9 @@ import {
   queueKeysOf,
   queueNameOf,
   timeOfStamp,
-} from "../operations/queue-keys.ts";
-import { decodeTotals, encodeTotals } from "../operations/queue-totals.ts";
-import { decodeLimits } from "../operations/throttling/queue-limits.ts";
-import { realTimeMin } from "../operations/time.ts";
+} from "../operations/queues/queue-keys.ts";
+import { decodeLimits } from "../operations/queues/queue-limits.ts";
+import { decodeTotals, encodeTotals } from "../operations/queues/queue-totals.ts";
 import { type StoreClock, wallClockTimeOf } from "../time/clock.ts";
 import type { Group } from "./group-table.ts";
 import { type JobIndex, lastStartOf } from "./job-index.ts";

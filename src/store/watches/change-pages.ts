@@ -10,7 +10,7 @@ import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts"
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
 import { type KeyVersion, storeLimits } from "../operations/command.ts";
-import { withoutTimes } from "../operations/times.ts";
+import { withoutTimes } from "../operations/key-timestamps.ts";
 import { changePageSchema } from "../operations/watch-messages.ts";
 
 /**

@@ -30,7 +30,7 @@ import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyVersion } from "../operations/command.ts";
 import { isLargeVersion, withoutTag } from "../operations/first-release.ts";
 import { filterBytesOf, filterInterval, type KeyFilter } from "../operations/key-filter.ts";
-import { withoutTimes } from "../operations/times.ts";
+import { withoutTimes } from "../operations/key-timestamps.ts";
 import {
   type WatchEnd,
   type WatchEvents,

@@ -12,7 +12,7 @@ import { packValue } from "../../../src/protocol/messagepack.ts";
 import { encodeSnapshot, loadSnapshot } from "../../../src/storage/snapshot.ts";
 import { type StoreMachine, storeDefinition } from "../../../src/store/machine.ts";
 import { accessChangeSchema } from "../../../src/store/operations/access-commands.ts";
-import { encodeAuthor, withAuthor } from "../../../src/store/operations/authored.ts";
+import { encodeAuthor, withAuthor } from "../../../src/store/operations/author-header.ts";
 import {
   decodeCommand,
   memberUrlsSchema,

@@ -1,7 +1,7 @@
 /** Writes the data of other applications, which makes a simulated store as full as it can get. */
 import type { Boat } from "../../../src/index.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
-import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
+import { freeIndexBytes } from "../../../src/store/operations/sizes/index-charges.ts";
 import type { Store } from "../../../src/store/store.ts";
 import type { Testbed } from "./testbed.ts";
 

@@ -17,7 +17,7 @@ import {
 } from "../../../src/client/request.ts";
 import type { Operation, Reply } from "../../../src/store/operations/command.ts";
 import { isReadOperation } from "../../../src/store/operations/declarations.ts";
-import { replyWithoutTimes } from "../../../src/store/operations/times.ts";
+import { replyWithoutTimes } from "../../../src/store/operations/key-timestamps.ts";
 import { timeOfDay } from "../../../src/store/time/clock.ts";
 import type { Coverage } from "../coverage.ts";
 import type { CommittedLog } from "./committed-log.ts";

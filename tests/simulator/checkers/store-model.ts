@@ -46,7 +46,7 @@ import {
 import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import type { IdentityOperation, StoreIdentity } from "../../../src/store/operations/identity.ts";
 import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
-import { isTimedStep } from "../../../src/store/operations/timed-command.ts";
+import { isTimedStep } from "../../../src/store/operations/queues/timed-steps.ts";
 import {
   clusterTimeOf,
   deadlineAt,

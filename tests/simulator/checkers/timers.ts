@@ -26,8 +26,8 @@ import {
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
 import { restoringCaller } from "../../../src/store/operations/identity.ts";
-import { queueKeysOf } from "../../../src/store/operations/queue-keys.ts";
-import { plainRank } from "../../../src/store/operations/timed-command.ts";
+import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
+import { plainRank } from "../../../src/store/operations/queues/timed-steps.ts";
 import type { Store } from "../../../src/store/store.ts";
 import { timeOfDay } from "../../../src/store/time/clock.ts";
 import type { CoverageName } from "../coverage.ts";

@@ -16,7 +16,7 @@ import {
   putOperation,
   storeLimits,
 } from "../../../src/store/operations/command.ts";
-import { chooseSuccessor } from "../../../src/store/operations/jump.ts";
+import { chooseSuccessor } from "../../../src/store/operations/revision-jump.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { founderId, Site, type TrueStore } from "./site.ts";
 

@@ -25,7 +25,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
-import { chooseJump } from "../../../src/store/operations/jump.ts";
+import { chooseJump } from "../../../src/store/operations/revision-jump.ts";
 import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";

@@ -31,7 +31,7 @@ import {
   listAllKeys,
 } from "../../../src/store/operations/command.ts";
 import type { KeyFilter } from "../../../src/store/operations/key-filter.ts";
-import { withoutTimes } from "../../../src/store/operations/times.ts";
+import { withoutTimes } from "../../../src/store/operations/key-timestamps.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { valuesEqual } from "../checkers/store-model.ts";
 import type { StoreWorld } from "../store-world.ts";

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { Batches, BatchWriter } from "../../../src/backup/batch-writer.ts";
-import { queueKeysOf } from "../../../src/store/operations/queue-keys.ts";
+import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
 import { clusterError } from "../../harness/backup-world.ts";
 import { settle, track } from "../../harness/stubs.ts";
 import { change, destinationOf, from, saved } from "./fake-destination.ts";

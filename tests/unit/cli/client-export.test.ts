@@ -9,7 +9,7 @@ import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { shellQuote } from "../../../src/base/data-flag.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
-import { chooseJump } from "../../../src/store/operations/jump.ts";
+import { chooseJump } from "../../../src/store/operations/revision-jump.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { fc } from "../../harness/properties.ts";
 import { posixTest } from "../../harness/skip.ts";

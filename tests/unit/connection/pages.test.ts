@@ -12,7 +12,7 @@ import { readPrefixSizes } from "../../../src/connection/prefix-sizes.ts";
 import { PreviousValues } from "../../../src/connection/previous-values.ts";
 import { listAllKeys, storeLimits } from "../../../src/store/operations/command.ts";
 import { prefixInterval } from "../../../src/store/operations/rights.ts";
-import { itemBytes } from "../../../src/store/operations/size-rules.ts";
+import { itemBytes } from "../../../src/store/operations/sizes/size-rules.ts";
 
 const tooOld = () => Promise.reject({ code: "level-too-low" });
 

@@ -9,7 +9,7 @@ import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { chooseJump, chooseSuccessor } from "../../../src/store/operations/jump.ts";
+import { chooseJump, chooseSuccessor } from "../../../src/store/operations/revision-jump.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 

@@ -12,7 +12,7 @@ import { authorize } from "../../../src/store/access/permissions.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { queuesPrefix } from "../../../src/store/operations/queue-keys.ts";
+import { queuesPrefix } from "../../../src/store/operations/queues/queue-keys.ts";
 import {
   covers,
   coversKeyBytes,

@@ -9,7 +9,7 @@ import {
   directSerial,
   encodeAuthor,
   withAuthor,
-} from "../../../src/store/operations/authored.ts";
+} from "../../../src/store/operations/author-header.ts";
 
 const command = Uint8Array.of(0x93, 1, 2);
 

@@ -19,7 +19,7 @@ import {
   extraBytesOf,
   itemBytesBy,
   sizeRulesAt,
-} from "../../../src/store/operations/size-rules.ts";
+} from "../../../src/store/operations/sizes/size-rules.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 

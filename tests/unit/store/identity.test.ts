@@ -7,7 +7,7 @@ import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { identityOfSexp, identityToSexp } from "../../../src/store/operations/identity.ts";
-import { chooseStoreId, chooseSuccessor } from "../../../src/store/operations/jump.ts";
+import { chooseStoreId, chooseSuccessor } from "../../../src/store/operations/revision-jump.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 import { put } from "./session-store.ts";

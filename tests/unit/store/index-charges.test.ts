@@ -2,7 +2,10 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
-import { freeIndexBytes, sixthLevelCharges } from "../../../src/store/operations/index-charges.ts";
+import {
+  freeIndexBytes,
+  sixthLevelCharges,
+} from "../../../src/store/operations/sizes/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";

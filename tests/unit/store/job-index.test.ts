@@ -13,7 +13,7 @@ import {
   placePrefix,
   returnedKey,
   turnPrefix,
-} from "../../../src/store/operations/queue-keys.ts";
+} from "../../../src/store/operations/queues/queue-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 
 const always = { kind: "and", operands: [] };

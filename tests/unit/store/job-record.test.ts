@@ -1,7 +1,7 @@
 /** Compares the store's parser for job records with JSON.parse. */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { parseStrings, RecordFields } from "../../../src/store/operations/job-record.ts";
+import { parseStrings, RecordFields } from "../../../src/store/operations/queues/job-record.ts";
 
 const tricky = ['a"b', "\\", '\\"', ',"id":"x"}', "ü\n\u{1f600}", "[{", ""];
 const binary = (text: string) => toBinaryString(encodeUtf8(text));

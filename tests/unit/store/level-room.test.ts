@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { fillsUpAt as predict } from "../../../src/store/keys/level-room.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
-import { freeIndexBytes } from "../../../src/store/operations/index-charges.ts";
+import { freeIndexBytes } from "../../../src/store/operations/sizes/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { Queue, times } from "./queue-store.ts";

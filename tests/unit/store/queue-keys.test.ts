@@ -16,9 +16,9 @@ import {
   returnedKey,
   splitAtTimes,
   waitingKey,
-} from "../../../src/store/operations/queue-keys.ts";
-import { isControlKey, jobStateOfKey } from "../../../src/store/operations/queue-rules.ts";
-import { formatDue, formatRank } from "../../../src/store/operations/timed-command.ts";
+} from "../../../src/store/operations/queues/queue-keys.ts";
+import { isControlKey, jobStateOfKey } from "../../../src/store/operations/queues/queue-rules.ts";
+import { formatDue, formatRank } from "../../../src/store/operations/queues/timed-steps.ts";
 
 const keys = queueKeysOf("billing/mail");
 const { name, all, anyWaiting: _waiting, anyRunning: _running, ...kinds } = keys;

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { reserveUseOf } from "../../../src/store/keys/reserve.ts";
-import { itemBytes } from "../../../src/store/operations/size-rules.ts";
+import { itemBytes } from "../../../src/store/operations/sizes/size-rules.ts";
 
 const [granted, ttl] = [7, 8];
 const job = (state: string, id = "old") => `queue/a/b/:${state}/${id}`;

@@ -2,8 +2,8 @@
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import type { KeyTable, VersionScan } from "../../../src/store/keys/key-table.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import { withExpiry } from "../../../src/store/operations/key-timestamps.ts";
 import { withLeaseTag } from "../../../src/store/operations/lease-tags.ts";
-import { withExpiry } from "../../../src/store/operations/times.ts";
 
 /** Returns copies of the next versions in the scan. */
 export function readVersions(table: KeyTable, scan: VersionScan, bytesMin = 1 << 30): KeyVersion[] {

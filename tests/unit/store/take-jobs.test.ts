@@ -17,7 +17,7 @@ import {
   groupOfSchedule,
   renewalOf,
   returnedKey,
-} from "../../../src/store/operations/queue-keys.ts";
+} from "../../../src/store/operations/queues/queue-keys.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";

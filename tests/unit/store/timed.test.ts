@@ -6,8 +6,8 @@ import { expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { admissionsMax, admit } from "../../../src/store/operations/rate-window.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
-import { admissionsMax, admit } from "../../../src/store/operations/throttling/rate-window.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text)).operation;

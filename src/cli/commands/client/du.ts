@@ -5,7 +5,7 @@ import { readSelfIfKnown } from "../../../connection/named-keys.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../../connection/prefix-sizes.ts";
 import type { Operation } from "../../../store/operations/command.ts";
 import { rightsOf } from "../../../store/operations/rights.ts";
-import { remainderOf } from "../../../store/operations/sizes.ts";
+import { remainderOf } from "../../../store/operations/sizes/sizes-read.ts";
 import { countIn, keyType, option, optionalArgument } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
 import { formatKey, pluralize } from "../../output/format-values.ts";

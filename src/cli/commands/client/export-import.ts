@@ -19,7 +19,7 @@ import { formatJson } from "../../../base/safe-message.ts";
 import { restoreIncompleteError } from "../../../client/restore-mark.ts";
 import { streamInputFile } from "../../../platform/input-file.ts";
 import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
-import { isPlausibleRevision } from "../../../store/operations/jump.ts";
+import { isPlausibleRevision } from "../../../store/operations/revision-jump.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
 import {
   argument,

@@ -4,7 +4,7 @@
  */
 import { formatRoughly } from "../../../base/duration.ts";
 import { type KeyMetadata, type KeyVersion, noLease } from "../../../store/operations/command.ts";
-import { queueKeysOf, queueNameOf } from "../../../store/operations/queue-keys.ts";
+import { queueKeysOf, queueNameOf } from "../../../store/operations/queues/queue-keys.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
 import type { Colors, Output } from "../../output/output.ts";
 

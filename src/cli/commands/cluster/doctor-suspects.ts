@@ -14,7 +14,7 @@ import {
   type Suspects,
 } from "../../../library/queue/suspects.ts";
 import type { Operation } from "../../../store/operations/command.ts";
-import { queuesPrefix } from "../../../store/operations/queue-keys.ts";
+import { queuesPrefix } from "../../../store/operations/queues/queue-keys.ts";
 import { endpointOf, type Target } from "../../args/target.ts";
 import { escapeControl, pluralize, shorten } from "../../output/format-values.ts";
 

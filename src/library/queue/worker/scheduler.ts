@@ -2,7 +2,7 @@
  * Waits until one of a queue's schedules is due, and then adds a job for that schedule (see
  * schedules.ts). If the queue has no schedules, the scheduler performs only two reads.
  */
-import { parseTrigger } from "../../../store/operations/queue-keys.ts";
+import { parseTrigger } from "../../../store/operations/queues/queue-keys.ts";
 import { Alarm } from "../../recipes/alarm.ts";
 import { type Host, retryMs } from "../../recipes/host.ts";
 import { Retries } from "../../recipes/retries.ts";

@@ -2,8 +2,9 @@
  * Measures how long jobs waited before they started. A job's key records its due time on the
  * store's clock, so the result does not depend on the producer's clock.
  */
-import { positionOfRunning, timeOfStamp } from "../../../store/operations/queue-keys.ts";
-import { realTimeMin } from "../../../store/operations/time.ts";
+
+import { realTimeMin } from "../../../store/operations/clock-operations.ts";
+import { positionOfRunning, timeOfStamp } from "../../../store/operations/queues/queue-keys.ts";
 import type { Host } from "../../recipes/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";

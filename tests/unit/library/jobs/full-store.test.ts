@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { BoatError, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
-import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
+import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
 

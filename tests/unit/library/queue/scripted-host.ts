@@ -6,9 +6,9 @@
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
-import { endNoteMark } from "../../../../src/store/operations/job-record.ts";
-import { queueKeysOf } from "../../../../src/store/operations/queue-keys.ts";
-import { formatDue } from "../../../../src/store/operations/timed-command.ts";
+import { endNoteMark } from "../../../../src/store/operations/queues/job-record.ts";
+import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
+import { formatDue } from "../../../../src/store/operations/queues/timed-steps.ts";
 import { createMemoryStore } from "../memory-store.ts";
 
 export const keys = queueKeysOf("q");

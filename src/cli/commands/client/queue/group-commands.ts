@@ -7,10 +7,7 @@ import { parseDuration } from "../../../../base/duration.ts";
 import { listGroups } from "../../../../library/queue/queue-groups.ts";
 import { type QueueLimits, readLimits, setLimits } from "../../../../library/queue/queue-limits.ts";
 import { describeLimits } from "../../../../library/queue/queue-texts.ts";
-import {
-  groupSizeMax,
-  queueLimitMax,
-} from "../../../../store/operations/throttling/queue-limits.ts";
+import { groupSizeMax, queueLimitMax } from "../../../../store/operations/queues/queue-limits.ts";
 import {
   countIn,
   option,

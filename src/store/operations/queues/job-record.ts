@@ -12,9 +12,9 @@ import {
   fromBinaryString,
   sliceForReading,
   toBinaryString,
-} from "../../base/bytes.ts";
+} from "../../../base/bytes.ts";
 import { formatGroup, groupOfSchedule, parseQueueKey } from "./queue-keys.ts";
-import { plainRank } from "./timed-command.ts";
+import { plainRank } from "./timed-steps.ts";
 
 /**
  * The location of a JSON field. Its quoted name starts at `start`, and its value spans the bytes

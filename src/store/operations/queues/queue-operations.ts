@@ -1,7 +1,7 @@
 /**
  * Defines the operations that select jobs by state and group (feature level 5), and their replies.
  */
-import type { Revision } from "../../base/ids.ts";
+import type { Revision } from "../../../base/ids.ts";
 
 export const sweptStates = ["waiting", "delayed", "running", "failed", "completed"] as const;
 export type SweptState = (typeof sweptStates)[number];

@@ -7,11 +7,16 @@
  * A waiting job is charged as if it were delayed or had failed, and a group as if it had started a
  * job. Working through a backlog therefore does not raise the charges, even if every job fails.
  */
-import { unreachable } from "../../base/assert.ts";
-import { quotaBytesOf, type StateCapacity } from "../../machine/quota.ts";
-import { type IndexedKey, noGroup, parseIndexedKey, type QueuedKey } from "./indexed-keys.ts";
-import { queueKindOf, queuePrefixOf } from "./queue-keys.ts";
-import { digits } from "./timed-command.ts";
+import { unreachable } from "../../../base/assert.ts";
+import { quotaBytesOf, type StateCapacity } from "../../../machine/quota.ts";
+import {
+  type IndexedKey,
+  noGroup,
+  parseIndexedKey,
+  type QueuedKey,
+} from "../queues/indexed-keys.ts";
+import { queueKindOf, queuePrefixOf } from "../queues/queue-keys.ts";
+import { digits } from "../queues/timed-steps.ts";
 
 /**
  * The structures that have a charge:

@@ -6,7 +6,7 @@
  * Replaying a log applies the rules of the log's level and must always give the same result. The
  * rules of a released level must therefore never change.
  */
-import type { StateCapacity } from "../../machine/quota.ts";
+import type { StateCapacity } from "../../../machine/quota.ts";
 import {
   chargedIndexBytes,
   type IndexCharges,

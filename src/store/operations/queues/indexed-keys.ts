@@ -9,7 +9,7 @@ import {
   queueKeysOf,
   timedNameKey,
 } from "./queue-keys.ts";
-import { formatRank } from "./timed-command.ts";
+import { formatRank } from "./timed-steps.ts";
 
 /** The group name used for jobs that do not belong to a group. */
 export const noGroup = "";

@@ -5,7 +5,7 @@
 
 import type { Operation } from "./command.ts";
 import { canChangeStore } from "./declarations.ts";
-import { isRunningKey } from "./queue-keys.ts";
+import { isRunningKey } from "./queues/queue-keys.ts";
 
 const lockKey = /^(?:lock|elect|semaphore)\//;
 

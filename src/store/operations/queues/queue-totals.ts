@@ -2,7 +2,7 @@
  * Encodes the value of a queue's `totals` key, which is four decimal numbers:
  * `COMPLETED FAILED WAITED-MS RAN-MS`.
  */
-import { fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 
 /**
  * Cumulative counters of the work done by a queue's workers. They are reset only when the queue is

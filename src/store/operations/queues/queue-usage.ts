@@ -2,10 +2,10 @@
  * Explains what is using a queue's space and how to free it. The "store-full" error, `doctor`,
  * `client queue` and the web UI all use this wording.
  */
-import type { Advice, CommandOptions } from "../../base/command-line.ts";
-import { formatJson } from "../../base/safe-message.ts";
+import type { Advice, CommandOptions } from "../../../base/command-line.ts";
+import { formatJson } from "../../../base/safe-message.ts";
+import type { QueueLimits } from "./queue-limits.ts";
 import type { GroupCounts, QueueUsage } from "./queue-operations.ts";
-import type { QueueLimits } from "./throttling/queue-limits.ts";
 
 /** The names are regular strings, not binary strings. */
 type MeasuredQueue = QueueUsage & {

@@ -39,7 +39,7 @@
  * store keeps that index in memory.
  *
  * ```
- * limits                                  the queue's limits (throttling/queue-limits.ts)
+ * limits                                  the queue's limits (queues/queue-limits.ts)
  * limit/0                                 the job starts within the window of the queue's `rate`
  * moments                                 the store's `shiftedMs` when a large number of delayed
  *                                         jobs was last checked
@@ -79,7 +79,7 @@ import {
   plainRank,
   rankedLater,
   rankedReady,
-} from "./timed-command.ts";
+} from "./timed-steps.ts";
 
 export const queuesPrefix = "queue/";
 export const nameEnd = "/:";

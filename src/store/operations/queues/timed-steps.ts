@@ -7,10 +7,10 @@
  * jobs may use those keys without declaring them.
  */
 
-import { unreachable } from "../../base/assert.ts";
-import { toBinaryString } from "../../base/bytes.ts";
-import type { Revision } from "../../base/ids.ts";
-import { idLimits } from "../../base/ids.ts";
+import { unreachable } from "../../../base/assert.ts";
+import { toBinaryString } from "../../../base/bytes.ts";
+import type { Revision } from "../../../base/ids.ts";
+import { idLimits } from "../../../base/ids.ts";
 
 /**
  * Selects the clock that measures the due times of the keys that a step creates (feature level 3).
