@@ -25,7 +25,6 @@ import {
   invalidOperationReasons,
 } from "../store/operations/validation.ts";
 import { explainDenial } from "./denial.ts";
-import { unrelatedStoreAdvice } from "./known-store.ts";
 import { findRejectedKey } from "./own-key.ts";
 import {
   findUnreachedLeader,
@@ -38,6 +37,7 @@ import {
   type RequestResult,
   type RequestStage,
 } from "./request.ts";
+import { unrelatedStoreAdvice } from "./stores/known-store.ts";
 
 type ErrorRow = {
   /** The code that the library reports in `BoatError.code`. */

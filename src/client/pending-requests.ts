@@ -20,7 +20,6 @@ import { canChangeStore } from "../store/operations/declarations.ts";
 import { encodeCommand } from "../store/operations/encoding.ts";
 import type { OutgoingRequest } from "../store/operations/messages.ts";
 import { isPlainPut } from "../store/operations/plain-put.ts";
-import type { KnownStore, StorePin } from "./known-store.ts";
 import type { Node } from "./nodes.ts";
 import type {
   CompletedRequest,
@@ -31,6 +30,7 @@ import type {
   RequestResult,
 } from "./request.ts";
 import type { ClientSession } from "./session.ts";
+import type { KnownStore, StorePin } from "./stores/known-store.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 export type RequestSpec =

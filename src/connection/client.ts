@@ -10,7 +10,6 @@ import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import { ClientCore } from "../client/client-core.ts";
-import type { KnownStore } from "../client/known-store.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { ownDenial, ownFailure, ownReports } from "../client/own-key.ts";
 import type {
@@ -21,6 +20,7 @@ import type {
   Request,
   RequestResult,
 } from "../client/request.ts";
+import type { KnownStore } from "../client/stores/known-store.ts";
 import type { Watch, WatchOptions } from "../client/watches/watch.ts";
 import type { KeyInfo } from "../machine/access.ts";
 import { localAddressFor, openClientSocket } from "../platform/client-socket.ts";

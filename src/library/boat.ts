@@ -1,7 +1,7 @@
 /** `Boat`, the library's client. It offers the same operations as the CLI, as typed methods. */
 
 import { addMs } from "../base/ids.ts";
-import { explainNewStore, type StorePin } from "../client/known-store.ts";
+import { explainNewStore, type StorePin } from "../client/stores/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
 import type {
   QueueQuery,

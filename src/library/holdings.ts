@@ -1,9 +1,9 @@
 /** Tracks a client's locks and leases, and releases them gracefully when the client is disposed. */
 
 import { describeValue } from "../base/describe-value.ts";
-import type { StorePin } from "../client/known-store.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
+import type { StorePin } from "../client/stores/known-store.ts";
 import { holderOf } from "../connection/client.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
 import { noLease, storeLimits } from "../store/operations/command.ts";

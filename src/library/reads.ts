@@ -1,7 +1,7 @@
 /** Implements the client methods that read keys. */
 
 import { idLimits } from "../base/ids.ts";
-import type { StorePin } from "../client/known-store.ts";
+import type { StorePin } from "../client/stores/known-store.ts";
 import { countPages, readPagesInOrder } from "../connection/older-levels.ts";
 import { joinPages, type Page, readHistory } from "../connection/pages.ts";
 import type { TimeOperation, TimeReply } from "../store/operations/clock-operations.ts";

@@ -1,8 +1,8 @@
 /** Implements `Boat.watch`, which exposes a watch as an async iterator. */
 
 import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
-import type { StorePin } from "../client/known-store.ts";
 import { formatNodeReports, type NodeReport } from "../client/request.ts";
+import type { StorePin } from "../client/stores/known-store.ts";
 import { type WatchEnded, watchTiming } from "../client/watches/watch.ts";
 import {
   type CursorChange,

@@ -1,14 +1,14 @@
-/** Connects the search for members (client/member-search.ts) to a node's sockets and flags. */
+/** Connects the search for members (client/stores/member-search.ts) to a node's sockets and flags. */
 import type { Address } from "../base/address.ts";
+import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import {
   type FoundMembers,
   MemberSearch,
   type MemberSearchOptions,
   searchTiming,
   statusOfFounder,
-} from "../client/member-search.ts";
-import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
-import type { StoreReport } from "../client/status/stores.ts";
+} from "../client/stores/member-search.ts";
+import type { StoreReport } from "../client/stores/store-facts.ts";
 import { type QueryStatus, queryStatus } from "../connection/node-client.ts";
 import { deferred } from "../platform/deferred.ts";
 import { type Machine, openSecureSocket } from "../platform/secure-socket.ts";

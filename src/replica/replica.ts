@@ -167,7 +167,7 @@ export type ReplicaInput =
    * earlier terms.
    */
   | { readonly kind: "raise-level" }
-  /** A leader with a quorum knows this server by a different data folder (client/member-search.ts). */
+  /** A leader with a quorum knows this server by a different data folder (client/stores/member-search.ts). */
   | { readonly kind: "rejected"; readonly by: NodeId }
   /**
    * The last step before the process stops. The replica notifies its clients, ignores further
@@ -881,7 +881,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { from, sender } = datagram;
     if (sender.role === "peer") {
       for (const message of this.#transport.receiveFromPeer(this.#now, datagram)) {
-        // A server that runs alone leaves the decision to client/member-search.ts.
+        // A server that runs alone leaves the decision to client/stores/member-search.ts.
         const isHeartbeat = message.kind === "message" && message.message.kind === "heartbeat";
         if (isHeartbeat && !this.isFounderAlone)
           this.#rejection.onHeartbeat(this.#now, message.message.from);
@@ -1153,7 +1153,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   /**
    * Returns the time from which this server probes the other members more often, because it has
    * lost its leader. A first node that restarts on an empty disk listens only briefly for members
-   * (client/member-search.ts). If they have a leader, it hears the heartbeats instead.
+   * (client/stores/member-search.ts). If they have a leader, it hears the heartbeats instead.
    */
   #hurryProbesFrom(): Millis {
     const { role, membership, lastLeaderContactAt, settings } = this.state;

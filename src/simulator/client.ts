@@ -12,7 +12,6 @@ import {
 import { datagramBytesDefault } from "../base/network.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { ClientCore } from "../client/client-core.ts";
-import type { KnownStore } from "../client/known-store.ts";
 import type {
   CompletedRequest,
   NodeResponse,
@@ -21,6 +20,7 @@ import type {
   RequestId,
   RequestResult,
 } from "../client/request.ts";
+import type { KnownStore } from "../client/stores/known-store.ts";
 import {
   type Watch,
   type WatchEnded,

@@ -1,11 +1,11 @@
-/** Runs a node's search for members (client/member-search.ts) on the simulated network. */
+/** Runs a node's search for members (client/stores/member-search.ts) on the simulated network. */
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import type { NodeId } from "../base/ids.ts";
 import { seededRandom } from "../base/random.ts";
-import { MemberSearch, searchTiming, statusIfAlone } from "../client/member-search.ts";
 import { parseNodeStatus } from "../client/status/node-status.ts";
-import type { StoreReport } from "../client/status/stores.ts";
+import { MemberSearch, searchTiming, statusIfAlone } from "../client/stores/member-search.ts";
+import type { StoreReport } from "../client/stores/store-facts.ts";
 import type { Replica } from "../replica/replica.ts";
 import { SimClient, type SimClientOptions } from "./client.ts";
 

@@ -11,7 +11,7 @@ import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "
 import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import type { MemberSearch } from "../client/member-search.ts";
+import type { MemberSearch } from "../client/stores/member-search.ts";
 import { firstLevel, latestLevel, noiseLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";

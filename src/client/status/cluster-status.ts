@@ -5,9 +5,9 @@
 import { addressesEqual } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import type { NodeAddress } from "../nodes.ts";
+import { findSplit, type StoreReport } from "../stores/store-facts.ts";
+import { type Conflict, judgeStores } from "../stores/store-verdict.ts";
 import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-status.ts";
-import { type Conflict, judgeStores } from "./store-verdict.ts";
-import { findSplit, type StoreReport } from "./stores.ts";
 
 /** The result of a status request to one node. */
 export type StatusResult =

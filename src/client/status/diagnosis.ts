@@ -8,6 +8,9 @@ import { formatSlowdown } from "../../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
 import { explainRestore } from "../restore-mark.ts";
+import { formatConflict } from "../stores/store-conflict.ts";
+import { findSplit, findStores } from "../stores/store-facts.ts";
+import { isDisputed, judgeStores, type Verdict } from "../stores/store-verdict.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
@@ -17,9 +20,6 @@ import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-che
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import type { NodeStatus } from "./node-status.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
-import { formatConflict } from "./store-conflict.ts";
-import { isDisputed, judgeStores, type Verdict } from "./store-verdict.ts";
-import { findSplit, findStores } from "./stores.ts";
 
 export type Diagnosis = {
   /**

@@ -17,7 +17,7 @@ import type { Denial } from "../../store/operations/denial.ts";
 import type { KeyFilter } from "../../store/operations/key-filter.ts";
 import { toShortFilter } from "../../store/operations/key-filter.ts";
 import { watchEventBytesMax } from "../../store/operations/watch-messages.ts";
-import type { KnownStore, StorePin } from "../known-store.ts";
+import type { KnownStore, StorePin } from "../stores/known-store.ts";
 
 /** Timeouts and intervals for watches. */
 export const watchTiming = {

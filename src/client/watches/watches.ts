@@ -9,9 +9,9 @@
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
-import type { StoreTracker } from "../known-store.ts";
 import type { LeaderFinder, Node, Nodes } from "../nodes.ts";
-import { splitCheckRequestId } from "../split-check.ts";
+import type { StoreTracker } from "../stores/known-store.ts";
+import { splitCheckRequestId } from "../stores/split-check.ts";
 import type { ClientTransport, ServerMessage } from "../transport.ts";
 import { Subscription, type SubscriptionHost } from "./subscription.ts";
 import { type OtherStore, Watch, type WatchOptions, watchTiming } from "./watch.ts";

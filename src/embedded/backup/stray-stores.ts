@@ -9,7 +9,7 @@ import { formatCatalog, storeWord } from "../../backup/stores.ts";
 import { type BackupTarget, TargetError } from "../../backup/target.ts";
 import type { StoreId } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
-import { raiseTokensAdvice } from "../../client/status/store-conflict.ts";
+import { raiseTokensAdvice } from "../../client/stores/store-conflict.ts";
 
 export function hasSeveralMembers(status: NodeStatus | null): boolean {
   const { voters = [], learners = [] } = status?.members ?? {};

@@ -5,9 +5,9 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
-import type { StorePin } from "../../client/known-store.ts";
 import { LeaseRenewals, type RenewalResult } from "../../client/locks/lease-renewals.ts";
 import type { Request, RequestResult } from "../../client/request.ts";
+import type { StorePin } from "../../client/stores/known-store.ts";
 import type { Client } from "../../connection/client.ts";
 import { Connection, toOutcome } from "../../connection/connection.ts";
 import { joinPages, readPages } from "../../connection/pages.ts";

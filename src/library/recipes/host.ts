@@ -7,7 +7,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { millis } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
-import type { StorePin } from "../../client/known-store.ts";
+import type { StorePin } from "../../client/stores/known-store.ts";
 import type { Feature } from "../../connection/features.ts";
 import { addAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";

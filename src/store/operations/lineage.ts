@@ -1,7 +1,7 @@
 /**
  * A store's lineage: how and when it began, and where its members have run. Feature level 7 records
  * these facts, so that two stores at the same addresses can be told apart without guessing
- * (client/status/store-verdict.ts). store/identity.ts keeps the record up to date.
+ * (client/stores/store-verdict.ts). store/identity.ts keeps the record up to date.
  */
 import { isNodeId, type NodeId } from "../../base/ids.ts";
 import { getField, list, type Sexp, symbol, tagged } from "../../base/sexpr.ts";

@@ -1,7 +1,7 @@
 /** Runs the scenario with several stores (I33), and shows that it finds the faults of 0.5.0. */
 import { expect, spyOn, test } from "bun:test";
-import { StoreTracker } from "../../../src/client/known-store.ts";
-import { SplitCheck } from "../../../src/client/split-check.ts";
+import { StoreTracker } from "../../../src/client/stores/known-store.ts";
+import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { Replica } from "../../../src/replica/replica.ts";
 import { checkStores } from "../../simulator/stores/scenario.ts";
 

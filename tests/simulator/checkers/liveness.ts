@@ -10,7 +10,7 @@
 import { must } from "../../../src/base/assert.ts";
 import { addMs } from "../../../src/base/ids.ts";
 import type { Random } from "../../../src/base/random.ts";
-import { searchTiming } from "../../../src/client/member-search.ts";
+import { searchTiming } from "../../../src/client/stores/member-search.ts";
 import { clientLimits, clientTiming } from "../../../src/client/timing.ts";
 import { watchTiming } from "../../../src/client/watches/watch.ts";
 import { memberIds } from "../../../src/raft/membership.ts";

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
-import { refersToStore, StoreTracker } from "../../../src/client/known-store.ts";
+import { refersToStore, StoreTracker } from "../../../src/client/stores/known-store.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { watchEventsSchema } from "../../../src/store/operations/watch-messages.ts";

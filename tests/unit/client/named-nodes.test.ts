@@ -13,7 +13,7 @@ import {
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
-import { SplitCheck } from "../../../src/client/split-check.ts";
+import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
 import {

@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { distantPast, nodeId } from "../../../src/base/ids.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
-import { SplitCheck } from "../../../src/client/split-check.ts";
 import { combineStatuses } from "../../../src/client/status/cluster-status.ts";
 import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
-import { findSplit } from "../../../src/client/status/stores.ts";
+import { SplitCheck } from "../../../src/client/stores/split-check.ts";
+import { findSplit } from "../../../src/client/stores/store-facts.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { GrownCluster } from "../../harness/grown-cluster.ts";

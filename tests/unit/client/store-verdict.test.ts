@@ -4,8 +4,8 @@ import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/clus
 import { noColors } from "../../../src/cli/output/output.ts";
 import { diagnoseCluster, loneNodeLines } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
-import { formatConflict } from "../../../src/client/status/store-conflict.ts";
-import { judgeStores } from "../../../src/client/status/store-verdict.ts";
+import { formatConflict } from "../../../src/client/stores/store-conflict.ts";
+import { judgeStores } from "../../../src/client/stores/store-verdict.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 

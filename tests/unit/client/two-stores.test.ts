@@ -1,7 +1,7 @@
 /** Tests what a client does if its addresses lead to two clusters with different IDs. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { explainNewStore } from "../../../src/client/known-store.ts";
+import { explainNewStore } from "../../../src/client/stores/known-store.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { storeOf } from "../../../src/simulator/server.ts";

@@ -5,8 +5,8 @@
 
 import type { NodeAccess } from "../../../backup/source.ts";
 import type { Suggestion } from "../../../base/error.ts";
-import { explainNewStore } from "../../../client/known-store.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
+import { explainNewStore } from "../../../client/stores/known-store.ts";
 import type { WatchOptions } from "../../../client/watches/watch.ts";
 import type { Client } from "../../../connection/client.ts";
 import type { Connection } from "../../../connection/connection.ts";

@@ -4,8 +4,8 @@
  * Tests pass in a fake cluster.
  */
 
-import type { StorePin } from "../../../client/known-store.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
+import type { StorePin } from "../../../client/stores/known-store.ts";
 import { Client, type ClientTarget } from "../../../connection/client.ts";
 import { Connection } from "../../../connection/connection.ts";
 import { Members } from "../../../connection/members.ts";

@@ -33,7 +33,7 @@ import {
 } from "../../../client/status/legacy-handshake.ts";
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import type { NodeStatus } from "../../../client/status/node-status.ts";
-import { conflictJson, formatConflict } from "../../../client/status/store-conflict.ts";
+import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";

@@ -43,9 +43,9 @@ import {
   explainConflict,
   formatConflict,
   storeIdJson,
-} from "../../../client/status/store-conflict.ts";
-import { isDisputed } from "../../../client/status/store-verdict.ts";
-import { findSplit, type StoreFacts } from "../../../client/status/stores.ts";
+} from "../../../client/stores/store-conflict.ts";
+import { findSplit, type StoreFacts } from "../../../client/stores/store-facts.ts";
+import { isDisputed } from "../../../client/stores/store-verdict.ts";
 import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
 import { isNearLimit, limitKind, remedyOf } from "../../../machine/shared-limits.ts";
 import {

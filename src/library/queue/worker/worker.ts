@@ -7,7 +7,7 @@
  * jobs of dead workers, and scheduler.ts adds scheduled jobs.
  */
 import { unreachable } from "../../../base/assert.ts";
-import type { StorePin } from "../../../client/known-store.ts";
+import type { StorePin } from "../../../client/stores/known-store.ts";
 import { deferred } from "../../../platform/deferred.ts";
 import { checkOptions, checkValue } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";

@@ -1,6 +1,6 @@
 /**
  * Looks for a second store at a client's addresses. The check requests the full status of the nodes,
- * and acts on the verdict of status/store-verdict.ts. It runs for one of these reasons:
+ * and acts on the verdict of stores/store-verdict.ts. It runs for one of these reasons:
  *
  * - "outsiders": the first member list omits an address that the client knows.
  * - "unknown-key": the first node to respond does not know the client's named key.
@@ -10,7 +10,7 @@
  * Reads and writes wait while a check runs, except for a "doubt". They also wait for as long as the
  * client cannot keep two stores apart. If one of the stores stops in time, the requests succeed.
  */
-import { exponentialBackoff } from "../base/duration.ts";
+import { exponentialBackoff } from "../../base/duration.ts";
 import {
   addMs,
   distantPast,
@@ -20,20 +20,20 @@ import {
   noDeadline,
   noStore,
   type StoreId,
-} from "../base/ids.ts";
-import type { Node, Nodes } from "./nodes.ts";
-import type { PendingRequest } from "./pending-requests.ts";
-import type { SplitReport } from "./request.ts";
-import { parseNodeStatus, type StoreStatus } from "./status/node-status.ts";
+} from "../../base/ids.ts";
+import type { Node, Nodes } from "../nodes.ts";
+import type { PendingRequest } from "../pending-requests.ts";
+import type { SplitReport } from "../request.ts";
+import { parseNodeStatus, type StoreStatus } from "../status/node-status.ts";
+import type { ClientTransport } from "../transport.ts";
 import {
   adviseOnConflict,
   explainConflict,
   formatClientWarning,
   formatUnknownKeyWarning,
-} from "./status/store-conflict.ts";
-import { type Conflict, judgeStores } from "./status/store-verdict.ts";
-import { findStores, type StoreFacts, type StoreReport } from "./status/stores.ts";
-import type { ClientTransport } from "./transport.ts";
+} from "./store-conflict.ts";
+import { findStores, type StoreFacts, type StoreReport } from "./store-facts.ts";
+import { type Conflict, judgeStores } from "./store-verdict.ts";
 
 /** The ID of the check's status requests. The IDs of attempts never get this high. */
 export const splitCheckRequestId = idLimits.uint48Max;

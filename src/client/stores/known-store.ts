@@ -7,13 +7,13 @@
  * feature level 3, stores have no ID. The client then recognizes a store by the nodes' data
  * folders.
  */
-import { addMs, type Millis, noRevision, noStore, type StoreId } from "../base/ids.ts";
-import type { Endpoint } from "../protocol/datagram.ts";
-import type { Compare, Operation } from "../store/operations/command.ts";
-import type { StoreTag } from "../store/operations/identity.ts";
-import { jumpedRevisionMin } from "../store/operations/revision-jump.ts";
-import { operandsOf } from "../store/operations/validation.ts";
-import { clientTiming } from "./timing.ts";
+import { addMs, type Millis, noRevision, noStore, type StoreId } from "../../base/ids.ts";
+import type { Endpoint } from "../../protocol/datagram.ts";
+import type { Compare, Operation } from "../../store/operations/command.ts";
+import type { StoreTag } from "../../store/operations/identity.ts";
+import { jumpedRevisionMin } from "../../store/operations/revision-jump.ts";
+import { operandsOf } from "../../store/operations/validation.ts";
+import { clientTiming } from "../timing.ts";
 
 /**
  * A store that the client has talked to. The client keeps the same object until the store is

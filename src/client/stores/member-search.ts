@@ -4,19 +4,19 @@
  *
  * The members keep contacting the address of a node that they have lost. The search notes where
  * those datagrams come from, and requests the status of these addresses as a client. Only the
- * statuses count, because they are authenticated. status/store-verdict.ts judges them.
+ * statuses count, because they are authenticated. stores/store-verdict.ts judges them.
  */
-import { type Address, formatAddress } from "../base/address.ts";
-import { assert } from "../base/assert.ts";
-import type { Clock } from "../base/clock.ts";
-import { exponentialBackoff } from "../base/duration.ts";
-import { addMs, type NodeId } from "../base/ids.ts";
-import { formatSexp, symbol, tagged } from "../base/sexpr.ts";
-import type { Replica } from "../replica/replica.ts";
-import { type NodeStatus, parseNodeStatus } from "./status/node-status.ts";
-import { judgeStores } from "./status/store-verdict.ts";
-import { clusterOf, type StoreReport } from "./status/stores.ts";
-import { clientLimits } from "./timing.ts";
+import { type Address, formatAddress } from "../../base/address.ts";
+import { assert } from "../../base/assert.ts";
+import type { Clock } from "../../base/clock.ts";
+import { exponentialBackoff } from "../../base/duration.ts";
+import { addMs, type NodeId } from "../../base/ids.ts";
+import { formatSexp, symbol, tagged } from "../../base/sexpr.ts";
+import type { Replica } from "../../replica/replica.ts";
+import { type NodeStatus, parseNodeStatus } from "../status/node-status.ts";
+import { clientLimits } from "../timing.ts";
+import { clusterOf, type StoreReport } from "./store-facts.ts";
+import { judgeStores } from "./store-verdict.ts";
 
 export const searchTiming = {
   /**

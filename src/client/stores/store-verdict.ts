@@ -4,8 +4,8 @@
  * of them does with a verdict.
  */
 import { type NodeId, noStore } from "../../base/ids.ts";
-import type { NodeStatus } from "./node-status.ts";
-import { findStores, type StoreFacts, type StoreReport } from "./stores.ts";
+import type { NodeStatus } from "../status/node-status.ts";
+import { findStores, type StoreFacts, type StoreReport } from "./store-facts.ts";
 
 /** The evidence that a node of one store runs where a member of another store belongs. */
 export type Claim = {

@@ -4,24 +4,24 @@
  * switches to that store. It does not acquire fencing tokens from the new store if they could be
  * lower than the tokens that an earlier store issued.
  */
-import { addMs, distantPast, type Millis, noStore, type StoreId } from "../base/ids.ts";
-import type { Reply } from "../store/operations/command.ts";
-import type { StoreTag } from "../store/operations/identity.ts";
-import { type NodeStore, refersToStore, type StoreTracker } from "./known-store.ts";
-import type { Node, Nodes } from "./nodes.ts";
+import { addMs, distantPast, type Millis, noStore, type StoreId } from "../../base/ids.ts";
+import type { Reply } from "../../store/operations/command.ts";
+import type { StoreTag } from "../../store/operations/identity.ts";
+import type { Node, Nodes } from "../nodes.ts";
 import {
   type Attempt,
   hasUnknownOutcome,
   isWrite,
   type PendingRequest,
   type PendingRequests,
-} from "./pending-requests.ts";
-import type { Rejection } from "./request.ts";
+} from "../pending-requests.ts";
+import type { Rejection } from "../request.ts";
+import type { StoreStatus } from "../status/node-status.ts";
+import { clientTiming } from "../timing.ts";
+import { type ClientTransport, type ServerMessage, storeTagIn } from "../transport.ts";
+import type { Watches } from "../watches/watches.ts";
+import { type NodeStore, refersToStore, type StoreTracker } from "./known-store.ts";
 import type { CheckResult, SplitCheck } from "./split-check.ts";
-import type { StoreStatus } from "./status/node-status.ts";
-import { clientTiming } from "./timing.ts";
-import { type ClientTransport, type ServerMessage, storeTagIn } from "./transport.ts";
-import type { Watches } from "./watches/watches.ts";
 
 type StoreChangesOptions = {
   readonly stores: StoreTracker;

@@ -4,9 +4,9 @@
  */
 import { formatBytes } from "../../base/byte-size.ts";
 import { formatClusterId, formatStoreId, noStore } from "../../base/ids.ts";
-import { formatNodes } from "./format-nodes.ts";
+import { formatNodes } from "../status/format-nodes.ts";
+import type { StoreFacts } from "./store-facts.ts";
 import type { Conflict } from "./store-verdict.ts";
-import type { StoreFacts } from "./stores.ts";
 
 const nameOf = ({ id }: StoreFacts): string =>
   id === noStore ? "a store without an id" : `store ${formatStoreId(id)}`;
