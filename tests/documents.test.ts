@@ -5,9 +5,9 @@
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { errorCodes } from "./harness/error-codes.ts";
-import { libraryPages } from "./harness/examples.ts";
-import { findFiles } from "./harness/find-files.ts";
+import { errorCodes } from "./support/harness/error-codes.ts";
+import { libraryPages } from "./support/harness/examples.ts";
+import { findFiles } from "./support/harness/find-files.ts";
 
 const root = join(import.meta.dir, "..");
 const filesOf = (...patterns: string[]): readonly string[] =>

@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import manifest from "../package.json";
-import { findFiles } from "./harness/find-files.ts";
+import { findFiles } from "./support/harness/find-files.ts";
 
 /** The layers, from lowest to highest. A layer may import only itself and the layers before it. */
 const layers = [

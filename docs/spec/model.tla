@@ -1,5 +1,5 @@
 ------------------------------- MODULE model --------------------------------
-(* A finite version of raft.tla that TLC can explore fully. tests/spec/models.ts sets the bounds. *)
+(* A finite version of raft.tla that TLC can explore fully. tests/support/spec/models.ts sets the bounds. *)
 EXTENDS raft
 
 CONSTANTS
@@ -121,7 +121,7 @@ ModelSpec == ModelInit /\ [][ModelNext]_<<vars, used>>
 
 Symmetry == Permutations(InitialVoters) \cup Permutations(Servers \ InitialVoters)
 
-\* Prints the reachable logs. tests/spec/main.ts uses this as an invariant, to compare this model
+\* Prints the reachable logs. tests/support/spec/main.ts uses this as an invariant, to compare this model
 \* with atomic.tla.
 PrintLogs ==
     \A count \in 0..Len(committed) :

@@ -3,7 +3,7 @@
 (* Checks that recorded runs of src/raft are valid behaviors of raft.tla.  *)
 (*                                                                         *)
 (* The `recorded` module is generated for each check. It extends `raft`    *)
-(* and defines `Traces`, the runs captured by tests/spec/raft-recorder.ts. *)
+(* and defines `Traces`, the runs captured by tests/support/spec/raft-recorder.ts. *)
 (* Each line of a run contains an action from raft.tla, its arguments, the *)
 (* messages that the server sent, and the server's resulting state. The    *)
 (* action must be enabled, and must produce exactly that result. Otherwise *)

@@ -11,7 +11,7 @@ import { root } from "../shared/programs.ts";
 import { browserRuntime } from "./browser-runtime.ts";
 
 const sources = {
-  simulator: join(root, "tests", "simulator", "page", "index.html"),
+  simulator: join(root, "tests", "support", "simulator", "page", "index.html"),
   index: join(root, "src", "page", "index.html"),
 };
 
@@ -19,7 +19,7 @@ export const simulatorPage = join(root, "dist", "simulator.html");
 /** Path of the built web UI, which the gateway serves (src/gateway/server.ts). */
 export const livePage = join(root, "dist", "page.html");
 
-const withoutEncryption = { "node:crypto": "../tests/simulator/page/checksum-crypto.ts" };
+const withoutEncryption = { "node:crypto": "../tests/support/simulator/page/checksum-crypto.ts" };
 
 /** Bundles a page and returns its HTML. Throws with the bundler's messages if the build fails. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {

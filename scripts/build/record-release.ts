@@ -7,8 +7,8 @@ import { latestLevel } from "../../src/machine/feature-level.ts";
 import { fail, root, say } from "../shared/programs.ts";
 
 const releasesFile = "scripts/shared/releases.ts";
-const recordingsFile = "tests/harness/application-data.ts";
-const fixturesFolder = "tests/fixtures/";
+const recordingsFile = "tests/support/harness/application-data.ts";
+const fixturesFolder = "tests/support/fixtures/";
 
 /** The files and folders that `recordRelease` changes. */
 export const recordedPaths: readonly string[] = [releasesFile, recordingsFile, fixturesFolder];

@@ -72,7 +72,14 @@ async function install() {
 /** Copies the checkout as a user has it after `npm install`, without secrets or data. */
 async function copyCheckout(): Promise<string> {
   const folder = temporaryFolder();
-  const list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests/fixtures"];
+  const list = [
+    "ls-files",
+    "-z",
+    "--cached",
+    "--others",
+    "--exclude-standard",
+    ":!tests/support/fixtures",
+  ];
   const files = (await output(["git", "-C", root, ...list])).split("\0").filter(Boolean);
   for (const file of [...files, "dist/library"])
     if (existsSync(join(root, file)))

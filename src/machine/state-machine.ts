@@ -3,7 +3,7 @@
  * while queries and replies are objects. Every method is synchronous, and its result depends only
  * on the commands applied so far.
  *
- * The key-value store (store/machine.ts) is one implementation, and tests/harness/counter.ts is
+ * The key-value store (store/machine.ts) is one implementation, and tests/support/harness/counter.ts is
  * another.
  */
 

@@ -1,6 +1,6 @@
 /**
  * Simulated UDP. By default, every datagram arrives after one millisecond. A DeliveryModel can
- * drop, delay, duplicate and corrupt datagrams (tests/simulator/faults/network-faults.ts). Drop
+ * drop, delay, duplicate and corrupt datagrams (tests/support/simulator/faults/network-faults.ts). Drop
  * rules block links, for example to create a partition.
  */
 

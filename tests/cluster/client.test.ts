@@ -7,7 +7,7 @@ import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
 import { historyPath } from "../../src/cli/repl/terminal.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,8 +15,8 @@ import {
   RealCluster,
   runExecutable,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
-import { posixTest } from "../harness/skip.ts";
+} from "../support/harness/real-cluster.ts";
+import { posixTest } from "../support/harness/skip.ts";
 
 const basePort = await freePorts();
 

@@ -3,14 +3,14 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "../../src/index.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   type ExecutableResult,
   eventually,
   RealCluster,
-} from "../harness/real-cluster.ts";
-import { step } from "../harness/step.ts";
+} from "../support/harness/real-cluster.ts";
+import { step } from "../support/harness/step.ts";
 
 const basePort = await freePorts();
 

@@ -2,8 +2,8 @@
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../scripts/shared/application.ts";
-import { temporaryFolder } from "../harness/real-cluster.ts";
-import { lacksProgram } from "../harness/skip.ts";
+import { temporaryFolder } from "../support/harness/real-cluster.ts";
+import { lacksProgram } from "../support/harness/skip.ts";
 
 /**
  * An application that counts how often it has started, and kills itself as soon as the backup

@@ -1,8 +1,8 @@
 /** Runs the tests of the npm package `etcd3` against a single node. */
 import { afterAll } from "bun:test";
-import { testEtcdClient } from "../harness/etcd-client-tests.ts";
-import { freePorts } from "../harness/ports.ts";
-import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
+import { testEtcdClient } from "../support/harness/etcd-client-tests.ts";
+import { freePorts } from "../support/harness/ports.ts";
+import { buildExecutable, eventually, RealCluster } from "../support/harness/real-cluster.ts";
 
 let cluster: RealCluster;
 

@@ -8,7 +8,7 @@ import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { operationSchema, replySchema } from "../../src/store/operations/encoding.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -17,8 +17,8 @@ import {
   runExecutable,
   steadyLeaderFlag,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
-import { posixTest } from "../harness/skip.ts";
+} from "../support/harness/real-cluster.ts";
+import { posixTest } from "../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const url = `http://127.0.0.1:${basePort - 1}`;

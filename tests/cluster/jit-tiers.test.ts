@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { jitEnvironment, jitEnvironmentFor } from "../../src/platform/jit-tiers.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,8 +15,8 @@ import {
   RealCluster,
   runExecutable,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
-import { lacksLinux } from "../harness/skip.ts";
+} from "../support/harness/real-cluster.ts";
+import { lacksLinux } from "../support/harness/skip.ts";
 
 const isSkipped = lacksLinux();
 const basePort = await freePorts();

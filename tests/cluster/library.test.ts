@@ -4,8 +4,8 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { BoatError, connect } from "../../src/index.ts";
-import { freePorts } from "../harness/ports.ts";
-import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
+import { freePorts } from "../support/harness/ports.ts";
+import { buildExecutable, eventually, RealCluster } from "../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 

@@ -6,8 +6,8 @@ import { afterAll, beforeAll, expect } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
-import { freePorts } from "../harness/ports.ts";
-import { waitForExit } from "../harness/processes.ts";
+import { freePorts } from "../support/harness/ports.ts";
+import { waitForExit } from "../support/harness/processes.ts";
 import {
   buildExecutable,
   type ExecutableResult,
@@ -15,8 +15,8 @@ import {
   executable,
   RealCluster,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
-import { posixTest } from "../harness/skip.ts";
+} from "../support/harness/real-cluster.ts";
+import { posixTest } from "../support/harness/skip.ts";
 
 let cluster: RealCluster;
 const folder = temporaryFolder();

@@ -6,13 +6,13 @@ import { beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Boat, connect } from "../../src/index.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
+} from "../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 

@@ -1,7 +1,7 @@
 /** Tests how a node treats the process that started it. */
 import { beforeAll, expect, test } from "bun:test";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -9,7 +9,7 @@ import {
   RealCluster,
   runExecutable,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
+} from "../support/harness/real-cluster.ts";
 
 beforeAll(buildExecutable);
 

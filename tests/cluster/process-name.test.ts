@@ -5,14 +5,14 @@
 import { expect, test } from "bun:test";
 import { readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   executable,
   runExecutable,
   temporaryFolder,
-} from "../harness/real-cluster.ts";
-import { lacksLinux } from "../harness/skip.ts";
+} from "../support/harness/real-cluster.ts";
+import { lacksLinux } from "../support/harness/skip.ts";
 
 test.skipIf(lacksLinux())(
   "a node started through a symlink keeps the symlink's name as its process name",

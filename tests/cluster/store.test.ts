@@ -4,13 +4,13 @@
  */
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import { type Boat, connect } from "../../src/index.ts";
-import { freePorts } from "../harness/ports.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   RealCluster,
   runExecutable,
-} from "../harness/real-cluster.ts";
+} from "../support/harness/real-cluster.ts";
 
 let cluster: RealCluster;
 let boat: Boat;

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { FileDisk } from "../../src/platform/disk.ts";
 import { SimDisk } from "../../src/simulator/disk.ts";
 import type { SyncCompleted } from "../../src/storage/disk.ts";
-import { shortenTransfers } from "../harness/short-transfers.ts";
+import { shortenTransfers } from "../support/harness/short-transfers.ts";
 import { diskContract } from "./disk-contract.ts";
 
 diskContract("the simulated disk", () => {

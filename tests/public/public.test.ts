@@ -4,7 +4,7 @@
  */
 import { afterAll, describe, test } from "bun:test";
 import { appendFileSync } from "node:fs";
-import { findFiles } from "../harness/find-files.ts";
+import { findFiles } from "../support/harness/find-files.ts";
 import { executable } from "./build.ts";
 import { Context } from "./context.ts";
 import { type Result, type SetupName, setupNames } from "./results.ts";

@@ -6,8 +6,8 @@ import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
 import type { OpenOptions } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
-import { Hosts } from "../harness/hosts/hosts.ts";
-import { freePorts } from "../harness/ports.ts";
+import { Hosts } from "../support/harness/hosts/hosts.ts";
+import { freePorts } from "../support/harness/ports.ts";
 import { executable, library, open, pathOf, run, testCluster } from "./build.ts";
 import type { SetupName } from "./results.ts";
 

@@ -20,11 +20,11 @@ import { pick } from "../../src/simulator/distributions.ts";
 import { getOperation, putOperation, storeLimits } from "../../src/store/operations/command.ts";
 import { decodeCommand } from "../../src/store/operations/encoding.ts";
 import { prefixGrants } from "../../src/store/operations/rights.ts";
-import { Violation } from "../simulator/checkers/invariants.ts";
-import { drawPlan, maxClockSlowdown } from "../simulator/plan.ts";
-import { runPhases } from "../simulator/run.ts";
-import type { SimulatedClients } from "../simulator/workload/clients.ts";
-import { World } from "../simulator/world.ts";
+import { Violation } from "../support/simulator/checkers/invariants.ts";
+import { drawPlan, maxClockSlowdown } from "../support/simulator/plan.ts";
+import { runPhases } from "../support/simulator/run.ts";
+import type { SimulatedClients } from "../support/simulator/workload/clients.ts";
+import { World } from "../support/simulator/world.ts";
 
 const prefixes = ["a/", "b/", "c/"];
 

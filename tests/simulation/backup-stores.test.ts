@@ -10,7 +10,7 @@ import {
   createWorld,
   until,
   type World,
-} from "../harness/backup-world.ts";
+} from "../support/harness/backup-world.ts";
 
 afterEach(async () => {
   await closeWorlds();

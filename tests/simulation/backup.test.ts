@@ -7,7 +7,7 @@ import {
   clusterError,
   createWorld,
   until,
-} from "../harness/backup-world.ts";
+} from "../support/harness/backup-world.ts";
 
 afterEach(async () => {
   await closeWorlds();

@@ -8,12 +8,12 @@ import { packBatch } from "../../src/protocol/batch.ts";
 import type { Entry } from "../../src/raft/types.ts";
 import { openSocket } from "../../src/simulator/client.ts";
 import { pick } from "../../src/simulator/distributions.ts";
-import { type Counter, codec, command, counterDefinition } from "../harness/counter.ts";
-import { Violation } from "../simulator/checkers/invariants.ts";
-import { drawPlan } from "../simulator/plan.ts";
-import { runPhases } from "../simulator/run.ts";
-import type { SimulatedClients } from "../simulator/workload/clients.ts";
-import { World } from "../simulator/world.ts";
+import { type Counter, codec, command, counterDefinition } from "../support/harness/counter.ts";
+import { Violation } from "../support/simulator/checkers/invariants.ts";
+import { drawPlan } from "../support/simulator/plan.ts";
+import { runPhases } from "../support/simulator/run.ts";
+import type { SimulatedClients } from "../support/simulator/workload/clients.ts";
+import { World } from "../support/simulator/world.ts";
 
 /** The reference model. It applies each request once, at the request's first log entry. */
 class CounterModel {

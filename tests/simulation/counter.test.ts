@@ -3,7 +3,7 @@
  * `COUNTER_SEEDS=1..500 bun test tests/simulation/counter.test.ts` runs more seeds.
  */
 import { expect, spyOn, test } from "bun:test";
-import { Counter } from "../harness/counter.ts";
+import { Counter } from "../support/harness/counter.ts";
 import { runCounter } from "./counter-world.ts";
 
 const [first, last] = (process.env["COUNTER_SEEDS"] ?? "1..25").split("..").map(Number);

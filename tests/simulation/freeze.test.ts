@@ -3,7 +3,7 @@
  * and must not mistake them for news.
  */
 import { expect, test } from "bun:test";
-import { clusterBehindLink, durationOf } from "../harness/linked-cluster.ts";
+import { clusterBehindLink, durationOf } from "../support/harness/linked-cluster.ts";
 
 // Keys change every 120 s. A freeze that starts at 100 s misses no key, one key, or several.
 test.each([

@@ -9,9 +9,12 @@ import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
-import { type SingleKeyOperation, toRegisterAction } from "../simulator/checkers/client-history.ts";
-import { checkHistory, formatResult } from "../simulator/linearizability/check.ts";
-import type { HistoryOperation } from "../simulator/linearizability/model.ts";
+import {
+  type SingleKeyOperation,
+  toRegisterAction,
+} from "../support/simulator/checkers/client-history.ts";
+import { checkHistory, formatResult } from "../support/simulator/linearizability/check.ts";
+import type { HistoryOperation } from "../support/simulator/linearizability/model.ts";
 import type { Lab } from "./lab.ts";
 
 export type LoadOptions = {

@@ -29,9 +29,9 @@ import { SimCluster } from "../../src/simulator/cluster.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
 import { encodeCommand } from "../../src/store/operations/encoding.ts";
-import { encodeRequestBatch } from "../harness/batches.ts";
-import { fromClient } from "../harness/lone-replica.ts";
-import { entriesEqual } from "../simulator/checkers/log-matching.ts";
+import { encodeRequestBatch } from "../support/harness/batches.ts";
+import { fromClient } from "../support/harness/lone-replica.ts";
+import { entriesEqual } from "../support/simulator/checkers/log-matching.ts";
 import { Effort } from "./effort.ts";
 import { Wiretap } from "./wiretap.ts";
 

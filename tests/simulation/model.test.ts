@@ -3,14 +3,14 @@
  * tests/long/simulation/recipes.test.ts runs more.
  */
 import { expect, test } from "bun:test";
-import { Application, Claims } from "../model/application.ts";
-import { drawProgram } from "../model/programs/draw.ts";
-import { type Failure, play } from "../model/programs/play.ts";
-import type { Program } from "../model/programs/program.ts";
-import { shrink } from "../model/programs/shrink.ts";
-import { Run } from "../model/run.ts";
-import { Site } from "../model/site.ts";
-import { install, planOf } from "../model/world.ts";
+import { Application, Claims } from "../support/model/application.ts";
+import { drawProgram } from "../support/model/programs/draw.ts";
+import { type Failure, play } from "../support/model/programs/play.ts";
+import type { Program } from "../support/model/programs/program.ts";
+import { shrink } from "../support/model/programs/shrink.ts";
+import { Run } from "../support/model/run.ts";
+import { Site } from "../support/model/site.ts";
+import { install, planOf } from "../support/model/world.ts";
 
 const seeds = Array.from({ length: 60 }, (_, at) => at + 1);
 

@@ -1,7 +1,7 @@
 /** Checks that repeated key exchanges do not disturb a cluster under load. */
 import { afterAll, expect, test } from "bun:test";
 import { channelLimits } from "../../src/protocol/channel/limits.ts";
-import { runUnderLoad } from "../harness/exchanging-cluster.ts";
+import { runUnderLoad } from "../support/harness/exchanging-cluster.ts";
 
 const { exchangeMs } = channelLimits;
 afterAll(() => Object.assign(channelLimits, { exchangeMs }));

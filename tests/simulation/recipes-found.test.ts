@@ -3,7 +3,7 @@
  * different program after any change to draw.ts.
  */
 import { expect, test } from "bun:test";
-import { play } from "../model/programs/play.ts";
+import { play } from "../support/model/programs/play.ts";
 
 const work = (worker, options) => ({
   kind: "work",

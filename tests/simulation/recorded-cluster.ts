@@ -12,13 +12,13 @@ import { emptyConfiguration } from "../../src/raft/membership.ts";
 import type { Message } from "../../src/raft/message.ts";
 import { type RaftInput, step } from "../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftEffects } from "../../src/raft/state.ts";
-import { Server } from "../harness/server.ts";
+import { Server } from "../support/harness/server.ts";
 import {
   RaftRecorder,
   type RaftTrace,
   type RecordedServer,
   type RecordedWorld,
-} from "../spec/raft-recorder.ts";
+} from "../support/spec/raft-recorder.ts";
 
 type Options = {
   /**

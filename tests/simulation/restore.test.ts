@@ -18,7 +18,7 @@ import { latestLevel } from "../../src/machine/feature-level.ts";
 import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
 import { listAllKeys, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
-import { createSite as createRestoreSite, memoryTarget } from "../harness/restore-site.ts";
+import { createSite as createRestoreSite, memoryTarget } from "../support/harness/restore-site.ts";
 import { jobs, putOf } from "../unit/store/job-keys.ts";
 
 const cleanups: (() => unknown)[] = [];

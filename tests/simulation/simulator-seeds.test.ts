@@ -3,7 +3,7 @@
  * more.
  */
 import { expect, test } from "bun:test";
-import { runAndVerify, runSeed } from "../simulator/run.ts";
+import { runAndVerify, runSeed } from "../support/simulator/run.ts";
 
 const steps = 900;
 

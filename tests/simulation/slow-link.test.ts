@@ -6,7 +6,7 @@ import { expect, spyOn, test } from "bun:test";
 import { Client } from "../../src/connection/client.ts";
 import { ClusterObserver } from "../../src/connection/cluster-observer.ts";
 import { queryCluster } from "../../src/connection/node-client.ts";
-import { clusterBehindLink, durationOf } from "../harness/linked-cluster.ts";
+import { clusterBehindLink, durationOf } from "../support/harness/linked-cluster.ts";
 
 test.each([450, 700, 3000])(
   "a watch works with a round-trip time of %d ms",

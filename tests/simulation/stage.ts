@@ -7,9 +7,9 @@ import { assert } from "../../src/base/assert.ts";
 import { logIndex } from "../../src/base/ids.ts";
 import { nextDeadline } from "../../src/raft/raft.ts";
 import { defaultRaftTiming, type RaftState } from "../../src/raft/state.ts";
-import { type ClusterOptions, type Packet, RaftCluster } from "../harness/cluster.ts";
-import { converge } from "../harness/converge.ts";
-import { shortKind } from "../harness/notation.ts";
+import { type ClusterOptions, type Packet, RaftCluster } from "../support/harness/cluster.ts";
+import { converge } from "../support/harness/converge.ts";
+import { shortKind } from "../support/harness/notation.ts";
 
 /**
  * A packet filter in which every field is optional. `name` uses the same short names as the text

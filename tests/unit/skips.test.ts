@@ -11,7 +11,7 @@ function gateAfter(call: string) {
   const file = join(temporaryFolder(), "skips");
   writeFileSync(file, "");
   const options = { cwd: root, env: { ...process.env, PATH: "", TEST_SKIPS_FILE: file } };
-  const program = `import * as skip from "./tests/harness/skip.ts"; ${call}`;
+  const program = `import * as skip from "./tests/support/harness/skip.ts"; ${call}`;
   Bun.spawnSync([process.execPath, "--eval", program], options);
   const { exitCode, stdout, stderr } = Bun.spawnSync(
     [process.execPath, "scripts/verify/skips.ts"],

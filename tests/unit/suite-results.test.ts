@@ -1,6 +1,10 @@
 /** Tests how the results of the public suite are judged when it runs against another build. */
 import { expect, test } from "bun:test";
-import { findBrokenPromises, findRegressions, findWrongMarks } from "../differential/suite.ts";
+import {
+  findBrokenPromises,
+  findRegressions,
+  findWrongMarks,
+} from "../support/differential/suite.ts";
 
 const passed = (name, ...marks) => ({ name, setup: "embedded", error: null, marks });
 const failed = (name, ...marks) => ({ ...passed(name, ...marks), error: "no" });

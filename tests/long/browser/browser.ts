@@ -1,6 +1,6 @@
 /** Launches Chromium for the browser tests. */
 import { type BrowserContext, chromium, type Page } from "playwright-core";
-import { lacks } from "../../harness/skip.ts";
+import { lacks } from "../../support/harness/skip.ts";
 
 const executablePath =
   process.env["CHROMIUM"] ?? Bun.which("chromium") ?? Bun.which("google-chrome");

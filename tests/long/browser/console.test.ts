@@ -8,8 +8,13 @@ import type { Page } from "playwright-core";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually, RealCluster, request } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  RealCluster,
+  request,
+} from "../../support/harness/real-cluster.ts";
 import { button, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();

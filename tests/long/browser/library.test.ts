@@ -8,8 +8,8 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import type * as Library from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually, RealCluster } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { buildExecutable, eventually, RealCluster } from "../../support/harness/real-cluster.ts";
 import { lacksChromium, TestBrowser } from "./browser.ts";
 
 /** Globals that exist in the browser page. */

@@ -1,9 +1,13 @@
 /** Tests the web UI on a real cluster, where a new user kills the leader and traces a write. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, RealCluster, steadyLeaderFlag } from "../../harness/real-cluster.ts";
-import { step } from "../../harness/step.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  RealCluster,
+  steadyLeaderFlag,
+} from "../../support/harness/real-cluster.ts";
+import { step } from "../../support/harness/step.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();

@@ -6,15 +6,15 @@ import { expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
-import { commandsIn, UserFolder } from "../../harness/installation.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { commandsIn, UserFolder } from "../../support/harness/installation.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { step } from "../../support/harness/step.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();

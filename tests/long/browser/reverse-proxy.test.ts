@@ -7,14 +7,14 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { connect } from "../../../src/index.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacks } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacks } from "../../support/harness/skip.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();

@@ -3,7 +3,7 @@
  * address of a lost node.
  */
 import { afterEach, beforeAll, beforeEach, expect, test } from "bun:test";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -11,7 +11,7 @@ import {
   RealCluster,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 let folder: string;

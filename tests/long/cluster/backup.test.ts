@@ -17,7 +17,7 @@ import {
   putOperation,
   type Reply,
 } from "../../../src/store/operations/command.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -27,8 +27,8 @@ import {
   request,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacks, lacksRelease } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacks, lacksRelease } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const ports = {

@@ -10,8 +10,12 @@ import {
   packLibrary,
 } from "../../../scripts/shared/application.ts";
 import { output } from "../../../scripts/shared/programs.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, RealCluster, temporaryFolder } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  RealCluster,
+  temporaryFolder,
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 

@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { bytesEqual } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { Client } from "../../../src/connection/client.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -12,7 +12,7 @@ import {
   putText,
   RealCluster,
   runExecutable,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const keys = 40;
 const victim = 2;

@@ -12,12 +12,12 @@ import { join } from "node:path";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import type { OpenOptions } from "../../../src/embedded.ts";
-import type { Answer, Call } from "../../harness/folder-program.ts";
-import { fc } from "../../harness/properties.ts";
-import { lacks } from "../../harness/skip.ts";
+import type { Answer, Call } from "../../support/harness/folder-program.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { lacks } from "../../support/harness/skip.ts";
 import { runArgv } from "../../unit/cli/support.ts";
 
-const programPath = join(import.meta.dir, "../../harness/folder-program.ts");
+const programPath = join(import.meta.dir, "../../support/harness/folder-program.ts");
 const applicationUid = 65_534;
 const probe = `process.setuid(${applicationUid}); require("node:fs").readFileSync(${JSON.stringify(programPath)}); process.chdir(${JSON.stringify(tmpdir())})`;
 const hasTwoUsers = !lacks(

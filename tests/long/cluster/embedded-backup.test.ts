@@ -6,9 +6,9 @@ import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../../scripts/shared/application.ts";
 import { createKeyFile } from "../../../src/backup/encryption/key-file.ts";
-import { jitVariables } from "../../harness/real-cluster.ts";
-import { s3Error, startS3 } from "../../harness/s3-mock.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { jitVariables } from "../../support/harness/real-cluster.ts";
+import { s3Error, startS3 } from "../../support/harness/s3-mock.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 let folder: string;

@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "../../../src/embedded.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually, executable } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { buildExecutable, eventually, executable } from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 

@@ -24,9 +24,9 @@ import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
 import type { Boat } from "../../../src/index.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { eventually } from "../../harness/real-cluster.ts";
-import { silence, startS3 } from "../../harness/s3-mock.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { eventually } from "../../support/harness/real-cluster.ts";
+import { silence, startS3 } from "../../support/harness/s3-mock.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-backup-"));
 afterAll(() => rmSync(root, { recursive: true }));

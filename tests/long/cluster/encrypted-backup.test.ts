@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { basename, join } from "node:path";
 import { buildRelease, releaseNames } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,9 +15,9 @@ import {
   jitVariables,
   RealCluster,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { startS3 } from "../../harness/s3-mock.ts";
-import { lacksProgram, lacksRelease } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { startS3 } from "../../support/harness/s3-mock.ts";
+import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
 
 const folder = temporaryFolder();
 const s3 = startS3();

@@ -14,15 +14,15 @@ import {
   recordedSeed,
 } from "../../../scripts/verify/etcd/recording.ts";
 import { EtcdSession } from "../../../scripts/verify/etcd/session.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   RealCluster,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksEtcd, lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksEtcd, lacksProgram } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort - 1}`;

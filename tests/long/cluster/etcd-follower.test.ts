@@ -1,9 +1,9 @@
 /** Runs the tests of the npm package `etcd3` against a follower of a three-node cluster. */
 import { afterAll } from "bun:test";
-import { testEtcdClient } from "../../harness/etcd-client-tests.ts";
-import { EtcdMembers } from "../../harness/etcd-members.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually } from "../../harness/real-cluster.ts";
+import { testEtcdClient } from "../../support/harness/etcd-client-tests.ts";
+import { EtcdMembers } from "../../support/harness/etcd-members.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { buildExecutable, eventually } from "../../support/harness/real-cluster.ts";
 
 let members: EtcdMembers;
 

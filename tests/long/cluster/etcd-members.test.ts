@@ -7,11 +7,11 @@ import { hostname } from "node:os";
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { defaultClientUrls } from "../../../src/cli/commands/cluster/client-urls.ts";
-import { EtcdMembers } from "../../harness/etcd-members.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually } from "../../harness/real-cluster.ts";
-import { lacksEtcd, lacksProgram, lacksRelease } from "../../harness/skip.ts";
-import { step } from "../../harness/step.ts";
+import { EtcdMembers } from "../../support/harness/etcd-members.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { buildExecutable, eventually } from "../../support/harness/real-cluster.ts";
+import { lacksEtcd, lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
+import { step } from "../../support/harness/step.ts";
 
 beforeAll(buildExecutable);
 

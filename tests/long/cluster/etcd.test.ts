@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { join } from "node:path";
 import * as m from "../../../src/gateway/etcd/messages.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,8 +15,8 @@ import {
   RealCluster,
   steadyLeaderFlag,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort - 1}`;

@@ -11,7 +11,7 @@ import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -19,7 +19,7 @@ import {
   keyOf,
   RealCluster,
   request,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const datagramsEach = isSoak ? 100_000 : 10_000;
 const burst = 50;

@@ -9,17 +9,17 @@ import net from "node:net";
 import { join } from "node:path";
 import tls from "node:tls";
 import { lockRequest, putRequest, watchRequest } from "../../../src/gateway/etcd/messages.ts";
-import { type CertificatePaths, createCertificate } from "../../harness/certificates.ts";
-import { frameTypes, GrpcPeer, grpcMessage } from "../../harness/grpc-peer.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { type CertificatePaths, createCertificate } from "../../support/harness/certificates.ts";
+import { frameTypes, GrpcPeer, grpcMessage } from "../../support/harness/grpc-peer.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const ports = { http: basePort - 1, node: basePort, etcd: basePort + 1 } as const;

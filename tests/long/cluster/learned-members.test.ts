@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { type Boat, connect } from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -13,8 +13,8 @@ import {
   RealCluster,
   runExecutable,
   steadyLeaderFlag,
-} from "../../harness/real-cluster.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 const [http, etcd] = [`127.0.0.1:${basePort + 9}`, `127.0.0.1:${basePort + 10}`];

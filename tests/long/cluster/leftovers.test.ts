@@ -5,15 +5,15 @@ import { beforeAll, expect, test } from "bun:test";
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../../scripts/shared/programs.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { waitForExit } from "../../harness/processes.ts";
-import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { waitForExit } from "../../support/harness/processes.ts";
+import { buildExecutable, temporaryFolder } from "../../support/harness/real-cluster.ts";
 
 beforeAll(buildExecutable);
 
 /** Starts a detached cluster and a shell with a child process, and prints their process IDs. */
 const program = `
-  const harness = await import(${JSON.stringify(join(root, "tests/harness/real-cluster.ts"))});
+  const harness = await import(${JSON.stringify(join(root, "tests/support/harness/real-cluster.ts"))});
   const folder = harness.temporaryFolder();
   await harness.runExecutable(["cluster", "up", "1", "--detach", "--base-port=${await freePorts()}", "--http=off", "--data", folder]);
   const { supervisor, nodes } = await Bun.file(folder + "/cluster.json").json();

@@ -3,9 +3,9 @@
  * with the next lock holder.
  */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
-import { freePorts } from "../../harness/ports.ts";
-import { isProcessAlive } from "../../harness/processes.ts";
-import { buildExecutable, executable, RealCluster } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { isProcessAlive } from "../../support/harness/processes.ts";
+import { buildExecutable, executable, RealCluster } from "../../support/harness/real-cluster.ts";
 
 let cluster: RealCluster;
 

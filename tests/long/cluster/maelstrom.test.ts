@@ -6,12 +6,12 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { seededRandom } from "../../../src/base/random.ts";
-import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
-import { runWorkload } from "../../maelstrom/harness.ts";
-import { MaelstromNetwork } from "../../maelstrom/network.ts";
-import type { JsonObject } from "../../maelstrom/protocol.ts";
+import { eventually, temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { runWorkload } from "../../support/maelstrom/harness.ts";
+import { MaelstromNetwork } from "../../support/maelstrom/network.ts";
+import type { JsonObject } from "../../support/maelstrom/protocol.ts";
 
-const adapter = [process.execPath, join(import.meta.dir, "../../maelstrom/adapter.ts")];
+const adapter = [process.execPath, join(import.meta.dir, "../../support/maelstrom/adapter.ts")];
 const folders: string[] = [];
 
 const up = (nodes: number, seed: number): Promise<MaelstromNetwork> => {

@@ -8,17 +8,17 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { CounterWorkload } from "../../harness/counters.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { CounterWorkload } from "../../support/harness/counters.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   isSoak,
   type NodeStatus,
   RealCluster,
-} from "../../harness/real-cluster.ts";
-import { SharedKeys } from "../../harness/shared-keys.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { SharedKeys } from "../../support/harness/shared-keys.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 

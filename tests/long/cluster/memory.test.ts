@@ -7,13 +7,13 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { formatClusterId } from "../../../src/base/ids.ts";
 import { damagedFileName } from "../../../src/storage/file-names.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   RealCluster,
   runExecutable,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const entries = 60_000;
 /**
@@ -56,7 +56,11 @@ async function expectEntriesFreed(): Promise<void> {
   let objects = Number.POSITIVE_INFINITY;
   const node = Bun.spawn(
     [
-      ...[process.execPath, "--preload", join(import.meta.dir, "../../harness/report-objects.ts")],
+      ...[
+        process.execPath,
+        "--preload",
+        join(import.meta.dir, "../../support/harness/report-objects.ts"),
+      ],
       ...[join(import.meta.dir, "../../../src/main.ts"), "node", "--id=1", `--peers=${peers}`],
       ...["--repair", `--listen=127.0.0.1:${basePort}`],
       ...["--data", cluster.folder, `--cluster-id=${formatClusterId(cluster.clusterId)}`],

@@ -14,8 +14,8 @@ import {
   executable,
   type Status,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacks, lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 
 const isSkipped =
   lacksProgram("unshare") ||

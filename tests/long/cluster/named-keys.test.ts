@@ -8,9 +8,9 @@ import { join } from "node:path";
 import { neededRoles } from "../../../src/gateway/server.ts";
 import { findTarget } from "../../../src/library/target.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
-import { checkAllKinds } from "../../harness/access-cases.ts";
-import { readIfFile } from "../../harness/live-files.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { checkAllKinds } from "../../support/harness/access-cases.ts";
+import { readIfFile } from "../../support/harness/live-files.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -18,7 +18,7 @@ import {
   RealCluster,
   runExecutable,
   steadyLeaderFlag,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 const gateway = `127.0.0.1:${basePort - 1}`;

@@ -7,7 +7,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,8 +15,8 @@ import {
   runExecutable,
   runProgram,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacks, lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 
 const isSkipped =
   lacksProgram("unshare") ||

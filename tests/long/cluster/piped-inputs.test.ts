@@ -5,16 +5,16 @@
 import { beforeAll, expect, test } from "bun:test";
 import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createCertificate } from "../../harness/certificates.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { createCertificate } from "../../support/harness/certificates.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   runProgram,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const port = await freePorts();
 const folder = temporaryFolder();

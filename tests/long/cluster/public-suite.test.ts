@@ -1,9 +1,9 @@
 /** Runs the suite of public behavior (tests/public) against the built library and executable. */
 import { expect, test } from "bun:test";
 import { root } from "../../../scripts/shared/programs.ts";
-import { formatFailure, hasFailed, runSuite } from "../../differential/suite.ts";
-import { lacksNamespaces } from "../../harness/hosts/namespaces.ts";
 import { setupNames } from "../../public/results.ts";
+import { formatFailure, hasFailed, runSuite } from "../../support/differential/suite.ts";
+import { lacksNamespaces } from "../../support/harness/hosts/namespaces.ts";
 
 test.each(setupNames)("the public suite passes in the setup %s", async (setup) => {
   // Without namespaces, these setups use loopback, and the gate fails because of the notice.

@@ -6,16 +6,16 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { type Boat, connect } from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   RealCluster,
   runExecutable,
   runProgram,
-} from "../../harness/real-cluster.ts";
-import { lacksLinux, lacksRelease } from "../../harness/skip.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksLinux, lacksRelease } from "../../support/harness/skip.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort + 5}`;

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type Boat, connect } from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -12,7 +12,7 @@ import {
   RealCluster,
   runExecutable,
   steadyLeaderFlag,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 const server = `127.0.0.1:${basePort - 1}`;

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
 import type { Client } from "../../../src/connection/client.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -14,8 +14,8 @@ import {
   putText,
   RealCluster,
   runExecutable,
-} from "../../harness/real-cluster.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { step } from "../../support/harness/step.ts";
 
 const keys = 30;
 

@@ -7,7 +7,7 @@ import { cpSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Client } from "../../../src/connection/client.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   type ExecutableResult,
@@ -15,8 +15,8 @@ import {
   putText,
   RealCluster,
   runExecutable,
-} from "../../harness/real-cluster.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 const parentFolder = mkdtempSync(join(tmpdir(), "rusty-boat-restored-"));

@@ -12,9 +12,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { CounterWorkload } from "../../harness/counters.ts";
-import { readIfFile } from "../../harness/live-files.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { CounterWorkload } from "../../support/harness/counters.ts";
+import { readIfFile } from "../../support/harness/live-files.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -23,7 +23,7 @@ import {
   RealCluster,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 

@@ -3,8 +3,8 @@
  * leader, inspects the log and restarts the cluster.
  */
 import { beforeAll, expect, onTestFinished, test } from "bun:test";
-import { UserFolder } from "../../harness/installation.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { UserFolder } from "../../support/harness/installation.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -12,8 +12,8 @@ import {
   RealCluster,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { step } from "../../support/harness/step.ts";
 
 const options = { size: 5, basePort: await freePorts(), flags: ["--http=off"] };
 

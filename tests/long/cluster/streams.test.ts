@@ -1,14 +1,14 @@
 /** Tests a node that cannot write to stderr, and commands that cannot write to stdout. */
 import { beforeAll, expect, test } from "bun:test";
 import { openSync } from "node:fs";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   executable,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksLinux } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 

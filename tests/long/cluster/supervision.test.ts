@@ -6,15 +6,15 @@ import { beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { waitForExit } from "../../harness/processes.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { waitForExit } from "../../support/harness/processes.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 

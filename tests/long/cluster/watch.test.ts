@@ -11,7 +11,7 @@ import type { RequestId } from "../../../src/client/request.ts";
 import { Client } from "../../../src/connection/client.ts";
 import type { WatchStream } from "../../../src/connection/watch-stream.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   datagramBytesMax,
@@ -22,7 +22,7 @@ import {
   RealCluster,
   request,
   runExecutable,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 const size = isSoak ? 5 : 3;
 const basePort = await freePorts();

@@ -6,15 +6,15 @@ import { expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
-import { inNamespaces, lacksNamespaces } from "../../harness/hosts/namespaces.ts";
-import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts";
+import { inNamespaces, lacksNamespaces } from "../../support/harness/hosts/namespaces.ts";
+import { buildExecutable, temporaryFolder } from "../../support/harness/real-cluster.ts";
 
 test.skipIf(lacksNamespaces())(
   "three nodes on three hosts stay linearizable, and elect a leader within 5 s after all of them move",
   async () => {
     await buildExecutable();
     const folder = temporaryFolder();
-    const script = join(import.meta.dir, "../../harness/hosts/run.ts");
+    const script = join(import.meta.dir, "../../support/harness/hosts/run.ts");
     const child = Bun.spawn([...inNamespaces, process.execPath, script, folder], {
       ...{ stdin: "ignore", stdout: "pipe", stderr: "pipe" },
     });
@@ -31,7 +31,7 @@ test.skipIf(lacksNamespaces())(
 test.skipIf(lacksNamespaces())("clients reach the cluster from every host", async () => {
   await buildExecutable();
   await buildLibrary();
-  const file = join(import.meta.dir, "../../harness/hosts/clients.ts");
+  const file = join(import.meta.dir, "../../support/harness/hosts/clients.ts");
   const child = Bun.spawn([...inNamespaces, process.execPath, "test", file], {
     cwd: root,
     stderr: "pipe",

@@ -9,8 +9,12 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { blocksIn } from "../../../scripts/shared/manual.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, executable, temporaryFolder } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  executable,
+  temporaryFolder,
+} from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 const root = join(import.meta.dir, "../../..");

@@ -11,7 +11,7 @@ import { Readable } from "node:stream";
 import { prepareGoProgram } from "../../../scripts/shared/go-programs.ts";
 import { thisMachine } from "../../../src/platform/secure-socket.ts";
 import { channelLimits } from "../../../src/protocol/channel/limits.ts";
-import { lacks } from "../../harness/skip.ts";
+import { lacks } from "../../support/harness/skip.ts";
 import { addressOf, keys } from "../../unit/protocol/wire.ts";
 
 const built = await prepareGoProgram(join(import.meta.dir, "oracle"), [

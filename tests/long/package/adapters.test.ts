@@ -13,9 +13,9 @@ import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { type Boat, connect } from "../../../src/index.ts";
-import { examplesIn } from "../../harness/examples.ts";
-import { UserFolder } from "../../harness/installation.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { examplesIn } from "../../support/harness/examples.ts";
+import { UserFolder } from "../../support/harness/installation.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -23,8 +23,8 @@ import {
   runProgram,
   steadyLeaderFlag,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacks } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacks } from "../../support/harness/skip.ts";
 
 const packages = ["keyv@5.6.0", "@keyv/test-suite@2.1.2", "node-cron@4.6.0", "unstorage@1.17.6"];
 const folder = temporaryFolder();
@@ -231,7 +231,7 @@ test.skipIf(isSkipped)(
 
 test("OpenTelemetry: a request and its job in another process share one trace, and the retry links to it", async () => {
   const spansOf = async (role: string) => {
-    const program = join(import.meta.dir, "../../harness/traced-program.ts");
+    const program = join(import.meta.dir, "../../support/harness/traced-program.ts");
     const words = [program, role, `127.0.0.1:${basePort}`, cluster.secretFile];
     const { stdout, stderr } = await runProgram(process.execPath, words);
     expect(stderr).toBe("");

@@ -7,13 +7,13 @@ import * as bullmq5 from "bullmq-5";
 import { Redis } from "ioredis";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
 import { type Boat, connect } from "../../../src/index.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   RealCluster,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 
 export const jobCount = Number(process.env["BULLMQ_TEST_JOBS"] ?? 600);
 export const hourMs = 3_600_000;

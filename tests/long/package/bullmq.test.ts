@@ -11,7 +11,7 @@ import { root } from "../../../scripts/shared/programs.ts";
 import { buildRelease, readReleasedFile } from "../../../scripts/shared/releases.ts";
 import { moveQueue } from "../../../src/adapters/bullmq.ts";
 import { connect, SnoozeError } from "../../../src/index.ts";
-import { lacksProgram, lacksRelease } from "../../harness/skip.ts";
+import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
 import {
   closing,
   hourMs,

@@ -5,8 +5,8 @@ import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "nod
 import { connect } from "node:net";
 import { join } from "node:path";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
-import { temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const cleanups = [];
 afterEach(async () => {

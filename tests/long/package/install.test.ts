@@ -8,10 +8,10 @@ import { join } from "node:path";
 import manifest from "../../../package.json";
 import lockfile from "../../../package-lock.json";
 import { entryPoints } from "../../../scripts/build/declarations.ts";
-import { UserFolder } from "../../harness/installation.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { isSoak, temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacks, lacksProgram } from "../../harness/skip.ts";
+import { UserFolder } from "../../support/harness/installation.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { isSoak, temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 const folder = temporaryFolder();

@@ -4,10 +4,14 @@ import { mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
 import { connect } from "../../../src/index.ts";
-import { examplesIn } from "../../harness/examples.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, RealCluster, temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksPosix, lacksProgram } from "../../harness/skip.ts";
+import { examplesIn } from "../../support/harness/examples.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  RealCluster,
+  temporaryFolder,
+} from "../../support/harness/real-cluster.ts";
+import { lacksPosix, lacksProgram } from "../../support/harness/skip.ts";
 
 const folder = temporaryFolder();
 

@@ -9,16 +9,16 @@ import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../../scripts/shared/application.ts";
 import { findNode } from "../../../scripts/shared/installs.ts";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
-import { examplesIn, libraryProgram } from "../../harness/examples.ts";
-import { UserFolder } from "../../harness/installation.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { examplesIn, libraryProgram } from "../../support/harness/examples.ts";
+import { UserFolder } from "../../support/harness/installation.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   executable,
   RealCluster,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacks, lacksProgram } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 const folder = temporaryFolder();

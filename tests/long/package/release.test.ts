@@ -7,10 +7,10 @@ import { cpSync, readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { version } from "../../../package.json";
 import { currentPlatform } from "../../../src/platform/run-executable.js";
-import { UserFolder } from "../../harness/installation.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { UserFolder } from "../../support/harness/installation.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const root = join(import.meta.dir, "../../..");

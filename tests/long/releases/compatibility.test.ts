@@ -1,7 +1,7 @@
 /**
  * Checks that programs written for released commits keep working (docs/compatibility.md).
  *
- * The command lines in tests/harness/command-lines.ts run with the current executable, and their
+ * The command lines in tests/support/harness/command-lines.ts run with the current executable, and their
  * results are compared with those recorded from recent releases. A soak run executes each released
  * executable instead. tests/long/releases/public-surface.txt lists the public surface, and no line
  * may ever be removed from it.
@@ -27,10 +27,15 @@ import {
 import { aliasTable } from "../../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../../src/gateway/etcd/services.ts";
 import { neededRoles } from "../../../src/gateway/server.ts";
-import { hasLine, type LineResult, runCommandLines } from "../../harness/command-lines.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { listHelp, listMetrics, listPackage, listResults } from "../../harness/public-surface.ts";
-import { buildExecutable, executable, isSoak } from "../../harness/real-cluster.ts";
+import { hasLine, type LineResult, runCommandLines } from "../../support/harness/command-lines.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  listHelp,
+  listMetrics,
+  listPackage,
+  listResults,
+} from "../../support/harness/public-surface.ts";
+import { buildExecutable, executable, isSoak } from "../../support/harness/real-cluster.ts";
 import {
   type ResultShape,
   recordedShapes,
@@ -38,8 +43,8 @@ import {
   shapesPath,
   surfacePath,
   unexpectedResults,
-} from "../../harness/result-shapes.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+} from "../../support/harness/result-shapes.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
 const basePort = await freePorts();

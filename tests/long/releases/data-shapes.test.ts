@@ -13,10 +13,10 @@ import { budgetsFor, capacityOf } from "../../../src/node/budgets.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { setQuota } from "../../../src/store/store.ts";
-import { generateShape, kindNames } from "../../harness/data-shapes.ts";
-import { isSoak } from "../../harness/real-cluster.ts";
-import { createSite, memoryTarget } from "../../harness/restore-site.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+import { generateShape, kindNames } from "../../support/harness/data-shapes.ts";
+import { isSoak } from "../../support/harness/real-cluster.ts";
+import { createSite, memoryTarget } from "../../support/harness/restore-site.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 import { put, SessionStore } from "../../unit/store/session-store.ts";
 
 const firstSeed = Number(process.env.PROPERTY_SEED ?? Date.now()) % 1e9;

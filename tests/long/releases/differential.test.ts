@@ -1,12 +1,12 @@
 /**
  * Checks that programs written for the last two releases produce the same results with this
- * checkout (see tests/differential).
+ * checkout (see tests/support/differential).
  */
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
-import { kinds as allKinds, compareReleases } from "../../differential/compare.ts";
-import { isSoak } from "../../harness/real-cluster.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+import { kinds as allKinds, compareReleases } from "../../support/differential/compare.ts";
+import { isSoak } from "../../support/harness/real-cluster.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
 

@@ -17,7 +17,7 @@ import {
   createFormat1Store,
   type Format1Store,
 } from "../../../src/upgrade/format1-store.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 
 /**
  * Returns a generator of random commands in that release's types. It picks existing revisions,

@@ -4,11 +4,16 @@ import { join } from "node:path";
 import { buildRelease, releaseNames } from "../../../scripts/shared/releases.ts";
 import { connect } from "../../../src/index.ts";
 import { noiseLevel } from "../../../src/machine/feature-level.ts";
-import { mixedCluster } from "../../harness/mixed-cluster.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually, executable, runProgram } from "../../harness/real-cluster.ts";
-import { lacksRelease } from "../../harness/skip.ts";
-import { step } from "../../harness/step.ts";
+import { mixedCluster } from "../../support/harness/mixed-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  runProgram,
+} from "../../support/harness/real-cluster.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 /** The releases that have a library and the legacy handshake. */

@@ -5,16 +5,20 @@ import { join } from "node:path";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { acceptCopiedData, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { expectApplicationData } from "../../harness/application-data.ts";
-import { memoryBytes, readMetric, unpackNearlyFull } from "../../harness/nearly-full-data.ts";
+import { expectApplicationData } from "../../support/harness/application-data.ts";
+import {
+  memoryBytes,
+  readMetric,
+  unpackNearlyFull,
+} from "../../support/harness/nearly-full-data.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   runProgram,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 
 const data = temporaryFolder();
 const groupsData = temporaryFolder();

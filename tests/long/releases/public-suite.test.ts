@@ -1,9 +1,9 @@
 /** Runs the suite of public behavior against releases, and their copies of it against this build. */
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
-import { canRunSuite, compareWithSuite } from "../../differential/suite.ts";
-import { isSoak } from "../../harness/real-cluster.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+import { canRunSuite, compareWithSuite } from "../../support/differential/suite.ts";
+import { isSoak } from "../../support/harness/real-cluster.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 
 // Releases before 0.5.0 contain no suite that could run against this build.
 const withOwnSuite = releaseNames.slice(releaseNames.indexOf("f4ce60a5"));

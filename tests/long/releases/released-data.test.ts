@@ -7,7 +7,7 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
-import { reserveRecordedPorts } from "../../harness/ports.ts";
+import { reserveRecordedPorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
@@ -15,7 +15,7 @@ import {
   isSoak,
   runExecutable,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
+} from "../../support/harness/real-cluster.ts";
 import {
   commandRunner,
   copyFixture,
@@ -23,8 +23,8 @@ import {
   fixtures,
   readContents,
   writeFolder,
-} from "../../harness/released-data.ts";
-import { lacksRelease } from "../../harness/skip.ts";
+} from "../../support/harness/released-data.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
 
 const parent = temporaryFolder();
 const newFolder = (): string => mkdtempSync(join(parent, "data-"));

@@ -1,5 +1,5 @@
 /**
- * Checks that the files written by each release (tests/fixtures/level-N) open with all their data,
+ * Checks that the files written by each release (tests/support/fixtures/level-N) open with all their data,
  * and that the application that wrote them can continue.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
@@ -17,21 +17,21 @@ import {
   recordedSecret,
   recordings,
   yearMs,
-} from "../../harness/application-data.ts";
-import { EtcdJson } from "../../harness/etcd-json.ts";
-import { queueKeyKinds } from "../../harness/level-3-data.ts";
-import { groupIndexKeyKinds, level4QueueKeyKinds } from "../../harness/level-4-data.ts";
-import { level5QueueKeyKinds } from "../../harness/level-5-data.ts";
-import { freePorts } from "../../harness/ports.ts";
+} from "../../support/harness/application-data.ts";
+import { EtcdJson } from "../../support/harness/etcd-json.ts";
+import { queueKeyKinds } from "../../support/harness/level-3-data.ts";
+import { groupIndexKeyKinds, level4QueueKeyKinds } from "../../support/harness/level-4-data.ts";
+import { level5QueueKeyKinds } from "../../support/harness/level-5-data.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   RealCluster,
   temporaryFolder,
-} from "../../harness/real-cluster.ts";
-import { commandRunner } from "../../harness/released-data.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { commandRunner } from "../../support/harness/released-data.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 const etcdAddress = `127.0.0.1:${basePort + 7}`;

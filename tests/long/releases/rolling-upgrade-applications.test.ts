@@ -10,12 +10,17 @@ import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { EtcdJson } from "../../harness/etcd-json.ts";
-import { keepCalling, mixedCluster } from "../../harness/mixed-cluster.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { buildExecutable, eventually, executable, runProgram } from "../../harness/real-cluster.ts";
-import { lacksRelease } from "../../harness/skip.ts";
-import { step } from "../../harness/step.ts";
+import { EtcdJson } from "../../support/harness/etcd-json.ts";
+import { keepCalling, mixedCluster } from "../../support/harness/mixed-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  runProgram,
+} from "../../support/harness/real-cluster.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 const timeoutMs = 60_000;

@@ -7,17 +7,17 @@ import { join } from "node:path";
 import { buildRelease, type Release } from "../../../scripts/shared/releases.ts";
 import { connect } from "../../../src/index.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { keepCalling, mixedCluster } from "../../harness/mixed-cluster.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { keepCalling, mixedCluster } from "../../support/harness/mixed-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   RealCluster,
   runProgram,
-} from "../../harness/real-cluster.ts";
-import { lacksRelease } from "../../harness/skip.ts";
-import { step } from "../../harness/step.ts";
+} from "../../support/harness/real-cluster.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
+import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
 

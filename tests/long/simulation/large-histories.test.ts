@@ -3,8 +3,11 @@
  * reject corrupted ones within a few search rounds.
  */
 import { describe, expect, test } from "bun:test";
-import { checkHistory, isLinearizable } from "../../simulator/linearizability/check.ts";
-import type { HistoryOperation, RegisterAction } from "../../simulator/linearizability/model.ts";
+import { checkHistory, isLinearizable } from "../../support/simulator/linearizability/check.ts";
+import type {
+  HistoryOperation,
+  RegisterAction,
+} from "../../support/simulator/linearizability/model.ts";
 import {
   linearizableHistory,
   type Mixture,

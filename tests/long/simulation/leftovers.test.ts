@@ -5,10 +5,10 @@
 import { expect, test } from "bun:test";
 import { fieldsOf, importWithFields } from "../../../scripts/shared/private-fields.ts";
 import { findLeftovers } from "../../simulation/leftovers/find.ts";
-import type { World } from "../../simulator/world.ts";
+import type { World } from "../../support/simulator/world.ts";
 
-const { runSeed } = await importWithFields<typeof import("../../simulator/run.ts")>(
-  "../tests/simulator/run.ts",
+const { runSeed } = await importWithFields<typeof import("../../support/simulator/run.ts")>(
+  "../tests/support/simulator/run.ts",
 );
 
 /**

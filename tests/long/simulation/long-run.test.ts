@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { type HeldObjects, heldObjects, observeMaps } from "../../harness/heap.ts";
-import { SteadyCluster } from "../../harness/steady-cluster.ts";
+import { type HeldObjects, heldObjects, observeMaps } from "../../support/harness/heap.ts";
+import { SteadyCluster } from "../../support/harness/steady-cluster.ts";
 
 observeMaps();
 

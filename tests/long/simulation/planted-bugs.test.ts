@@ -13,9 +13,9 @@ import type { Replica } from "../../../src/replica/replica.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { syncSucceeded } from "../../../src/storage/disk.ts";
 import { snapshotName } from "../../../src/storage/file-names.ts";
-import { drawPlan, faultKinds } from "../../simulator/plan.ts";
-import { runSeed, type SimulationFailure, shrink } from "../../simulator/run.ts";
-import type { World } from "../../simulator/world.ts";
+import { drawPlan, faultKinds } from "../../support/simulator/plan.ts";
+import { runSeed, type SimulationFailure, shrink } from "../../support/simulator/run.ts";
+import type { World } from "../../support/simulator/world.ts";
 
 type Tamper = (world: World) => void;
 

@@ -3,13 +3,17 @@
  * seeds.
  */
 import { expect, test } from "bun:test";
-import { lacksRelease } from "../../harness/skip.ts";
-import { drawOutage, runOutage } from "../../model/outage.ts";
-import { drawProgram } from "../../model/programs/draw.ts";
-import { features, featuresIn, ownFeatures, Pairs } from "../../model/programs/features.ts";
-import { play } from "../../model/programs/play.ts";
-import { latestRelease, loadRelease, releasedBuild } from "../../model/programs/released.ts";
-import { runRecipes } from "../../model/world.ts";
+import { lacksRelease } from "../../support/harness/skip.ts";
+import { drawOutage, runOutage } from "../../support/model/outage.ts";
+import { drawProgram } from "../../support/model/programs/draw.ts";
+import { features, featuresIn, ownFeatures, Pairs } from "../../support/model/programs/features.ts";
+import { play } from "../../support/model/programs/play.ts";
+import {
+  latestRelease,
+  loadRelease,
+  releasedBuild,
+} from "../../support/model/programs/released.ts";
+import { runRecipes } from "../../support/model/world.ts";
 
 test("random programs that cover every pair of features agree with the model", async () => {
   const used = lacksRelease(latestRelease) ? ownFeatures : features;

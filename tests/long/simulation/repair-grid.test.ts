@@ -4,9 +4,9 @@
  * servers have only 3 entries.
  */
 import { expect, test } from "bun:test";
-import { isSoak } from "../../harness/real-cluster.ts";
 import { writeJournals } from "../../simulation/corruption-grid.ts";
 import { playRepair, type RepairSize } from "../../simulation/repair-grid.ts";
+import { isSoak } from "../../support/harness/real-cluster.ts";
 
 function tallyOf(size: RepairSize): Record<string, number> {
   const journals = writeJournals(size);

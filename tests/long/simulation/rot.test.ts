@@ -19,10 +19,10 @@ import {
   DiskFaultInjector,
   readActiveSegment,
   unprovenRecords,
-} from "../../simulator/faults/disk-faults.ts";
-import { drawPlan, faultKinds } from "../../simulator/plan.ts";
-import { StoreWorld } from "../../simulator/store-world.ts";
-import type { World } from "../../simulator/world.ts";
+} from "../../support/simulator/faults/disk-faults.ts";
+import { drawPlan, faultKinds } from "../../support/simulator/plan.ts";
+import { StoreWorld } from "../../support/simulator/store-world.ts";
+import type { World } from "../../support/simulator/world.ts";
 import { me, open, performRandomStep, Workbench } from "../../unit/storage/workbench.ts";
 
 const active = "node1.log";

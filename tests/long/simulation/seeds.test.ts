@@ -3,9 +3,9 @@
  * faults and all checkers, and seeds that once found a bug.
  */
 import { expect, test } from "bun:test";
-import { Coverage, type CoverageName } from "../../simulator/coverage.ts";
-import { runAndVerify, runSeed, type SimulationResult } from "../../simulator/run.ts";
-import type { World } from "../../simulator/world.ts";
+import { Coverage, type CoverageName } from "../../support/simulator/coverage.ts";
+import { runAndVerify, runSeed, type SimulationResult } from "../../support/simulator/run.ts";
+import type { World } from "../../support/simulator/world.ts";
 
 const seeds = 40;
 const steps = 900;

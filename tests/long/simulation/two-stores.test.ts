@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { StoreTracker } from "../../../src/client/stores/known-store.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { Replica } from "../../../src/replica/replica.ts";
-import { checkStores } from "../../simulator/stores/scenario.ts";
+import { checkStores } from "../../support/simulator/stores/scenario.ts";
 
 function ignoreOtherClusters() {
   const { onStatus } = SplitCheck.prototype;

@@ -4,7 +4,7 @@
  */
 
 import { fieldsOf } from "../../../scripts/shared/private-fields.ts";
-import type { World } from "../../simulator/world.ts";
+import type { World } from "../../support/simulator/world.ts";
 
 const names = (...lines: string[]): ReadonlySet<string> => new Set(lines.join(" ").split(" "));
 

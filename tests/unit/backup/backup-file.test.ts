@@ -18,7 +18,7 @@ import {
   writeFrame,
 } from "../../../src/storage/record.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import { nameOf } from "./listed-files.ts";
 
 function fileOf(...blocks) {

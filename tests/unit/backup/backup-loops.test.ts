@@ -18,7 +18,7 @@ import {
 } from "../../../src/backup/writing/store-backup.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { errorTable } from "../../../src/client/failure.ts";
-import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -3,8 +3,8 @@
 import { expect, test } from "bun:test";
 import { Batches, BatchWriter } from "../../../src/backup/batch-writer.ts";
 import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
-import { clusterError } from "../../harness/backup-world.ts";
-import { settle, track } from "../../harness/stubs.ts";
+import { clusterError } from "../../support/harness/backup-world.ts";
+import { settle, track } from "../../support/harness/stubs.ts";
 import { change, destinationOf, from, saved } from "./fake-destination.ts";
 
 test("a batch is limited to 256 KiB unless it contains a single key", () => {

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { compareKeys } from "../../../src/backup/difference.ts";
 import { leaseBytes, sizeRulesAt } from "../../../src/store/operations/sizes/size-rules.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import { version } from "./key-versions.ts";
 
 test("a group of differences ends at 256 KiB and after each page of the cluster's keys", async () => {

@@ -18,8 +18,8 @@ import { catalogsOf, chooseCatalog } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 import { listAllKeys } from "../../../src/store/operations/command.ts";
-import { atRevision, closeWorlds, createWorld, until } from "../../harness/backup-world.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { atRevision, closeWorlds, createWorld, until } from "../../support/harness/backup-world.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-keys-"));
 afterEach(closeWorlds);

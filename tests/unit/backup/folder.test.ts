@@ -11,7 +11,7 @@ import { BackupTarget } from "../../../src/backup/target.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
 import { PinnedFiles } from "../../../src/cli/commands/inspect/pinned-files.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import { client } from "../cli/client-support.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-folder-"));

@@ -5,7 +5,7 @@ import { collect } from "../../../src/backup/source.ts";
 import { Spool } from "../../../src/backup/spool.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import { version } from "./key-versions.ts";
 
 const lengths = (lists) => lists.map(({ length }) => length);

@@ -1,5 +1,5 @@
 /** Builds key versions with values of a given size. */
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 export const plain = keyVersion("k", 2, "");
 export const version = (key, bytes, fields = {}) => ({

@@ -9,7 +9,7 @@ import { BackupTarget } from "../../../src/backup/target.ts";
 import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const startMs = Date.UTC(2026, 0);
 /** Revision `n` is written `n` seconds after the start. */

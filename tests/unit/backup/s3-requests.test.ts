@@ -11,7 +11,7 @@ import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
 import { Credentials } from "../../../src/backup/s3/credentials.ts";
 import { elementIn, errorIn } from "../../../src/backup/s3/requests.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
-import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
 let time: ReturnType<typeof stubTime>;
 let requests: object[];

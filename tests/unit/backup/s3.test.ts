@@ -12,8 +12,8 @@ import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
 import { Credentials } from "../../../src/backup/s3/credentials.ts";
 import type { Variables } from "../../../src/backup/s3/settings.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
-import { type Fault, type Kind, s3Error, silence, startS3 } from "../../harness/s3-mock.ts";
-import { lacksPosix, posixTest } from "../../harness/skip.ts";
+import { type Fault, type Kind, s3Error, silence, startS3 } from "../../support/harness/s3-mock.ts";
+import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-s3-"));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -4,7 +4,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { AccessReader, readAccessFile } from "../../../src/backup/saved-access.ts";
 import * as named from "../../../src/connection/named-keys.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

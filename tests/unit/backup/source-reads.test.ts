@@ -5,7 +5,7 @@ import { BackupSource } from "../../../src/backup/source.ts";
 import { TemporaryFileError } from "../../../src/backup/spool.ts";
 import { listAllKeys } from "../../../src/store/operations/command.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
-import { clusterError } from "../../harness/backup-world.ts";
+import { clusterError } from "../../support/harness/backup-world.ts";
 
 const sourceOf = (read, nodes = undefined) =>
   new BackupSource({ read: async (operation) => read(operation), nodes, throwIfAborted() {} });

@@ -9,8 +9,8 @@ import { backupChunkBytes } from "../../../src/protocol/backup-messages.ts";
 import * as snapshots from "../../../src/storage/snapshot.ts";
 import { listAllKeys } from "../../../src/store/operations/command.ts";
 import * as sections from "../../../src/store/snapshot-sections.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -3,8 +3,8 @@ import * as fs from "node:fs";
 import { Spool, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import { exitCodes } from "../../../src/base/error.ts";
-import { fc } from "../../harness/properties.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const { TMPDIR = "" } = process.env;
 afterEach(() => {

@@ -6,7 +6,7 @@ import { afterEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 import { systemClock } from "../../../src/platform/system.ts";
-import { closeWorlds, createWorld } from "../../harness/backup-world.ts";
+import { closeWorlds, createWorld } from "../../support/harness/backup-world.ts";
 
 afterEach(closeWorlds);
 

@@ -14,8 +14,8 @@ import { storeWord } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import * as ownership from "../../../src/backup/writing/ownership.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -17,7 +17,7 @@ import {
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
-import { lacksLinux, posixTest } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../support/harness/skip.ts";
 import { full } from "./listed-files.ts";
 
 const bucketAdvice = "check the bucket, S3_ENDPOINT, S3_REGION and the credentials";

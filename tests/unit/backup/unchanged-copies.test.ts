@@ -3,8 +3,8 @@ import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-fil
 import { withoutUnchangedCopies } from "../../../src/backup/unchanged-copies.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { memoryTarget } from "../../model/memory-target.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { memoryTarget } from "../../support/model/memory-target.ts";
 
 type Keys = Record<string, string | null>;
 /**

@@ -10,7 +10,7 @@ import {
   string,
   symbol,
 } from "../../../src/base/sexpr.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const atom: fc.Arbitrary<Sexp> = fc.oneof(
   fc

@@ -11,7 +11,7 @@ import {
   symbolOrString,
   tagged,
 } from "../../../src/base/sexpr.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { anySexp } from "./arbitrary.ts";
 
 const cases: readonly (readonly [claim: string, value: Sexp, text: string])[] = [

@@ -10,7 +10,7 @@ import {
   type SexpErrorDetails,
   sexpLimits,
 } from "../../../src/base/sexpr.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const accepted: readonly (readonly [claim: string, text: string, canonical: string])[] = [
   ["the original's Set", '(Set "k" "v")', '(Set "k" "v")'],

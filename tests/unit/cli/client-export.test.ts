@@ -10,9 +10,9 @@ import { shellQuote } from "../../../src/base/data-flag.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
 import { chooseJump } from "../../../src/store/operations/revision-jump.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { fc } from "../../harness/properties.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-export-"));

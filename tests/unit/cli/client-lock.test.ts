@@ -9,8 +9,8 @@ import { logIndex, millis, term, revision as toRevision } from "../../../src/bas
 import type { SignalName } from "../../../src/cli/signals.ts";
 import { type LockName, queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
 /** Returns a cluster in which `owners` are queued for the lock, in the given order. */

@@ -9,8 +9,8 @@ import { logIndex, term } from "../../../src/base/ids.ts";
 import { keyType } from "../../../src/cli/args/flag-values.ts";
 import { formatKey } from "../../../src/cli/output/format-values.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
-import { foundReply } from "../../harness/key-versions.ts";
-import { fc } from "../../harness/properties.ts";
+import { foundReply } from "../../support/harness/key-versions.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 describe("put", () => {

@@ -15,8 +15,8 @@ import {
   InputHistory,
 } from "../../../src/cli/repl/terminal.ts";
 import { Connection } from "../../../src/connection/connection.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
 describe("parsing a line", () => {

@@ -1,7 +1,7 @@
 /** Tests unquoted JSON arguments in scripts and at the prompt. */
 import { expect, test } from "bun:test";
 import { parseLine } from "../../../src/cli/repl/parse-line.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 const wordsOf = (text: string): readonly string[] | string => {

@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import type { WatchOptions } from "../../../src/client/watches/watch.ts";
 import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
 const deliveries: readonly WatchUpdate[] = [

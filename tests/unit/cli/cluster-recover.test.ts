@@ -12,7 +12,7 @@ import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { Folder, LogWriter, put, register, segmentedLog } from "./inspect-support.ts";
 import { runArgv } from "./support.ts";
 

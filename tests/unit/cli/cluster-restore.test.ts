@@ -11,7 +11,7 @@ import { noRevision, revision } from "../../../src/base/ids.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { setQuota } from "../../../src/store/store.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-restore-"));

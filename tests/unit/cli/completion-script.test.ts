@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 /**

@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { Dashboard } from "../../../src/cli/commands/cluster/dashboard.ts";
 import { clusterStatus } from "../../../src/client/status/cluster-status.ts";
-import { restoreStubs, settle, stub } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub } from "../../support/harness/stubs.ts";
 
 const { setRawMode } = process.stdin;
 afterEach(() => {

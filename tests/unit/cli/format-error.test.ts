@@ -16,7 +16,7 @@ import {
   Output,
   type OutputSink,
 } from "../../../src/cli/output/output.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const noQuorum = new OperatorError({

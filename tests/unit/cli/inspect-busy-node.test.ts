@@ -9,7 +9,7 @@ import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import * as disks from "../../../src/platform/disk.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { Folder, inspect, LogWriter, put, register } from "./inspect-support.ts";
 import { runArgv } from "./support.ts";
 

@@ -19,7 +19,7 @@ import {
   writeHardStateRecord,
 } from "../../../src/storage/record.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
 
 /**

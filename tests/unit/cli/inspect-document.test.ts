@@ -7,7 +7,7 @@ import { expect } from "bun:test";
 import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { Folder, sampleLog, sampleLogWithTail } from "./inspect-support.ts";
 import { type RunResult, runArgv } from "./support.ts";
 

@@ -43,7 +43,7 @@ import {
 import { callControl, serveControl } from "../../../src/devcluster/control.ts";
 import { lastLines, lastLogLines, readNewLines } from "../../../src/devcluster/node-process.ts";
 import type { SupervisedNode } from "../../../src/devcluster/supervisor.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const parentFolder = mkdtempSync(join(tmpdir(), "rusty-boat-local-"));

@@ -14,8 +14,13 @@ import { queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts"
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
 import type { KeyVersion, Operation } from "../../../src/store/operations/command.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { committed, listed, PlayedCluster, rejected } from "../../harness/played-cluster.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import {
+  committed,
+  listed,
+  PlayedCluster,
+  rejected,
+} from "../../support/harness/played-cluster.ts";
 
 const prefix = queuePrefix({ kind: "lock", name: "a" });
 

@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import * as nodeClient from "../../../src/connection/node-client.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { runArgv } from "./support.ts";
 
 afterEach(restoreStubs);

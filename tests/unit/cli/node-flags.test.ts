@@ -12,7 +12,7 @@ import { derivedClusterId, type NodeConfig, nodeArguments } from "../../../src/n
 import { memoryLimitBytes } from "../../../src/platform/resources.ts";
 import { formatSecret, parseSecret } from "../../../src/platform/secret-text.ts";
 import { keysOf, type Role, roles } from "../../../src/protocol/encryption.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-flags-"));

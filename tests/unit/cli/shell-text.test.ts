@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { shellQuote } from "../../../src/cli/output/format-values.ts";
 import { splitLines } from "../../../src/cli/repl/script.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 test("lines are split at LF or CRLF, even if a chunk ends between the CR and the LF", async () => {
   async function* pieces() {

@@ -1,7 +1,7 @@
 /** Tests the `Signals` class. */
 import { expect, test } from "bun:test";
 import { duplicateSignalMs, Signals } from "../../../src/cli/signals.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 test("a signal that arrives twice in quick succession is delivered once, but a later signal is delivered", async () => {
   let now = 0;

@@ -172,7 +172,10 @@ test.each([
   "a specified folder that contains only a journal (%s) identifies that journal's cluster",
   async (name, id) => {
     const folder = join(data, name);
-    cpSync(join(import.meta.dir, "../../fixtures", name, "node1.log"), join(folder, "node1.log"));
+    cpSync(
+      join(import.meta.dir, "../../support/fixtures", name, "node1.log"),
+      join(folder, "node1.log"),
+    );
     process.env["RUSTY_BOAT_DATA"] = folder;
     const { target } = await findTarget({});
     const { clusterId } = await resolveTarget({ data: folder, dataSource: "--data" });

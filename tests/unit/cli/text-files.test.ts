@@ -26,7 +26,7 @@ import {
 import { readClusterFile as readInLibrary } from "../../../src/library/environment.ts";
 import { readSecrets } from "../../../src/platform/secret-file.ts";
 import { formatSecret } from "../../../src/platform/secret-text.ts";
-import { savedForms } from "../../harness/encodings.ts";
+import { savedForms } from "../../support/harness/encodings.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-text-"));

@@ -16,7 +16,7 @@ import {
   parseValue,
 } from "../../../src/cli/args/flag-values.ts";
 import { closestMatch, editDistance } from "../../../src/cli/args/usage-errors.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 test.each([
   ["250ms", 250],

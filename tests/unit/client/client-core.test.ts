@@ -10,7 +10,7 @@ import type { RequestHandle } from "../../../src/client/request.ts";
 import { idleRoute } from "../../../src/protocol/stream/status.ts";
 import type { Reply } from "../../../src/store/operations/command.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
-import { encodeResponseBatch } from "../../harness/batches.ts";
+import { encodeResponseBatch } from "../../support/harness/batches.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
 

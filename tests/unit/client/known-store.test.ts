@@ -9,7 +9,7 @@ import { refersToStore, StoreTracker } from "../../../src/client/stores/known-st
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { watchEventsSchema } from "../../../src/store/operations/watch-messages.ts";
-import { encodeResponseBatch } from "../../harness/batches.ts";
+import { encodeResponseBatch } from "../../support/harness/batches.ts";
 import { get } from "./support.ts";
 
 const id = 0x5f0c2a9e41d7;

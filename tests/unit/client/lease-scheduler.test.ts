@@ -5,7 +5,12 @@
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { LeaseRenewer } from "../../../src/client/locks/lease-renewer.ts";
-import { committed, PlayedCluster, rejected, unknown } from "../../harness/played-cluster.ts";
+import {
+  committed,
+  PlayedCluster,
+  rejected,
+  unknown,
+} from "../../support/harness/played-cluster.ts";
 
 const renewed = committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 });
 const allRenewed = (...lost: number[]) =>

@@ -10,14 +10,14 @@ import {
   waiterKey,
 } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 import {
   committed,
   listed,
   PlayedCluster,
   rejected,
   unknown,
-} from "../../harness/played-cluster.ts";
+} from "../../support/harness/played-cluster.ts";
 
 const prefix = queuePrefix({ kind: "lock", name: "a" });
 const written = committed({ kind: "written", revision: toRevision(7), lease: 7 });

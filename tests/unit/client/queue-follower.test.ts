@@ -5,8 +5,8 @@
 import { describe, expect, test } from "bun:test";
 import { lockTiming, waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { listed, PlayedCluster, rejected } from "../../harness/played-cluster.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { listed, PlayedCluster, rejected } from "../../support/harness/played-cluster.ts";
 
 const prefix = "lock/a/";
 /** Returns the key for a token. The keys sort in the reverse order of their tokens. */

@@ -18,7 +18,7 @@ import { expiredLeases } from "../../../src/store/leases/leases.ts";
 import type { KeyVersion, Reply } from "../../../src/store/operations/command.ts";
 import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const ttlMs = 3000;
 const prefix = "lock/a/";

@@ -9,7 +9,7 @@ import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { findSplit } from "../../../src/client/stores/store-facts.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { GrownCluster } from "../../harness/grown-cluster.ts";
+import { GrownCluster } from "../../support/harness/grown-cluster.ts";
 
 function split() {
   const grown = new GrownCluster();

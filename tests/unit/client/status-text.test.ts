@@ -14,7 +14,7 @@ import {
 import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { parseShortStatus } from "../../../src/protocol/short-status.ts";
 import { describeForClients } from "../../../src/replica/describe.ts";
-import recorded from "../../fixtures/statuses.json";
+import recorded from "../../support/fixtures/statuses.json";
 
 const needed = ["(role leader)", "(term 3)", "(commit 40)", "(log (last 42))"];
 const textWith = (...fields: string[]) => `(node 2 ${[...needed, ...fields].join(" ")})`;

@@ -32,7 +32,7 @@ import {
   watchFiltersSchema,
   watchRequestSchema,
 } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const cluster = 9;
 const addressOf = (id: number): Address => ({ host: "127.0.0.1", port: 7100 + id });

@@ -6,7 +6,7 @@ import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { founderId, Site } from "../../simulator/stores/site.ts";
+import { founderId, Site } from "../../support/simulator/stores/site.ts";
 
 /** A cluster that grew from node 1 to three nodes. */
 class Grown {

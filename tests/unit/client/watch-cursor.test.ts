@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { parseCursor, toRevisions } from "../../../src/client/watches/watch-cursor.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 test("a cursor's revision and position can both have multiple digits", () => {
   expect(parseCursor("120")).toEqual({ from: 121, seen: null });

@@ -8,7 +8,7 @@ import {
   watchPartSchema,
   watchRequestSchema,
 } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const keys = ["a", "b", "c", "d"];
 const [now, cluster, at] = [millis(0), 9, revision(5)];

@@ -7,7 +7,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import * as cores from "../../../src/client/client-core.ts";
 import { Client } from "../../../src/connection/client.ts";
 import * as sockets from "../../../src/platform/secure-socket.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { address, ManualClock } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);

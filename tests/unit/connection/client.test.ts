@@ -25,7 +25,7 @@ import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { putOperation, type Reply } from "../../../src/store/operations/command.ts";
 import { decodeCommand } from "../../../src/store/operations/encoding.ts";
 import { type RequestBody, storeCodec } from "../../../src/store/operations/messages.ts";
-import { encodeResponseBatch } from "../../harness/batches.ts";
+import { encodeResponseBatch } from "../../support/harness/batches.ts";
 
 const cluster = 9;
 const index = logIndex(7);

@@ -7,7 +7,7 @@ import * as statuses from "../../../src/client/status/node-status.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import * as search from "../../../src/connection/cluster-search.ts";
 import { NodeClient } from "../../../src/connection/node-client.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);

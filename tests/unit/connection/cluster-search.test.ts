@@ -15,7 +15,7 @@ import {
 import * as localHosts from "../../../src/platform/local-hosts.ts";
 import * as hosts from "../../../src/platform/resolve-host.ts";
 import * as sockets from "../../../src/platform/websocket-network.ts";
-import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);

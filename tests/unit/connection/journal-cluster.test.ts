@@ -6,7 +6,7 @@ import { resolve } from "node:path";
 import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
 import { Folder } from "../cli/inspect-support.ts";
 
-const fixture = `${import.meta.dir}/../../fixtures/format-2-log`;
+const fixture = `${import.meta.dir}/../../support/fixtures/format-2-log`;
 const cluster = Number.parseInt((await Bun.file(`${fixture}/cluster.json`).json()).cluster, 16);
 
 test.each([

@@ -17,7 +17,7 @@ import {
 } from "../../../src/connection/node-client.ts";
 import * as hosts from "../../../src/platform/resolve-host.ts";
 import { systemClock } from "../../../src/platform/system.ts";
-import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);

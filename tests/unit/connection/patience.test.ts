@@ -13,7 +13,7 @@ import {
 } from "../../../src/connection/node-client.ts";
 import { Patience } from "../../../src/connection/patience.ts";
 import { sleep } from "../../../src/platform/deferred.ts";
-import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -6,7 +6,7 @@ import { Client } from "../../../src/connection/client.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import { queryCluster, runAdminRequest } from "../../../src/connection/node-client.ts";
 import { queryStatus } from "../../../src/library/status.ts";
-import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

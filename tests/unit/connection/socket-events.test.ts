@@ -3,7 +3,7 @@ import { afterEach, expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { Client } from "../../../src/connection/client.ts";
 import * as sockets from "../../../src/platform/secure-socket.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { address, ManualClock } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);

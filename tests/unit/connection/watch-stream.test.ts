@@ -4,7 +4,7 @@ import { noStore } from "../../../src/base/ids.ts";
 import { watchWindowBytes } from "../../../src/client/watches/watch.ts";
 import { lockServicesOf } from "../../../src/connection/lock-runner.ts";
 import { WatchStream } from "../../../src/connection/watch-stream.ts";
-import { settle } from "../../harness/stubs.ts";
+import { settle } from "../../support/harness/stubs.ts";
 import { ManualClock } from "../library/calls/support.ts";
 
 function open() {

@@ -12,7 +12,7 @@ import * as plans from "../../../src/devcluster/cluster-plan.ts";
 import * as controls from "../../../src/devcluster/control.ts";
 import { LocalCluster } from "../../../src/devcluster/local-cluster.ts";
 import * as processes from "../../../src/devcluster/node-process.ts";
-import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { millis } from "../../../src/base/ids.ts";
 import { Stalls } from "../../../src/client/stalls.ts";
 import { open } from "../../../src/embedded.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-busy-"));

@@ -9,7 +9,7 @@ import * as disks from "../../../src/platform/disk.ts";
 import * as journals from "../../../src/platform/locks/journal-lock.ts";
 import * as sockets from "../../../src/platform/locks/socket-lock.ts";
 import * as secrets from "../../../src/platform/secret-file.ts";
-import { settle, stub, stubTime, track } from "../../harness/stubs.ts";
+import { settle, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 export const place = { folder: "/no/folder", node: 2, needsProof: false };
 export const { signal } = new AbortController();

@@ -2,8 +2,8 @@
 
 import { afterEach, expect, mock, test } from "bun:test";
 import { findFolderNode } from "../../../src/embedded/sharing/folder-client.ts";
-import { lacksPosix, posixTest } from "../../harness/skip.ts";
-import { restoreStubs, settle } from "../../harness/stubs.ts";
+import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
+import { restoreStubs, settle } from "../../support/harness/stubs.ts";
 import { folder, place, says } from "./fake-folder.ts";
 
 afterEach(restoreStubs);

@@ -6,7 +6,7 @@ import { afterEach, expect, test } from "bun:test";
 import { explainHeld, FolderHeldError } from "../../../src/embedded/lock.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { ownIdentity } from "../../../src/platform/process-identity.ts";
-import { restoreStubs } from "../../harness/stubs.ts";
+import { restoreStubs } from "../../support/harness/stubs.ts";
 import { challenge, closes, folder, place, says, silent } from "./fake-folder.ts";
 
 afterEach(restoreStubs);

@@ -3,7 +3,7 @@ import { afterEach, expect, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { restoreStubs, settle } from "../../harness/stubs.ts";
+import { restoreStubs, settle } from "../../support/harness/stubs.ts";
 import { folder, place, signal } from "./fake-folder.ts";
 
 afterEach(restoreStubs);

@@ -2,7 +2,7 @@
 import { afterEach, expect, mock, test } from "bun:test";
 import * as configs from "../../../src/embedded/config.ts";
 import { HeldNode } from "../../../src/embedded/held-node.ts";
-import { restoreStubs, settle, stub, track } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -5,7 +5,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { raiseLevel } from "../../../src/embedded/raise-level.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { restoreStubs, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -21,7 +21,7 @@ import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
 import * as sockets from "../../../src/platform/locks/socket-lock.ts";
 import { acquireSocketLock, findHolder } from "../../../src/platform/locks/socket-lock.ts";
 import * as formats from "../../../src/upgrade/detect-format.ts";
-import { lacksLinux, posixTest } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../support/harness/skip.ts";
 import { LogWriter, register } from "../cli/inspect-support.ts";
 
 const node = nodeId(1);
@@ -178,7 +178,7 @@ posixTest(
 
 test("an embedded node rejects format 1 files, even in a sealed folder", async () => {
   (await lockEmbeddedJournal(folder, node)).release();
-  cpSync(join(import.meta.dir, "../../fixtures/format-1-log"), folder, { recursive: true });
+  cpSync(join(import.meta.dir, "../../support/fixtures/format-1-log"), folder, { recursive: true });
   await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
     details: { code: "level-too-low" },
   });

@@ -6,8 +6,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { embeddedExamples } from "../../../scripts/shared/application.ts";
 import { open } from "../../../src/embedded.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { eventually } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { eventually } from "../../support/harness/real-cluster.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-monitor-"));

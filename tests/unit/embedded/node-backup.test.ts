@@ -12,7 +12,7 @@ import { NodeBackup } from "../../../src/embedded/backup/node-backup.ts";
 import { OwnNode } from "../../../src/embedded/backup/own-node.ts";
 import * as restoring from "../../../src/embedded/backup/restore-if-empty.ts";
 import * as embedded from "../../../src/library/embedded-node.ts";
-import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -4,7 +4,7 @@ import { EventEmitter, getEventListeners } from "node:events";
 import { describeFailure } from "../../../src/embedded/failure.ts";
 import { NodeThread } from "../../../src/embedded/node-thread.ts";
 import * as workers from "../../../src/embedded/start-worker.ts";
-import { restoreStubs, settle, stub, track } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

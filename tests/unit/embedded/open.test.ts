@@ -13,8 +13,8 @@ import { BoatError } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { overwritesInPlace } from "../../../src/platform/resources.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { lacksLinux } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-"));

@@ -22,7 +22,7 @@ import { listenError } from "../../../src/platform/listen-error.ts";
 import * as hosts from "../../../src/platform/resolve-host.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 import { copiedJournalError } from "../../../src/storage/errors.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-options-"));
 afterAll(() => rmSync(folder, { recursive: true }));

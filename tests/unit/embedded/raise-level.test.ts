@@ -12,9 +12,9 @@ import { nodeId } from "../../../src/base/ids.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { type Recording, recordings } from "../../harness/application-data.ts";
-import { eventually } from "../../harness/real-cluster.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { type Recording, recordings } from "../../support/harness/application-data.ts";
+import { eventually } from "../../support/harness/real-cluster.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));

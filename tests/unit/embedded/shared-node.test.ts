@@ -8,7 +8,7 @@ import { NodeThread } from "../../../src/embedded/node-thread.ts";
 import * as greeting from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
 import * as locks from "../../../src/platform/locks/takeover-lock.ts";
-import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -20,9 +20,9 @@ import { type LogEntry, open } from "../../../src/embedded.ts";
 import { Gateway } from "../../../src/gateway/server.ts";
 import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { eventually } from "../../harness/real-cluster.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { eventually } from "../../support/harness/real-cluster.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));

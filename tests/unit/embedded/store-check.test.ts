@@ -13,8 +13,8 @@ import * as copies from "../../../src/backup/unchanged-copies.ts";
 import { CheckedStores } from "../../../src/embedded/backup/checked-stores.ts";
 import { explainMissingData } from "../../../src/embedded/backup/store-check.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
-import { posixTest } from "../../harness/skip.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { posixTest } from "../../support/harness/skip.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-checked-"));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -1,7 +1,7 @@
 /** Tests the addresses by which an embedded node identifies its clients. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { ClientNetwork, NodeNetwork } from "../../../src/embedded/thread-network.ts";
-import { restoreStubs } from "../../harness/stubs.ts";
+import { restoreStubs } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -16,7 +16,7 @@ import * as disks from "../../../src/platform/disk.ts";
 import * as garbage from "../../../src/platform/garbage-collector.ts";
 import { thisMachine } from "../../../src/platform/secure-socket.ts";
 import * as copies from "../../../src/storage/copy-detection.ts";
-import { restoreStubs, settle, stub } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

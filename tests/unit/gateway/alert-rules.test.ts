@@ -3,8 +3,8 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../../scripts/shared/programs.ts";
-import { temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const file = join(root, "docs/deploy/alerts.yaml");
 const rules = Bun.YAML.parse(readFileSync(file, "utf8")).groups.flatMap((group) => group.rules);

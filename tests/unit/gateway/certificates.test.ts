@@ -8,9 +8,9 @@ import {
   checkValidity,
   readCertificates,
 } from "../../../src/gateway/certificates.ts";
-import { type CertificatePaths, createCertificate } from "../../harness/certificates.ts";
-import { temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { type CertificatePaths, createCertificate } from "../../support/harness/certificates.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const dayMs = 86_400_000;
 

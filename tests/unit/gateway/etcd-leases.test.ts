@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { keysOfLease } from "../../../src/gateway/etcd/first-level.ts";
 import { openKeepAlive } from "../../../src/gateway/etcd/leases/leases.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { settle } from "../../harness/stubs.ts";
+import { settle } from "../../support/harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 test.each([1, 4])("at level %d, a lease's keys are collected from all pages", async (level) => {

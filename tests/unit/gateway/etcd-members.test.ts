@@ -10,7 +10,7 @@ import {
 } from "../../../src/cli/commands/cluster/client-urls.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { listMembers, MemberView, memberIds } from "../../../src/gateway/etcd/members.ts";
-import { restoreStubs, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -15,7 +15,7 @@ import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { WatchSession } from "../../../src/gateway/etcd/watches/watches.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
-import { settle } from "../../harness/stubs.ts";
+import { settle } from "../../support/harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at);

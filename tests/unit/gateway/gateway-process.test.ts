@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { GatewayProcess } from "../../../src/gateway/gateway-process.ts";
 import * as children from "../../../src/platform/child-process.ts";
-import { restoreStubs, settle, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

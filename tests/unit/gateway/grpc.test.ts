@@ -12,7 +12,7 @@ import { NestingError } from "../../../src/gateway/etcd/grpc/protobuf.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { putRequest } from "../../../src/gateway/etcd/messages.ts";
 import { type Call, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
-import { frameTypes, GrpcPeer, grpcMessage } from "../../harness/grpc-peer.ts";
+import { frameTypes, GrpcPeer, grpcMessage } from "../../support/harness/grpc-peer.ts";
 
 afterEach(() => mock.restore());
 

@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { etcdError, LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import { HistoryKeeper } from "../../../src/gateway/etcd/keys/history-keeper.ts";
-import { restoreStubs, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

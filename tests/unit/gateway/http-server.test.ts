@@ -23,7 +23,7 @@ import { formatSecret } from "../../../src/platform/secret-text.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { operationSchema, replySchema } from "../../../src/store/operations/encoding.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import { linesOf, until } from "./served-etcd.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));

@@ -10,7 +10,7 @@ import { Duplex } from "node:stream";
 import { concat, encodeUtf8, fromHex } from "../../../src/base/bytes.ts";
 import { encodeHeaders, HeaderDecoder, HpackError } from "../../../src/gateway/etcd/grpc/hpack.ts";
 import { Http2Connection, Http2Stream } from "../../../src/gateway/etcd/grpc/http2.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const decode = (decoder: HeaderDecoder, hex: string) =>
   decoder.decode(fromHex(hex.replaceAll(" ", ""))!).map((header) => header.join(" "));

@@ -14,7 +14,7 @@ import {
   text,
 } from "../../../src/gateway/etcd/grpc/protobuf.ts";
 import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const inner = message({ id: field(1, int64) });
 const sample = message({

@@ -5,7 +5,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { copiedSource } from "../../../src/gateway/etcd/keys/range-source.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -8,7 +8,7 @@ import type { OnDatagram } from "../../../src/base/network.ts";
 import { Relay, type RelayedClient } from "../../../src/gateway/relay.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { encodeFrame } from "../../../src/platform/websocket-network.ts";
-import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -5,7 +5,7 @@
 import { afterEach, expect, test } from "bun:test";
 import * as requests from "../../../src/gateway/etcd/auth/user-requests.ts";
 import { permitTiming, WatchGuard } from "../../../src/gateway/etcd/watches/watch-guard.ts";
-import { restoreStubs, settle, stub, track } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub, track } from "../../support/harness/stubs.ts";
 import { ManualClock } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);

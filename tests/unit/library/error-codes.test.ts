@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { errorCodes } from "../../harness/error-codes.ts";
+import { errorCodes } from "../../support/harness/error-codes.ts";
 
 const root = join(import.meta.dir, "../../..");
 

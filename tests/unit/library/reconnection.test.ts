@@ -2,7 +2,7 @@
 import { expect, mock, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../src/library/errors.ts";
 import { Reconnection } from "../../../src/library/recipes/reconnection.ts";
-import { settle } from "../../harness/stubs.ts";
+import { settle } from "../../support/harness/stubs.ts";
 
 const timeout = (code: string) => new TimeoutError(code, { code, applied: "no" });
 const timedOut = { kind: "failed", failure: { isTimeout: true } };

@@ -7,7 +7,7 @@ import {
   illegal,
   type RegisterOperation,
   type RegisterValue,
-} from "../../simulator/linearizability/model.ts";
+} from "../../support/simulator/linearizability/model.ts";
 
 export type StateMachine = {
   readonly initial: RegisterValue;

@@ -8,7 +8,7 @@ import type {
   HistoryOperation,
   RegisterAction,
   RegisterValue,
-} from "../../simulator/linearizability/model.ts";
+} from "../../support/simulator/linearizability/model.ts";
 
 export type Verb = "read" | "write" | "append" | "cas" | "delete";
 

@@ -4,9 +4,12 @@
  */
 import { describe, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { lacks } from "../../harness/skip.ts";
-import { isLinearizable } from "../../simulator/linearizability/check.ts";
-import { initialValues, parseHistory } from "../../simulator/linearizability/parse-history.ts";
+import { lacks } from "../../support/harness/skip.ts";
+import { isLinearizable } from "../../support/simulator/linearizability/check.ts";
+import {
+  initialValues,
+  parseHistory,
+} from "../../support/simulator/linearizability/parse-history.ts";
 
 function verdictOn(text: string): string {
   const read = parseHistory(text);

@@ -1,7 +1,7 @@
 /** Compares the checker with the definition of linearizability on small histories. */
 import { describe, expect, test } from "bun:test";
-import { fc } from "../../harness/properties.ts";
-import { checkHistory, isLinearizable } from "../../simulator/linearizability/check.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { checkHistory, isLinearizable } from "../../support/simulator/linearizability/check.ts";
 import {
   anyState,
   type HistoryOperation,
@@ -9,8 +9,8 @@ import {
   Register,
   type RegisterAction,
   type RegisterValue,
-} from "../../simulator/linearizability/model.ts";
-import { Search } from "../../simulator/linearizability/search.ts";
+} from "../../support/simulator/linearizability/model.ts";
+import { Search } from "../../support/simulator/linearizability/search.ts";
 import { someOrderExists } from "./brute-force.ts";
 
 const value: fc.Arbitrary<string> = fc.constantFrom("a", "b", "ab");

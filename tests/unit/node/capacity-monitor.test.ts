@@ -3,7 +3,7 @@ import { afterEach, expect, test } from "bun:test";
 import { startCapacityMonitor } from "../../../src/node/capacity-monitor.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import * as resources from "../../../src/platform/resources.ts";
-import { restoreStubs, settle, stub } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -11,7 +11,7 @@ import { claimEmbeddedFolder } from "../../../src/embedded/lock.ts";
 import { FolderClaim, isDataFile } from "../../../src/node/data-folder.ts";
 import { executableLocks as locks } from "../../../src/node/executable-claim.ts";
 import { lockTakeover } from "../../../src/platform/locks/takeover-lock.ts";
-import { findFiles } from "../../harness/find-files.ts";
+import { findFiles } from "../../support/harness/find-files.ts";
 import { runArgv } from "../cli/support.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-claim-"));

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { millis, nodeId } from "../../../src/base/ids.ts";
 import { findBuildOutput, guardFolder, watchFolder } from "../../../src/node/folder-guard.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-guard-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));

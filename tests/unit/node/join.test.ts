@@ -4,7 +4,7 @@ import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import * as nodeClients from "../../../src/connection/node-client.ts";
 import { discoverClusterId, isPromoted, updateMembership } from "../../../src/node/join.ts";
 import { Membership } from "../../../src/raft/membership.ts";
-import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -1,7 +1,7 @@
 /** Tests a node's logging when the reader of stderr is too slow. */
 import { afterEach, expect, test } from "bun:test";
 import { createLogger } from "../../../src/node/logger.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

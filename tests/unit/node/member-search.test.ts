@@ -16,7 +16,7 @@ import { processHost } from "../../../src/node/process-host.ts";
 import { createMemberSearch } from "../../../src/node/search-driver.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import { ManualClock } from "../library/calls/support.ts";
 
 const addressOf = (id) => ({ host: "10.0.0.1", port: 7100 + id });

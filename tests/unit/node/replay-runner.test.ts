@@ -12,8 +12,8 @@ import { FileDisk } from "../../../src/platform/disk.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { freePorts } from "../../harness/ports.ts";
-import { temporaryFolder } from "../../harness/real-cluster.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
 
 /** Starts a replay that runs until `finish` or `stop` is called. */
 async function startReplay() {

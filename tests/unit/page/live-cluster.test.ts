@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { BoatError } from "../../../src/library/errors.ts";
 import { LiveCluster } from "../../../src/page/live/live-cluster.ts";
-import { restoreStubs, settle, stub, stubTime } from "../../harness/stubs.ts";
+import { restoreStubs, settle, stub, stubTime } from "../../support/harness/stubs.ts";
 import { feedMessage } from "./hand-recording.ts";
 
 beforeEach(() => {

@@ -4,7 +4,7 @@
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { isRunning, pause, startFrames, step } from "../../../src/page/playback.ts";
 import { chosenTime, perform, revision, selectedIndex, source } from "../../../src/page/state.ts";
-import { restoreStubs, stub } from "../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { feedMessage, recordingOf, stateMessage } from "./hand-recording.ts";
 
 beforeEach(() => {

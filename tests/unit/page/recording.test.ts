@@ -11,7 +11,7 @@ import {
   defaultScenario,
   parseAction,
   Simulation,
-} from "../../simulator/page/simulation.ts";
+} from "../../support/simulator/page/simulation.ts";
 import { feedMessage } from "./hand-recording.ts";
 
 function run(ms: number, ...actions: readonly (readonly [number, Action])[]): Simulation {

@@ -12,9 +12,9 @@ import {
   shellExitCode,
   startChildProcess,
 } from "../../../src/platform/child-process.ts";
-import { isProcessAlive, waitForExit } from "../../harness/processes.ts";
-import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksLinux, posixTest } from "../../harness/skip.ts";
+import { isProcessAlive, waitForExit } from "../../support/harness/processes.ts";
+import { eventually, temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacksLinux, posixTest } from "../../support/harness/skip.ts";
 
 const folder = temporaryFolder();
 /**

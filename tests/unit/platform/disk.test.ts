@@ -24,7 +24,7 @@ import {
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { scanJournal } from "../../../src/storage/scan.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
-import { lacksLinux, lacksPosix, posixTest } from "../../harness/skip.ts";
+import { lacksLinux, lacksPosix, posixTest } from "../../support/harness/skip.ts";
 
 let folder: string;
 beforeEach(() => {

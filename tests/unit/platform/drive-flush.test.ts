@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { type DriveFlush, FcntlFlush } from "../../../src/platform/drive-flush.ts";
 import type { SyncCompleted } from "../../../src/storage/disk.ts";
-import { lacksLinux, posixTest } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../support/harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "drive-flush-"));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -11,7 +11,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { DiskQueue, diskRetryMs } from "../../../src/storage/disk-queue.ts";
-import { shortenTransfers } from "../../harness/short-transfers.ts";
+import { shortenTransfers } from "../../support/harness/short-transfers.ts";
 import { cluster, open } from "../storage/workbench.ts";
 
 let folder: string;

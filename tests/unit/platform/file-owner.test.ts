@@ -18,7 +18,7 @@ import { open } from "../../../src/embedded.ts";
 import { inheritOwner } from "../../../src/platform/file-owner.ts";
 import { lockJournal, lockSupervisor } from "../../../src/platform/locks/file-lock.ts";
 import { createSecret, writeSecrets } from "../../../src/platform/secret-file.ts";
-import { lacks } from "../../harness/skip.ts";
+import { lacks } from "../../support/harness/skip.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-owner-"));
 afterAll(() => rmSync(base, { recursive: true }));

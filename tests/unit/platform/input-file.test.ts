@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { exportedName, isForeignPipe, readInputFile } from "../../../src/platform/input-file.ts";
 import { followSecretFile, readSecrets } from "../../../src/platform/secret-file.ts";
-import { lacksPosix, posixTest } from "../../harness/skip.ts";
+import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 afterAll(() => rmSync(folder, { recursive: true }));

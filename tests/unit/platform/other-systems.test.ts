@@ -26,8 +26,8 @@ import {
 } from "../../../src/platform/local-hosts.ts";
 import { HostResolver } from "../../../src/platform/resolve-host.ts";
 import { freeBytesOf } from "../../../src/platform/resources.ts";
-import { lacks, lacksLinux } from "../../harness/skip.ts";
-import { runAs, startAs } from "../../harness/stand-ins.ts";
+import { lacks, lacksLinux } from "../../support/harness/skip.ts";
+import { runAs, startAs } from "../../support/harness/stand-ins.ts";
 
 let folder: string;
 beforeEach(() => {

@@ -5,7 +5,7 @@ import { ReplicaDriver } from "../../../src/platform/replica-driver.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { type DiskFaultPlan, SimDisk } from "../../../src/simulator/disk.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
+import { LoneReplica } from "../../support/harness/lone-replica.ts";
 
 /**
  * A time after the longest election timeout, so that a single server elects itself in its first

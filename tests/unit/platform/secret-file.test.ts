@@ -16,7 +16,7 @@ import {
   writeSecrets,
 } from "../../../src/platform/secret-file.ts";
 import { keysOf } from "../../../src/protocol/encryption.ts";
-import { posixTest } from "../../harness/skip.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-secret-"));
 const path = join(folder, "secret");

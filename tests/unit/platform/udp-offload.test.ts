@@ -5,7 +5,7 @@ import { millis } from "../../../src/base/ids.ts";
 import { openSecureSocket, thisMachine } from "../../../src/platform/secure-socket.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { lacks } from "../../harness/skip.ts";
+import { lacks } from "../../support/harness/skip.ts";
 import { bodyOf } from "../protocol/stream-path.ts";
 
 const local = { host: "127.0.0.1", port: 0 };

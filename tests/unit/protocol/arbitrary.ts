@@ -29,7 +29,7 @@ import type {
   ClientResponse,
   RequestOutcome,
 } from "../../../src/store/operations/messages.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { operationsWith } from "../store/arbitrary.ts";
 
 export const count = fc.oneof(

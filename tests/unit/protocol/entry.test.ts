@@ -12,7 +12,7 @@ import {
   writeEntry,
 } from "../../../src/protocol/entry.ts";
 import type { Entry } from "../../../src/raft/types.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { configuration as anyConfiguration } from "./arbitrary.ts";
 
 const counter = fc.integer({ min: 1, max: idLimits.uint48Max });

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { segmentLimits } from "../../../src/base/network.ts";
 import { addSegments } from "../../../src/protocol/joined-datagrams.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const addresses = [1, 2].map((port) => ({ host: "127.0.0.1", port }));
 const memories = [new ArrayBuffer(1 << 20), new ArrayBuffer(1 << 20)];

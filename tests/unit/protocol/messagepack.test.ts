@@ -7,7 +7,7 @@ import { Packr } from "msgpackr";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { put } from "./samples.ts";
 
 const library = new Packr({ useRecords: false, moreTypes: false });

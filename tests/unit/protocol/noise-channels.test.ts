@@ -12,7 +12,7 @@ import { writeRespond } from "../../../src/protocol/channel/noise-handshake.ts";
 import { ephemeralKeyOf } from "../../../src/protocol/channel/x25519.ts";
 import { kindOfDatagram, legacyNonceIn, nonceIn } from "../../../src/protocol/datagram.ts";
 import { decrypt, keysOf, takeCipherKey } from "../../../src/protocol/encryption.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { addressOf, keys, secretOf, Wire } from "./wire.ts";
 
 const { cookieMs, helloMs, keysMs, openMs, previousKeyMs, rekeyMs } = channelLimits;

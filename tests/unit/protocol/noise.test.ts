@@ -12,8 +12,8 @@ import {
 } from "../../../src/protocol/channel/noise.ts";
 import { ephemeralKeyOf } from "../../../src/protocol/channel/x25519.ts";
 import { encrypt } from "../../../src/protocol/encryption.ts";
-import { fc } from "../../harness/properties.ts";
-import { lacks } from "../../harness/skip.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { lacks } from "../../support/harness/skip.ts";
 
 const vectorFile = `${import.meta.dir}/../../../../shared/oracles/noise-vectors.json`;
 

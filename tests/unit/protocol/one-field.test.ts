@@ -13,8 +13,8 @@ import {
   operationSchema,
   replySchema,
 } from "../../../src/store/operations/encoding.ts";
-import { generateField } from "../../fuzz/fields.ts";
-import { schemasByKind } from "../../fuzz/targets/messages.ts";
+import { generateField } from "../../support/fuzz/fields.ts";
+import { schemasByKind } from "../../support/fuzz/targets/messages.ts";
 
 /**
  * Generates a random field and round-trips it through MessagePack, which removes negative zeros.

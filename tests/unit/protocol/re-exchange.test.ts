@@ -8,7 +8,7 @@ import * as handshake from "../../../src/protocol/channel/noise-handshake.ts";
 import { kindOfDatagram, nonceIn } from "../../../src/protocol/datagram.ts";
 import * as encryption from "../../../src/protocol/encryption.ts";
 import { deriveChildKey, issueKey } from "../../../src/protocol/named-keys.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { addressOf, keys, keysOfRole, Wire } from "./wire.ts";
 
 const { exchangeMs, exchangeRetryMs, exchangesPerTurn, keysMs, previousKeyMs } = channelLimits;

@@ -17,7 +17,7 @@ import {
   senderTiming,
   transferLimits,
 } from "../../../src/protocol/reliable-transfer.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { Link, reliableLink } from "./link.ts";
 
 const random = seededRandom(7);

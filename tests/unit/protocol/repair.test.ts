@@ -10,7 +10,7 @@ import {
   repairResponseSchema,
 } from "../../../src/protocol/peer-messages.ts";
 import type { Entry } from "../../../src/raft/types.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const snapshotId = { last: { index: logIndex(40), term: term(2) }, bytes: 1000, checksum: 7 };
 

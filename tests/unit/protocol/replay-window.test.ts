@@ -1,7 +1,7 @@
 /** Checks the replay window against a simple model: a set of every datagram number seen so far. */
 import { expect, test } from "bun:test";
 import { ReplayWindow, replayWindowSize } from "../../../src/protocol/replay-window.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 test("a datagram number is accepted only once, and only if it is not older than the window", () => {
   const step = fc.oneof(fc.integer({ min: -100, max: 100 }), fc.integer({ min: -2100, max: 5000 }));

@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const now = millis(0);
 const startProcess = (seed: number) =>

@@ -5,9 +5,9 @@
 
 import { expect, test } from "bun:test";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { testTargets } from "../../fuzz/sample.ts";
-import { codecOf, messagepack, messages } from "../../fuzz/targets/messages.ts";
-import { chunks, datagrams, streams } from "../../fuzz/targets/transport.ts";
+import { testTargets } from "../../support/fuzz/sample.ts";
+import { codecOf, messagepack, messages } from "../../support/fuzz/targets/messages.ts";
+import { chunks, datagrams, streams } from "../../support/fuzz/targets/transport.ts";
 import { put, samples } from "./samples.ts";
 
 testTargets([messagepack, 500], [messages, 1500], [datagrams, 100], [streams, 150], [chunks, 100]);

@@ -30,8 +30,8 @@ import {
 } from "../../../src/store/operations/encoding.ts";
 import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
 import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
-import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
-import { fc } from "../../harness/properties.ts";
+import { encodeRequestBatch, encodeResponseBatch } from "../../support/harness/batches.ts";
+import { fc } from "../../support/harness/properties.ts";
 import {
   anyAdminCommand,
   anyAdminOutcome,

@@ -63,8 +63,8 @@ import {
   watchPartSchema,
   watchRequestSchema,
 } from "../../../src/store/operations/watch-messages.ts";
-import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
+import { encodeRequestBatch, encodeResponseBatch } from "../../support/harness/batches.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
 
 export const node1 = nodeId(1);
 export const node2 = nodeId(2);

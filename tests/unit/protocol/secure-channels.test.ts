@@ -15,7 +15,7 @@ import {
 } from "../../../src/protocol/datagram.ts";
 import { keysOf, type RoleKeys } from "../../../src/protocol/encryption.ts";
 import { sourceBudget } from "../../../src/protocol/source-budget.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import {
   addressOf,
   cluster,

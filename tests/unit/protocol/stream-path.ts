@@ -9,8 +9,8 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { SimNetwork } from "../../../src/simulator/network.ts";
-import { type Bottleneck, LinkQueues } from "../../simulator/bottleneck.ts";
-import { bernoulli } from "../../simulator/chance.ts";
+import { type Bottleneck, LinkQueues } from "../../support/simulator/bottleneck.ts";
+import { bernoulli } from "../../support/simulator/chance.ts";
 import { addressOf, cluster, keys } from "./wire.ts";
 
 export type PathOptions = {

@@ -16,8 +16,8 @@ import {
   watchHeaderBytesMax,
   watchRequestSchema,
 } from "../../../src/store/operations/watch-messages.ts";
-import { keyVersion } from "../../harness/key-versions.ts";
-import { fc } from "../../harness/properties.ts";
+import { keyVersion } from "../../support/harness/key-versions.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const key = fc.uint8Array({ minLength: 1, maxLength: 20 }).map(toBinaryString);
 const value = fc.option(

@@ -13,7 +13,7 @@ import {
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 /** The route that a `Solo` uses by default. */
 const route = {

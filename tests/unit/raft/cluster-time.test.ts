@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { addMs, logIndex, millis } from "../../../src/base/ids.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import { appendRequest, entryId, heartbeat, Solo } from "../../harness/solo.ts";
+import { appendRequest, entryId, heartbeat, Solo } from "../../support/harness/solo.ts";
 
 /** Returns n1 as a follower in term 1, with one entry of that term in its log. */
 const follower = () => new Solo({ log: [1] });

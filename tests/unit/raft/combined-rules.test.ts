@@ -15,7 +15,7 @@ import {
   Solo,
   voteGranted,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const configurationOf = (voters: number[], outgoing: number[] = [], learners: number[] = []) => ({
   voters: voters.map(nodeId),

@@ -15,8 +15,8 @@ import {
   Solo,
   voteGranted,
   voteRequest,
-} from "../../harness/solo.ts";
-import { describeMessage } from "../../simulator/describe-message.ts";
+} from "../../support/harness/solo.ts";
+import { describeMessage } from "../../support/simulator/describe-message.ts";
 
 const text = (solo: Solo): string => describeState(solo.state).map(formatSexp).join(" ");
 

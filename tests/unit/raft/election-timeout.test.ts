@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { addMs, nodeId } from "../../../src/base/ids.ts";
 import { nextDeadline } from "../../../src/raft/raft.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import { entryId, Solo, voteRefused, voteRequest } from "../../harness/solo.ts";
+import { entryId, Solo, voteRefused, voteRequest } from "../../support/harness/solo.ts";
 
 test("a candidate that loses an election keeps its election deadline", () => {
   // All losers of a split vote find out at the same time. If they restarted their timeouts at that

@@ -3,8 +3,8 @@
  * `SEED=17` runs a single seed.
  */
 import { expect, test } from "bun:test";
-import type { ExplorationCounts } from "../../harness/explore.ts";
-import { explore } from "../../harness/explore.ts";
+import type { ExplorationCounts } from "../../support/harness/explore.ts";
+import { explore } from "../../support/harness/explore.ts";
 
 const steps = 1200;
 const only = process.env["SEED"];

@@ -12,7 +12,7 @@ import {
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const { heartbeatMs, electionMsMax } = defaultRaftTiming;
 

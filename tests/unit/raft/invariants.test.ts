@@ -3,8 +3,8 @@ import { expect, test } from "bun:test";
 import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
 import { captureBeforeStep, checkState, checkStep } from "../../../src/raft/invariants.ts";
 import type { Leader, Progress, RaftState } from "../../../src/raft/state.ts";
-import { initialEntry, RaftCluster } from "../../harness/cluster.ts";
-import { entryId, Solo } from "../../harness/solo.ts";
+import { initialEntry, RaftCluster } from "../../support/harness/cluster.ts";
+import { entryId, Solo } from "../../support/harness/solo.ts";
 
 const follower = (): RaftState => new Solo({ log: [1, 2], term: 3 }).state;
 

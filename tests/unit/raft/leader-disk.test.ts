@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { drainEffects, step } from "../../../src/raft/raft.ts";
-import { appendAccepted, appendRequest, entryId, Solo } from "../../harness/solo.ts";
+import { appendAccepted, appendRequest, entryId, Solo } from "../../support/harness/solo.ts";
 
 // Proposes an entry without completing the disk write. `Solo` completes writes immediately, so
 // these tests call `step` directly.

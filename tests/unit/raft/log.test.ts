@@ -11,9 +11,9 @@ import {
 } from "../../../src/raft/log.ts";
 import { configurationProblem, Membership, memberIds } from "../../../src/raft/membership.ts";
 import type { Configuration, Entry } from "../../../src/raft/types.ts";
-import { initialEntry } from "../../harness/cluster.ts";
-import { fc } from "../../harness/properties.ts";
-import { appendRequest, entryId, Solo } from "../../harness/solo.ts";
+import { initialEntry } from "../../support/harness/cluster.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { appendRequest, entryId, Solo } from "../../support/harness/solo.ts";
 
 const logOf = (...terms: readonly number[]): Log =>
   new Log(

@@ -1,14 +1,14 @@
 /** Checks that the leader resends lost appends and probes. */
 import { expect, test } from "bun:test";
-import { RaftCluster } from "../../harness/cluster.ts";
-import { deliverAll } from "../../harness/converge.ts";
+import { RaftCluster } from "../../support/harness/cluster.ts";
+import { deliverAll } from "../../support/harness/converge.ts";
 import {
   entryId,
   heartbeatResponse,
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 test("a lost append is resent even under a constant load of reads", () => {
   const cluster = new RaftCluster({ servers: 3 });

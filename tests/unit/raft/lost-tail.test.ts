@@ -14,7 +14,7 @@ import {
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 /** Returns a leader whose followers have acknowledged all three of its entries. */
 function settledLeader(): Solo {

@@ -32,7 +32,7 @@ import {
   Solo,
   voteGranted,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const ids = (...numbers: number[]) => numbers.map(nodeId);
 const voting = (...numbers: number[]): Configuration => ({

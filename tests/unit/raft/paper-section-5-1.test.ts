@@ -6,8 +6,8 @@ import { expect, test } from "bun:test";
 import type { Message } from "../../../src/raft/message.ts";
 import { proposalRefusal } from "../../../src/raft/raft.ts";
 import { knownLeader } from "../../../src/raft/state.ts";
-import { RaftCluster } from "../../harness/cluster.ts";
-import { converge, deliverAll } from "../../harness/converge.ts";
+import { RaftCluster } from "../../support/harness/cluster.ts";
+import { converge, deliverAll } from "../../support/harness/converge.ts";
 import {
   appendRejected,
   appendRequest,
@@ -19,7 +19,7 @@ import {
   voteGranted,
   voteRefused,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const candidate = (t: number): Solo => {
   const solo = new Solo({ term: t - 1 });

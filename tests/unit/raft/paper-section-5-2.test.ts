@@ -1,7 +1,7 @@
 /** Tests each statement in section 5.2 of the Raft paper (leader election). */
 import { expect, test } from "bun:test";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import { RaftCluster } from "../../harness/cluster.ts";
+import { RaftCluster } from "../../support/harness/cluster.ts";
 import {
   appendRequest,
   entryId,
@@ -12,7 +12,7 @@ import {
   voteGranted,
   voteRefused,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 test("5.2: servers start as followers, even a leader that restarts after a crash", () => {
   expect(new Solo({ term: 3, votedFor: 1, log: [1, 3] }).state.role.kind).toBe("follower");

@@ -1,8 +1,8 @@
 /** Tests the second half of section 5.3 of the Raft paper: the consistency check and log repair. */
 import { expect, test } from "bun:test";
 import { logIndex } from "../../../src/base/ids.ts";
-import { RaftCluster } from "../../harness/cluster.ts";
-import { converge, deliverAll } from "../../harness/converge.ts";
+import { RaftCluster } from "../../support/harness/cluster.ts";
+import { converge, deliverAll } from "../../support/harness/converge.ts";
 import {
   appendAccepted,
   appendRejected,
@@ -12,7 +12,7 @@ import {
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 /** Returns a new leader whose no-op has been acknowledged by all other servers. */
 function settledLeader(options: { of?: number; log?: readonly number[] } = {}): Solo {

@@ -3,8 +3,8 @@ import { expect, test } from "bun:test";
 import { decodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import { RaftCluster } from "../../harness/cluster.ts";
-import { converge, deliverAll } from "../../harness/converge.ts";
+import { RaftCluster } from "../../support/harness/cluster.ts";
+import { converge, deliverAll } from "../../support/harness/converge.ts";
 import {
   appendAccepted,
   appendRequest,
@@ -14,7 +14,7 @@ import {
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 /** Returns a new leader whose no-op has been acknowledged by all other servers. */
 function settledLeader(options: { of?: number; log?: readonly number[] } = {}): Solo {

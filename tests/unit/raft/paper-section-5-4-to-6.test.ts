@@ -4,8 +4,8 @@
 import { expect, test } from "bun:test";
 import { logIndex } from "../../../src/base/ids.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import { RaftCluster } from "../../harness/cluster.ts";
-import { converge, deliverAll } from "../../harness/converge.ts";
+import { RaftCluster } from "../../support/harness/cluster.ts";
+import { converge, deliverAll } from "../../support/harness/converge.ts";
 import {
   appendAccepted,
   appendRequest,
@@ -14,7 +14,7 @@ import {
   preVoteRequest,
   Solo,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 /**
  * Each row has the voter's log, the candidate's last entry, and whether the vote is granted. The

@@ -16,7 +16,7 @@ import {
   preVoteRequest,
   Solo,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const preVote = (from: number, t: number, answer: VoteAnswer): Message => ({
   kind: "pre-vote-response",

@@ -7,7 +7,7 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { majority, quorumMatchIndex, quorumValue, tallyVotes } from "../../../src/raft/quorum.ts";
 import type { Configuration } from "../../../src/raft/types.ts";
-import { lacks } from "../../harness/skip.ts";
+import { lacks } from "../../support/harness/skip.ts";
 
 const configuration = (voters: readonly number[], outgoing: readonly number[] = []) =>
   ({

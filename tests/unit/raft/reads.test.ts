@@ -14,7 +14,7 @@ import {
   messagesOfKind,
   onlyMessage,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const { heartbeatMs, electionMsMin } = defaultRaftTiming;
 

@@ -5,7 +5,7 @@ import type { SnapshotRequest } from "../../../src/raft/message.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { decideSnapshotInstall } from "../../../src/raft/snapshot.ts";
 import { knownLeader } from "../../../src/raft/state.ts";
-import { appendAccepted, appendRequest, entryId, Solo } from "../../harness/solo.ts";
+import { appendAccepted, appendRequest, entryId, Solo } from "../../support/harness/solo.ts";
 
 const snapshotChunk = (from: number, t: number, last: number): SnapshotRequest => ({
   ...{ kind: "snapshot-request", from: nodeId(from), to: nodeId(1), term: term(t) },

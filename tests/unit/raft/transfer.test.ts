@@ -16,7 +16,7 @@ import {
   Solo,
   voteGranted,
   voteRequest,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const timeoutNow = (t: number): Message => ({
   kind: "timeout-now",

@@ -20,7 +20,7 @@ import {
   exchange,
   replyOf,
   request,
-} from "../../harness/access-cases.ts";
+} from "../../support/harness/access-cases.ts";
 
 const secret = { kind: "peer", bytes: encodeUtf8("a secret") } as const;
 const roleKeys = (kind) => keysOf({ kind, bytes: deriveRoleKey(secret.bytes, kind) });

@@ -7,7 +7,7 @@ import { logIndex, millis, type NodeId, nodeId, term } from "../../../src/base/i
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Configuration, Entry, MemberInfo } from "../../../src/raft/types.ts";
-import { addressOf, incarnationOf, LoneReplica } from "../../harness/lone-replica.ts";
+import { addressOf, incarnationOf, LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two, three, four] = [nodeId(1), nodeId(2), nodeId(3), nodeId(4)];
 

@@ -7,7 +7,7 @@ import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/i
 import type { Message } from "../../../src/raft/message.ts";
 import type { ReplicaEffects, ReplicaInput } from "../../../src/replica/replica.ts";
 import { performDiskEffect } from "../../../src/storage/disk.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
+import { LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const now: Millis = millis(0);

@@ -17,14 +17,14 @@ import {
   type ReadOperation,
 } from "../../../src/store/operations/command.ts";
 import type { ClientRequest } from "../../../src/store/operations/messages.ts";
-import { encodeRequestBatch } from "../../harness/batches.ts";
+import { encodeRequestBatch } from "../../support/harness/batches.ts";
 import {
   fromClient,
   LoneReplica,
   type ReplicaOutput,
   writeRequest,
-} from "../../harness/lone-replica.ts";
-import { heartbeat } from "../../harness/solo.ts";
+} from "../../support/harness/lone-replica.ts";
+import { heartbeat } from "../../support/harness/solo.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 const key = toBinaryString(encodeUtf8("k"));

@@ -18,8 +18,8 @@ import type { ConfigurationChange } from "../../../src/raft/configuration-change
 import { snapshotLimits } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
-import { CountedCluster } from "../../harness/counted-cluster.ts";
-import { fromClient } from "../../harness/lone-replica.ts";
+import { CountedCluster } from "../../support/harness/counted-cluster.ts";
+import { fromClient } from "../../support/harness/lone-replica.ts";
 import {
   chunkBytes,
   commit,
@@ -31,7 +31,7 @@ import {
   put,
   SteadyCluster,
   syncMs,
-} from "../../harness/steady-cluster.ts";
+} from "../../support/harness/steady-cluster.ts";
 
 type Cost = {
   readonly what: string;

@@ -7,7 +7,7 @@ import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { DivergenceCheck, divergenceCheckTiming } from "../../../src/replica/divergence-check.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
+import { LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 

@@ -11,7 +11,7 @@ import type { Entry } from "../../../src/raft/types.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
+import { LoneReplica, writeRequest } from "../../support/harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 const emptyLog = { index: logIndex(0), term: term(0) };

@@ -11,7 +11,7 @@ import type { Entry } from "../../../src/raft/types.ts";
 import { Peers } from "../../../src/replica/peers.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { addressOf, incarnationOf, LoneReplica } from "../../harness/lone-replica.ts";
+import { addressOf, incarnationOf, LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 const nothing = { index: logIndex(0), term: term(0) };

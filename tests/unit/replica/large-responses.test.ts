@@ -12,8 +12,8 @@ import {
   type StoreCommand,
 } from "../../../src/store/operations/command.ts";
 import type { ClientRequest } from "../../../src/store/operations/messages.ts";
-import { encodeRequestBatch } from "../../harness/batches.ts";
-import { fromClient, LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
+import { encodeRequestBatch } from "../../support/harness/batches.ts";
+import { fromClient, LoneReplica, writeRequest } from "../../support/harness/lone-replica.ts";
 
 const put = (session: number, sequence: number, value: Uint8Array): StoreCommand => ({
   kind: "request",

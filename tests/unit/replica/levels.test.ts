@@ -24,7 +24,7 @@ import {
   incarnationOf,
   LoneReplica,
   writeRequest,
-} from "../../harness/lone-replica.ts";
+} from "../../support/harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 const { electionMsMax, heartbeatMs } = defaultRaftTiming;

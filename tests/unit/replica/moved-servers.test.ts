@@ -12,7 +12,7 @@ import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { fromClient } from "../../harness/lone-replica.ts";
+import { fromClient } from "../../support/harness/lone-replica.ts";
 
 const leaderWithinMs = 10_000;
 const ids = [1, 2, 3].map(nodeId);

@@ -5,7 +5,7 @@ import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { LinkQueues } from "../../simulator/bottleneck.ts";
+import { LinkQueues } from "../../support/simulator/bottleneck.ts";
 
 const mebibyte = 1 << 20;
 const large = new Uint8Array(mebibyte).fill(7);

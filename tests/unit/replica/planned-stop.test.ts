@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
+import { LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 

@@ -6,7 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { idLimits, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { plausibleIncrease } from "../../../src/replica/plausibility.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
+import { LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const envelope = { from: two, to: one } as const;

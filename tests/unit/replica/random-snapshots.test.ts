@@ -16,7 +16,7 @@ import { putOperation, type StoreCommand } from "../../../src/store/operations/c
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
-import { cluster, LoneReplica } from "../../harness/lone-replica.ts";
+import { cluster, LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const everyEntries = 12;
 const configuration = { voters: [nodeId(1), nodeId(2), nodeId(3)], outgoing: [], learners: [] };

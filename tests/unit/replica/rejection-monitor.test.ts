@@ -9,8 +9,8 @@ import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { identityMessageSchema, linkProbeSchema } from "../../../src/protocol/peer-messages.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { GrownCluster } from "../../harness/grown-cluster.ts";
-import { fromNode, LoneReplica } from "../../harness/lone-replica.ts";
+import { GrownCluster } from "../../support/harness/grown-cluster.ts";
+import { fromNode, LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const [one, two, three, seven] = [1, 2, 3, 7].map(nodeId);
 

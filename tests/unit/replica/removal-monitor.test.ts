@@ -18,7 +18,7 @@ import {
   fromNode,
   incarnationOf,
   LoneReplica,
-} from "../../harness/lone-replica.ts";
+} from "../../support/harness/lone-replica.ts";
 
 function start() {
   const cluster = new SimCluster({ seed: 4, servers: 3, spares: 1 });

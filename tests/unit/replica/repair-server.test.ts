@@ -30,7 +30,7 @@ import {
   type SnapshotFile,
   snapshotFile,
 } from "../../../src/replica/snapshots/snapshot-file.ts";
-import { fromNode, LoneReplica } from "../../harness/lone-replica.ts";
+import { fromNode, LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const id = (index: number, termNumber: number): EntryId => ({
   index: logIndex(index),

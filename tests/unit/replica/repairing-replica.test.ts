@@ -15,7 +15,7 @@ import type { SimServer } from "../../../src/simulator/server.ts";
 import { snapshotNames } from "../../../src/storage/file-names.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { fromClient } from "../../harness/lone-replica.ts";
+import { fromClient } from "../../support/harness/lone-replica.ts";
 
 const key = (at: number): string => toBinaryString(encodeUtf8(`key-${at}`));
 

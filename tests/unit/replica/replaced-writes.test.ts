@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { PendingWrites } from "../../../src/replica/pending-writes.ts";
-import { LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
+import { LoneReplica, writeRequest } from "../../support/harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 

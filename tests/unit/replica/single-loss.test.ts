@@ -7,8 +7,8 @@ import { expect, test } from "bun:test";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { damage, get, put, SteadyCluster } from "../../harness/steady-cluster.ts";
-import { idleProblem } from "../../simulator/checkers/liveness.ts";
+import { damage, get, put, SteadyCluster } from "../../support/harness/steady-cluster.ts";
+import { idleProblem } from "../../support/simulator/checkers/liveness.ts";
 
 const steady = new SteadyCluster(2);
 const { cluster } = steady;

@@ -37,7 +37,7 @@ import {
   heartbeat,
   heartbeatResponse,
   Solo,
-} from "../../harness/solo.ts";
+} from "../../support/harness/solo.ts";
 
 const cluster = 0xc1;
 const me = nodeId(1);

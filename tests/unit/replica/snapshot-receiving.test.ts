@@ -11,8 +11,8 @@ import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
-import { LoneReplica } from "../../harness/lone-replica.ts";
-import { entryId, heartbeat } from "../../harness/solo.ts";
+import { LoneReplica } from "../../support/harness/lone-replica.ts";
+import { entryId, heartbeat } from "../../support/harness/solo.ts";
 
 const two = nodeId(2);
 const cluster = 0xc1;

@@ -8,8 +8,8 @@ import {
   FaultyDelivery,
   type NetworkFaultRates,
   partitionKinds,
-} from "../../simulator/faults/network-faults.ts";
-import { activeFaultKinds, drawPlan, faultKinds } from "../../simulator/plan.ts";
+} from "../../support/simulator/faults/network-faults.ts";
+import { activeFaultKinds, drawPlan, faultKinds } from "../../support/simulator/plan.ts";
 
 const noNetworkFaults: NetworkFaultRates = {
   lossMax: 0,

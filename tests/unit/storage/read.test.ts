@@ -24,7 +24,7 @@ import {
   type ReadPosition,
 } from "../../../src/storage/record-reader.ts";
 import { readSegment, type SegmentEnd, scanJournal } from "../../../src/storage/scan.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { contents, me, open, performRandomStep, scan, Workbench } from "./workbench.ts";
 
 const active = "node1.log";

@@ -25,7 +25,7 @@ import {
   salvageJournal,
 } from "../../../src/storage/salvage.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
-import { corruptRandomRange } from "../../simulator/faults/disk-faults.ts";
+import { corruptRandomRange } from "../../support/simulator/faults/disk-faults.ts";
 import {
   cluster,
   contents,

@@ -12,7 +12,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const kind = <Kind extends string>(name: Kind) => fc.constant(name);
 

@@ -12,8 +12,8 @@ import {
   putValue,
 } from "../../../src/store/keys/keyspace.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
-import { computeContentHash } from "../../harness/content-hash.ts";
-import { fc } from "../../harness/properties.ts";
+import { computeContentHash } from "../../support/harness/content-hash.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 type Change = { readonly key: string; readonly value: string | null; readonly revision: number };
 

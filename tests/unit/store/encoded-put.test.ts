@@ -9,7 +9,7 @@ import { putOperation } from "../../../src/store/operations/command.ts";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { viewPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 import { readVersions } from "./scan.ts";
 

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { temporaryFolder } from "../../harness/real-cluster.ts";
-import { lacksProgram } from "../../harness/skip.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const source = join(import.meta.dir, "../../../src/store/queues/group-table.ts");
 const groups = 40_000;

@@ -14,7 +14,7 @@ import {
   storeLimits,
 } from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const put = (key: string, text: string): Operation => ({
   ...putOperation(key, encodeUtf8(text)),

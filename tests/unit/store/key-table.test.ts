@@ -15,7 +15,7 @@ import {
 import { headerBytes } from "../../../src/store/keys/version-layout.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));

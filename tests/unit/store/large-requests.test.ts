@@ -20,7 +20,7 @@ import { changePageSchema } from "../../../src/store/operations/watch-messages.t
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const bytes = (length) => new Uint8Array(length);
 const all = { prefix: "", from: "", to: "" };

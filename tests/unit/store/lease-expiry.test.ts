@@ -10,7 +10,11 @@ import { clockEntryIntervalMs } from "../../../src/store/machine.ts";
 import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
 import { decodeCommand } from "../../../src/store/operations/encoding.ts";
 import type { ClientRequest } from "../../../src/store/operations/messages.ts";
-import { LoneReplica, type ReplicaOutput, writeRequest } from "../../harness/lone-replica.ts";
+import {
+  LoneReplica,
+  type ReplicaOutput,
+  writeRequest,
+} from "../../support/harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const stepMs = 50;

@@ -17,7 +17,7 @@ import {
   type StoreCommand,
 } from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 /** A store with one session. Each method applies a command at the given cluster time. */
 class Bench {

@@ -17,7 +17,7 @@ import {
   parseOperation,
   replyToSexp,
 } from "../../../src/store/operations/sexpr.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 
 test("every formatted operation parses back to the same operation", () => {

@@ -10,7 +10,7 @@ import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
 const kib = 1024;

@@ -11,7 +11,7 @@ import {
   sizeClass,
   slabIndex,
 } from "../../../src/store/keys/slab-allocator.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const size = fc.oneof(
   fc.integer({ min: 1, max: 300 }),

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { Slices } from "../../../src/store/keys/slices.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 test("changes are applied in order: immediately if they are few and nothing is queued, and otherwise in full slices", () => {
   fc.assert(

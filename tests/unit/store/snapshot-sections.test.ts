@@ -13,7 +13,7 @@ import {
 import { replySchema } from "../../../src/store/operations/encoding.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 import { anyOperation } from "../store/arbitrary.ts";
 import { readVersions } from "../store/scan.ts";
 

@@ -16,9 +16,9 @@ import {
 } from "../../../src/store/operations/command.ts";
 import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
-import { fc } from "../../harness/properties.ts";
-import { storeDifference } from "../../simulator/checkers/store-checker.ts";
-import { StoreModel } from "../../simulator/checkers/store-model.ts";
+import { fc } from "../../support/harness/properties.ts";
+import { storeDifference } from "../../support/simulator/checkers/store-checker.ts";
+import { StoreModel } from "../../support/simulator/checkers/store-model.ts";
 import { anyOperation } from "./arbitrary.ts";
 
 /** Limits that are low enough for a short run to reach all of them. */

@@ -15,7 +15,7 @@ import {
 } from "../../../src/store/operations/command.ts";
 import { parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
-import { storedValue } from "../../harness/key-versions.ts";
+import { storedValue } from "../../support/harness/key-versions.ts";
 
 /**
  * Returns a client whose requests become log entries 2, 3 and so on. `say` accepts a request as an

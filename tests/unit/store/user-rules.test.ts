@@ -14,7 +14,7 @@ import {
 } from "../../../src/store/operations/user-commands.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { createStore, setLevel } from "../../../src/store/store.ts";
-import { fc } from "../../harness/properties.ts";
+import { fc } from "../../support/harness/properties.ts";
 
 const [names, roles] = [
   ["root", "bob", "al", ""],

@@ -16,7 +16,7 @@ import {
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import type { WatchRequest } from "../../../src/store/operations/watch-messages.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
-import { LoneReplica, type ReplicaOutput } from "../../harness/lone-replica.ts";
+import { LoneReplica, type ReplicaOutput } from "../../support/harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const receiveWindow = 1 << 20;

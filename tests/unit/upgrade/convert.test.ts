@@ -7,7 +7,7 @@ import type { DiskFault, SimDisk } from "../../../src/simulator/disk.ts";
 import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
 import { acceptCopyOfAnyFormat, isFormat1 } from "../../../src/upgrade/detect-format.ts";
-import { describeFixture } from "../../harness/released-data.ts";
+import { describeFixture } from "../../support/harness/released-data.ts";
 import { LogWriter, put, register } from "../cli/inspect-support.ts";
 import {
   contentsOf,

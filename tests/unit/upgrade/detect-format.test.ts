@@ -12,7 +12,7 @@ import {
   filesOf,
   nodesInFolder,
 } from "../../../src/upgrade/detect-format.ts";
-import { copyFixture, fixtures } from "../../harness/released-data.ts";
+import { copyFixture, fixtures } from "../../support/harness/released-data.ts";
 import { Folder, sampleLog } from "../cli/inspect-support.ts";
 import { runArgv } from "../cli/support.ts";
 import { copyFiles, diskOf, fixtureDisk, newDisk } from "./support.ts";

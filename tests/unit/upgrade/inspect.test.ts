@@ -1,7 +1,7 @@
 /** Tests `inspect` on files that were written by earlier releases. */
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { copyFixture, fixtures } from "../../harness/released-data.ts";
+import { copyFixture, fixtures } from "../../support/harness/released-data.ts";
 import { Folder, inspect, jsonOf, sampleLog } from "../cli/inspect-support.ts";
 import { oldRequest } from "./support.ts";
 

@@ -15,7 +15,7 @@ import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { type ConversionOptions, convert, planConversion } from "../../../src/upgrade/convert.ts";
 import { isFormat1, nodesInFolder } from "../../../src/upgrade/detect-format.ts";
 import { format1Location } from "../../../src/upgrade/format1-files.ts";
-import { type FixtureName, fixturesFolder } from "../../harness/released-data.ts";
+import { type FixtureName, fixturesFolder } from "../../support/harness/released-data.ts";
 import type { Body, LogWriter } from "../cli/inspect-support.ts";
 
 export const newDisk = (): SimDisk => new SimDisk({ folder: "data", onSyncStarted: () => {} });

@@ -1,7 +1,7 @@
 /** Tests which objects are accepted as an abort signal. */
 import { afterEach, expect, test } from "bun:test";
 import { isSignal } from "../../../../src/library/abort.ts";
-import { restoreStubs } from "../../../harness/stubs.ts";
+import { restoreStubs } from "../../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 

@@ -1,7 +1,7 @@
 /** Tests how workers and locks share the time allowed for disposing of a client. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { finalBackupMs, timeoutIn, windDown } from "../../../../src/library/recipes/disposal.ts";
-import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { ManualClock } from "./support.ts";
 
 afterEach(restoreStubs);

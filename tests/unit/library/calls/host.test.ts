@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { getMaxListeners } from "node:events";
 import { callAfter, notify, sleep } from "../../../../src/library/recipes/host.ts";
-import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { listenerCount, ManualClock } from "./support.ts";
 
 afterEach(restoreStubs);

@@ -1,6 +1,6 @@
 /** Tests lease errors, timeouts and cleanup with scripted replies. */
 import { afterEach, describe, expect, test } from "bun:test";
-import { restoreStubs } from "../../../harness/stubs.ts";
+import { restoreStubs } from "../../../support/harness/stubs.ts";
 import { play } from "./scripted-holdings.ts";
 import { formatError, refusalOf } from "./support.ts";
 

@@ -1,6 +1,6 @@
 /** Tests lock errors, timeouts and cleanup with a scripted `LockHolder`. */
 import { afterEach, describe, expect, test } from "bun:test";
-import { restoreStubs, settle, track } from "../../../harness/stubs.ts";
+import { restoreStubs, settle, track } from "../../../support/harness/stubs.ts";
 import { requestsOf } from "../recipe-support.ts";
 import { closedText, play } from "./scripted-holdings.ts";
 import { formatError, listenerCount, refusalOf } from "./support.ts";

@@ -13,7 +13,7 @@ import {
 import * as warnings from "../../../../src/library/recipes/warnings.ts";
 import { accessLimits } from "../../../../src/store/operations/access-commands.ts";
 import { prefixGrants } from "../../../../src/store/operations/rights.ts";
-import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { times } from "../recipe-support.ts";
 import { failure, refusalOf } from "./support.ts";
 

@@ -5,7 +5,7 @@
 import { afterEach, expect, mock, test } from "bun:test";
 import { sendAtBestLevel, sendTraced } from "../../../../src/library/older-levels.ts";
 import { countAtAnyLevel } from "../../../../src/library/recipes/older-levels.ts";
-import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { failure } from "./support.ts";
 
 afterEach(restoreStubs);

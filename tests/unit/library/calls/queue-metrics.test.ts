@@ -6,7 +6,7 @@ import * as admin from "../../../../src/library/queue/queue-admin.ts";
 import * as names from "../../../../src/library/queue/queue-names.ts";
 import * as schedules from "../../../../src/library/queue/schedules.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
-import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { createMemoryStore } from "../memory-store.ts";
 import { gate, times } from "../recipe-support.ts";
 import { ManualClock } from "./support.ts";

@@ -1,7 +1,7 @@
 /** Fakes and helpers for tests that run one component in isolation. */
 import { getEventListeners } from "node:events";
 import { BoatError } from "../../../../src/library/errors.ts";
-import { settle } from "../../../harness/stubs.ts";
+import { settle } from "../../../support/harness/stubs.ts";
 
 export const bytes = (text: string) => new TextEncoder().encode(text);
 export const address = (port: number) => ({ host: "127.0.0.1", port });

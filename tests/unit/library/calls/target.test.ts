@@ -10,7 +10,7 @@ import * as environment from "../../../../src/library/environment.ts";
 import { findTarget, keysOfSecret } from "../../../../src/library/target.ts";
 import * as hosts from "../../../../src/platform/resolve-host.ts";
 import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
-import { restoreStubs, stub } from "../../../harness/stubs.ts";
+import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { Folder } from "../../cli/inspect-support.ts";
 import { errorOf } from "../recipe-support.ts";
 import { address, refusalOf } from "./support.ts";

@@ -8,7 +8,7 @@ import * as reservations from "../../../../src/library/recipes/reservations.ts";
 import { runUntilCommitted, transact } from "../../../../src/library/recipes/transact.ts";
 import { Tx } from "../../../../src/library/recipes/tx.ts";
 import { isInRange, storeLimits } from "../../../../src/store/operations/command.ts";
-import { restoreStubs, settle, stub, track } from "../../../harness/stubs.ts";
+import { restoreStubs, settle, stub, track } from "../../../support/harness/stubs.ts";
 import { errorOf, gate, times } from "../recipe-support.ts";
 import { bytes, failure, formatError, ManualClock, refusalOf } from "./support.ts";
 

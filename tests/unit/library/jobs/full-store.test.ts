@@ -1,4 +1,4 @@
-/** Tests jobs in a full store. tests/model/outage.ts does so with many jobs at once. */
+/** Tests jobs in a full store. tests/support/model/outage.ts does so with many jobs at once. */
 import { describe, expect, test } from "bun:test";
 import { BoatError, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";

@@ -1,7 +1,7 @@
 /** Runs the recipes in docs/guides/jobs.md, and checks what the guide says about them. */
 import { expect, test } from "bun:test";
 import { SnoozeError } from "../../../../src/index.ts";
-import { examplesIn } from "../../../harness/examples.ts";
+import { examplesIn } from "../../../support/harness/examples.ts";
 import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 
 const t = useBench();

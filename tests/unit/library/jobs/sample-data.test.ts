@@ -4,12 +4,12 @@ import {
   expectLevel6DataToContinue,
   finishJobsBeyondQuota,
   writeLevel6Data,
-} from "../../../harness/level-6-data.ts";
+} from "../../../support/harness/level-6-data.ts";
 import {
   expectLevel7DataToContinue,
   moveJobsBeyondQuota,
   writeLevel7Data,
-} from "../../../harness/level-7-data.ts";
+} from "../../../support/harness/level-7-data.ts";
 import { useBench } from "../recipe-support.ts";
 
 const t = useBench();

@@ -9,7 +9,7 @@ import {
   prefetchDeadline,
   step,
 } from "../../../../src/library/queue/worker/worker-steps.ts";
-import { fc } from "../../../harness/properties.ts";
+import { fc } from "../../../support/harness/properties.ts";
 
 type Job = { id: string; revision: number; expiries: number; arrivedAt: number };
 

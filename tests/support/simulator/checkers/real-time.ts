@@ -1,0 +1,99 @@
+/**
+ * Compares the store's real time clock with the true time at which the leader appended each entry
+ * (I31).
+ *
+ * Every TTL, delay and window is the difference between two readings of that clock. If the clock's
+ * error never increases, nothing expires early. If the error decreases only slightly, nothing
+ * expires much too late.
+ */
+import { indexBefore, millis } from "../../../../src/base/ids.ts";
+import type { Entry } from "../../../../src/raft/types.ts";
+import type { SimServer } from "../../../../src/simulator/server.ts";
+import type { StoreCommand } from "../../../../src/store/operations/command.ts";
+import { isPlainPut } from "../../../../src/store/operations/plain-put.ts";
+import {
+  realTime,
+  setClock,
+  timeOfDay,
+  unsetClock,
+  useClock,
+} from "../../../../src/store/time/clock.ts";
+import { hasClockFaults } from "../plan.ts";
+import type { World } from "../world.ts";
+import { Violation } from "./invariants.ts";
+
+/**
+ * The allowed error. It covers the drift that the leader ignores and the skew between correct
+ * clocks.
+ */
+const toleranceMs = 250;
+/**
+ * The allowed error in runs with clock faults. Cluster time follows the monotonic clocks, which in
+ * these runs can go at up to twice the normal speed or jump by seconds.
+ */
+const faultyToleranceMs = 30 * 60_000;
+
+export class RealTimeChecker {
+  readonly #world: World;
+  /** The true time at which each entry was appended, keyed by term and index. */
+  readonly #appendedAt = new Map<string, number>();
+  #clock = unsetClock;
+  /** The most downtime that may have gone uncounted because the leader did not know the time. */
+  #doubtMs = 0;
+  /** The lowest and highest clock error seen at any request that could have started a duration. */
+  #errors = { min: Number.POSITIVE_INFINITY, max: Number.NEGATIVE_INFINITY };
+  /**
+   * True if the cluster has ever had a single voter, which trusts its own clock even if it is
+   * wrong.
+   */
+  #isTrusting: boolean;
+
+  constructor(world: World) {
+    this.#world = world;
+    this.#isTrusting = world.plan.servers === 1;
+    for (const server of world.servers)
+      server.hooks.push({ afterStep: () => this.#noteAppended(server) });
+  }
+
+  /**
+   * Records the true time for each new entry in the server's log. This applies to every role,
+   * because a leader can append an entry and step down in the same turn.
+   */
+  #noteAppended({ id: server, replica }: SimServer): void {
+    // A wiped server may have a log of its own.
+    if (replica === null || this.#world.downReasons.get(server) === "wiped") return;
+    const { log, role, membership } = replica.state;
+    this.#isTrusting ||= role.kind === "leader" && membership.current.voters.length === 1;
+    for (let index = log.lastIndex; index > log.base.index; index = indexBefore(index)) {
+      const id = `${log.termAt(index)} ${index}`;
+      if (this.#appendedAt.has(id)) break;
+      this.#appendedAt.set(id, this.#world.now);
+    }
+  }
+
+  onCommitted({ term, index, time }: Entry, command: StoreCommand): void {
+    const { plan, now, cluster, coverage } = this.#world;
+    const isRequest = command.kind === "request" && !isPlainPut(command);
+    if (command.kind === "time") {
+      this.#clock = setClock(this.#clock, millis(time), command);
+      this.#doubtMs += command.doubtMs;
+      coverage.add(command.doubtMs > 0 ? "times-in-doubt" : "times-stamped");
+    } else if (isRequest) this.#clock = useClock(this.#clock);
+    const hasWrongClock = plan.faultRates["wrong-time"] > 0;
+    if (!this.#clock.isSet || (this.#isTrusting && hasWrongClock)) return;
+    const trueMs = cluster.clock.epochMs + (this.#appendedAt.get(`${term} ${index}`) ?? now);
+    const error = realTime(this.#clock, time) - trueMs;
+    const allowedMs = hasClockFaults(plan) ? faultyToleranceMs : toleranceMs;
+    const fail = (what: string, ms: number): never => {
+      throw new Violation("I31", `at entry ${index}, ${what} ${Math.round(ms)} ms`);
+    };
+    const aheadMs = timeOfDay(this.#clock, time) - trueMs;
+    if (aheadMs > allowedMs) fail("the time of day is ahead by", aheadMs);
+    const { min, max } = this.#errors;
+    if (error - min > allowedMs) fail("a duration ends early by", error - min);
+    if (!isRequest) return;
+    if (max - error > allowedMs + Math.min(now, this.#doubtMs))
+      fail("a duration ends late by", max - error);
+    this.#errors = { min: Math.min(min, error), max: Math.max(max, error) };
+  }
+}

@@ -1,0 +1,1363 @@
+/**
+ * A reference model of the store, kept as simple as possible. It applies the committed log and can
+ * compute the correct reply at any index.
+ *
+ * The model is implemented independently of store/. For example, integers are bigints, and a
+ * transaction collects a list of changes. It reuses only the store's conversions between clocks,
+ * which are tested in a separate simulation.
+ */
+
+import { assert, must } from "../../../../src/base/assert.ts";
+import { bytesEqual, emptyBytes, encodeUtf8 } from "../../../../src/base/bytes.ts";
+import {
+  addMs,
+  type LogIndex,
+  type Millis,
+  millis,
+  noDeadline,
+  noIndex,
+  noRevision,
+  type Revision,
+  type Term,
+  revision as toRevision,
+} from "../../../../src/base/ids.ts";
+import { formatRequestId, type RequestId } from "../../../../src/client/request.ts";
+import type { Capacity } from "../../../../src/machine/quota.ts";
+import type { StoreLimits } from "../../../../src/store/operations/command.ts";
+import {
+  type Compare,
+  type KeyRange,
+  type KeyVersion,
+  type LeaseId,
+  type LeaseTag,
+  type ListedLease,
+  type ListOperation,
+  type Operation,
+  type OwnExpiry,
+  type ReadOperation,
+  type Reply,
+  type StoreCommand,
+  type StoredValue,
+  storeLimits,
+  type TxnOperation,
+  type TxnOperationReply,
+  type WriteOperation,
+} from "../../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../../src/store/operations/declarations.ts";
+import type {
+  IdentityOperation,
+  StoreIdentity,
+} from "../../../../src/store/operations/identity.ts";
+import { isPlainPut } from "../../../../src/store/operations/plain-put.ts";
+import { isTimedStep } from "../../../../src/store/operations/queues/timed-steps.ts";
+import {
+  clusterTimeOf,
+  deadlineAt,
+  realTime,
+  type StoreClock,
+  setClock,
+  unsetClock,
+  useClock,
+  wallClockTimeOf,
+} from "../../../../src/store/time/clock.ts";
+import { Coverage } from "../coverage.ts";
+
+type Request = Extract<StoreCommand, { kind: "request" }>;
+
+/** A key's version from the given log index onward. A null value means that the key was deleted. */
+type Version = KeyVersion & { readonly index: LogIndex };
+
+type Session = {
+  acknowledged: number;
+  /** Replies with a sequence number below this one were deleted to stay within the size limit. */
+  deletedBelow: number;
+  readonly replies: Map<number, Reply>;
+  usedAt: Millis;
+  usedBy: LogIndex;
+};
+
+/** The command at an index of the committed log, with its reply. */
+type AppliedCommand = {
+  readonly command: StoreCommand;
+  readonly execute: Reply;
+  readonly at: CommitPoint;
+};
+
+type LostReplyReason = "session-expired" | "reply-deleted";
+
+const unopenedLease: LeaseId = -1;
+
+const deletedReply: Reply = { kind: "already-acknowledged" };
+
+function replySize(reply: Reply): number {
+  if (reply.kind === "found") return 64 + reply.value.length;
+  if (reply.kind === "leases-renewed") return 64 + 8 * (reply.unknown.length + reply.ttlsMs.length);
+  if (reply.kind === "transacted") return sum([64, ...reply.replies.map(replySize)]);
+  if (reply.kind !== "listed") return 64;
+  return sum([64, ...reply.items.map(({ key, value }) => 64 + key.length + (value?.length ?? 0))]);
+}
+
+function emptyLists<One extends Reply>(reply: One): One {
+  if (reply.kind === "listed") return { ...reply, items: [], continueAfter: "" };
+  return reply.kind === "transacted" ? { ...reply, replies: reply.replies.map(emptyLists) } : reply;
+}
+
+const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
+
+const repliesSize = ({ replies }: Session): number => sum([...replies.values()].map(replySize));
+
+export class StoreModel {
+  readonly #versions = new Map<string, Version[]>();
+  /** All versions, in log order. */
+  readonly #changes: Version[] = [];
+  /** Every revision of the store, with the index of the entry that created it. */
+  readonly #revisions = [{ at: noIndex, revision: toRevision(1) }];
+  readonly #sessions = new Map<number, Session>();
+  readonly #outcomes = new Map<number, AppliedCommand>();
+  /** The log index at which each request took effect, keyed by request ID. */
+  readonly #effects = new Map<string, LogIndex>();
+  readonly leases: LeaseModel;
+  quota: Capacity | null = null;
+  /** The store size above which the reserve (extra space beyond the quota) starts. */
+  #reserveBase = Number.POSITIVE_INFINITY;
+  /** The leases from which the current entry may have detached a key. */
+  readonly #leftLeases = new Set<LeaseId>();
+  /** Every feature level so far, with its limits and the index of the entry that enabled it. */
+  readonly #levels: {
+    readonly at: LogIndex;
+    readonly level: number;
+    readonly limits: StoreLimits;
+  }[];
+  /**
+   * The changes that have not been compacted, each with the size of the old versions that it keeps
+   * in memory.
+   */
+  readonly #history: { readonly revision: Revision; readonly bytes: number }[] = [];
+  /** Every compaction, with its log index and the lowest revision that is readable after it. */
+  readonly #compactions: { readonly at: LogIndex; readonly revision: Revision }[] = [];
+  /**
+   * The retention period set by "keep-history". `#marks` holds samples of the store's revision,
+   * taken at intervals since it was set.
+   */
+  #retainedMs = 0;
+  readonly #marks: { readonly time: Millis; readonly revision: Revision }[] = [];
+  /** Every identity that the store has had, with the index of the entry that set it. */
+  readonly #identities: { readonly at: LogIndex; readonly identity: StoreIdentity }[] = [
+    { at: noIndex, identity: { id: 0, parent: 0, unnamedUntil: toRevision(0), restoreMark: null } },
+  ];
+  readonly #coverage: Coverage;
+  /**
+   * The requests whose replies are no longer available, each as a string of reason and request ID.
+   */
+  readonly #lostReplies = new Set<string>();
+
+  constructor(limits: StoreLimits = storeLimits, coverage = new Coverage()) {
+    this.#levels = [{ at: noIndex, level: 1, limits }];
+    this.#coverage = coverage;
+    this.leases = new LeaseModel(coverage);
+  }
+
+  get level(): number {
+    return this.#levels.at(-1)!.level;
+  }
+
+  get #limits(): StoreLimits {
+    const { limits } = this.#levels.at(-1)!;
+    if (this.quota === null) return limits;
+    const historyBytesMax = Math.min(limits.historyBytesMax, this.quota.historyBytes);
+    const replyBytesMax = Math.min(limits.replyBytesMax, this.quota.historyBytes / 2);
+    return { ...limits, historyBytesMax, replyBytesMax };
+  }
+
+  get size(): number {
+    return this.#sizeWith(new Map());
+  }
+
+  /**
+   * Returns the size that the store would have after `writes`. If a write refers to a lease that
+   * does not exist, that lease is counted as newly created.
+   */
+  #sizeWith(writes: ReadonlyMap<string, ModelWrite | null>): number {
+    const granted = this.leases.openIds.filter((id) => this.leases.findOpen(id)?.origin !== "put");
+    const leases = new Set([0, ...granted]);
+    let size = 0;
+    for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
+      const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
+      if (held == null) continue;
+      const isAttached = held.lease !== 0 && held.expiresAt === undefined;
+      size += this.level >= 6 && !isAttached ? 72 + key.length : 160 + 2 * key.length;
+      size += held.value.length;
+      if (held.expiresAt === undefined) leases.add(held.lease);
+      else size += this.level >= 6 ? 80 : 40;
+    }
+    return size + 512 * (leases.size - 1);
+  }
+
+  /**
+   * Returns a `store-full` reply if the writes would grow the store beyond its quota and any
+   * reserve that they may use. Otherwise returns null.
+   */
+  #refusal(writes: ReadonlyMap<string, ModelWrite | null>, grantedLeases = 0): Reply | null {
+    if (this.quota === null) return null;
+    const { memoryBytes, diskBytes } = this.quota;
+    const quotaBytes = Math.min(memoryBytes, diskBytes);
+    const size = this.#sizeWith(writes) + 512 * grantedLeases;
+    if (size <= quotaBytes) return null;
+    const resource = diskBytes < memoryBytes ? "disk" : "memory";
+    const isGrowing = size > this.size;
+    const share = isGrowing && this.level >= 3 ? this.#reserveShare(writes) : 0;
+    if (share > 0) {
+      this.#reserveBase = Math.max(quotaBytes, Math.min(this.#reserveBase, this.size));
+      this.#coverage.add("reserve-used");
+      if (size <= this.#reserveBase + share * Math.max(256 << 10, memoryBytes / 16)) return null;
+    }
+    this.#coverage.add(isGrowing ? `full-by-${resource}` : "writes-above-quota");
+    return isGrowing ? { kind: "store-full", resource, quotaBytes } : null;
+  }
+
+  /**
+   * Returns the fraction of the reserve that `writes` may use. An empty map stands for a lease
+   * grant. Queue jobs are not modeled here, because they have their own tests.
+   */
+  #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>): number {
+    const puts = [...writes].flatMap(([key, write]) =>
+      write === null ? [] : { key, ...write, bytes: 160 + 2 * key.length + write.value.length },
+    );
+    const areLocks = puts.every(
+      ({ key, lease, bytes }) =>
+        /^(lock|elect|semaphore)\//.test(key) && lease !== 0 && bytes <= 16_384,
+    );
+    if (writes.size > 0 && areLocks) return 1;
+    const endWithSession = puts.every(
+      ({ lease, bytes }) => this.leases.findOpen(lease)?.origin === "grant" && bytes <= 1024,
+    );
+    return endWithSession ? 0.75 : 0;
+  }
+
+  raiseLevel(at: LogIndex, level: number, limits: StoreLimits): void {
+    this.#levels.push({ at, level, limits });
+  }
+
+  apply(at: CommitPoint, command: StoreCommand): void {
+    this.#limitHistory(at);
+    if (command.kind === "request" && !isPlainPut(command))
+      this.leases.setClock(at.index, useClock(this.leases.clockAt(at.index)));
+    const before = this.#changes.length;
+    this.#leftLeases.clear();
+    this.#outcomes.set(at.index, { command, execute: this.#reply(at, command), at });
+    // A lease that was created by a put is removed along with its last key.
+    for (const id of this.#leftLeases) {
+      const isUsed = this.#keysOfLease(id, at.index).length > 0;
+      if (!isUsed && this.leases.findOpen(id)?.origin === "put") this.leases.end(id, at.index);
+    }
+    for (const { key, value, revision } of this.#changes.slice(before)) {
+      const overhead = 64;
+      const size = (content: Uint8Array) => overhead + key.length + content.length;
+      const replaced = this.#valueAt(key, at.index - 1);
+      const bytes = replaced === null ? overhead : size(replaced.value);
+      this.#history.push({ revision, bytes: value === null ? bytes + size(emptyBytes) : bytes });
+    }
+  }
+
+  #limitHistory({ index, time }: CommitPoint): void {
+    const { historyBytesMax, historyChangesMax, retainedBytesMax } = this.#limits;
+    const durationMs = this.#retainedMs;
+    const marks = this.#marks;
+    if (durationMs > 0 && time >= (marks.at(-1)?.time ?? -Infinity) + durationMs / 32)
+      marks.push({ time, revision: this.revision });
+    marks.splice(
+      0,
+      Math.max(
+        0,
+        marks.findLastIndex((mark) => time - mark.time >= durationMs),
+      ),
+    );
+    const expired = marks.find((mark) => time - mark.time >= durationMs)?.revision ?? 0;
+    const { memoryBytes = Infinity, diskBytes = Infinity } = this.quota ?? {};
+    const roomBytes = () => Math.max(0, Math.min(memoryBytes, diskBytes) - this.size);
+    for (let first = this.#history[0]; first !== undefined; first = this.#history[0]) {
+      const bytes = sum(this.#history.map((change) => change.bytes));
+      if (this.#history.length <= historyChangesMax && bytes <= historyBytesMax) return;
+      const isRetained = durationMs > 0 && first.revision > expired;
+      if (isRetained && bytes <= Math.min(retainedBytesMax, historyBytesMax + roomBytes()))
+        return this.#coverage.add("history-retained");
+      this.#compact(index, first.revision);
+    }
+  }
+
+  get compactedRevision(): Revision {
+    return this.#compactedAt(Number.POSITIVE_INFINITY);
+  }
+
+  #compact(at: LogIndex, revision: Revision): void {
+    while ((this.#history[0]?.revision ?? Number.POSITIVE_INFINITY) <= revision)
+      this.#history.shift();
+    this.#compactions.push({ at, revision });
+  }
+
+  get revision(): Revision {
+    return this.#revisions.at(-1)!.revision;
+  }
+
+  #revisionAt(index: number): Revision {
+    return this.#revisions.findLast(({ at }) => at <= index)!.revision;
+  }
+
+  /** Returns the revision for the current entry's changes, and creates it on the first call. */
+  #newRevision(index: LogIndex): Revision {
+    if (this.#revisions.at(-1)?.at !== index)
+      this.#revisions.push({ at: index, revision: toRevision(this.revision + 1) });
+    return this.revision;
+  }
+
+  /** Returns the lowest readable revision after the entry at `index` has been applied. */
+  #compactedAt(index: number): Revision {
+    return this.#compactions.findLast(({ at }) => at <= index)?.revision ?? toRevision(1);
+  }
+
+  /** Returns true if `revision` is readable after the entry at `index` has been applied. */
+  #isReadable(revision: number, index: number): boolean {
+    return revision <= this.#revisionAt(index) && revision >= this.#compactedAt(index);
+  }
+
+  #reply(at: CommitPoint, command: StoreCommand): Reply {
+    if (command.kind === "register") return this.#register(at.index, at.time);
+    if (command.kind === "client-urls") return { kind: "done" };
+    if (command.kind === "time") {
+      const before = this.leases.clockAt(at.index);
+      this.leases.setClock(at.index, setClock(before, at.time, command));
+      if (this.level >= 4) this.leases.shiftFixedDeadlines(at.index, before);
+      for (const id of before.isSet ? [] : this.leases.openIds)
+        if (!this.#keysOfLease(id, at.index).some(isLockEntry)) this.leases.convert(id, at.index);
+      return { kind: "done" };
+    }
+    if (command.kind === "store-id") {
+      const { identity } = this;
+      if (identity.id !== 0 && !command.isRecovery) return { kind: "done" };
+      const unnamedUntil = command.isRecovery ? toRevision(0) : this.revision;
+      const changed = { ...identity, id: command.id, parent: identity.id, unnamedUntil };
+      this.#identities.push({ at: at.index, identity: changed });
+      this.leases.idOffset = Math.max(this.leases.idOffset, command.leasesAbove - at.index);
+      if (command.isRecovery) this.#sessions.clear();
+      return { kind: "done" };
+    }
+    if (command.kind === "quota") {
+      this.#coverage.add("quotas-set");
+      const { memoryBytes = 0, diskBytes = 0 } = this.quota ?? {};
+      this.#reserveBase = Math.max(this.#reserveBase, Math.min(memoryBytes, diskBytes));
+      this.quota = command.quota;
+      return { kind: "done" };
+    }
+    return command.kind === "expire"
+      ? this.#expireLeases(at, command.leases)
+      : this.#request(at, command);
+  }
+
+  get identity(): StoreIdentity {
+    return this.#identities.at(-1)!.identity;
+  }
+
+  #restoreStep(at: CommitPoint, step: Exclude<IdentityOperation, { kind: "identity" }>): Reply {
+    const { identity } = this;
+    const refused = (reason: "not-empty" | "other-restore"): Reply => ({
+      kind: "restore-refused",
+      reason,
+      identity,
+    });
+    const change = (fields: Partial<StoreIdentity>): Reply => {
+      this.#identities.push({ at: at.index, identity: { ...identity, ...fields } });
+      return { kind: "identity", identity: this.identity };
+    };
+    const restoreMark = step.kind === "restore-end" ? null : step.mark;
+    if (identity.restoreMark === step.mark && "parent" in step && step.parent !== undefined)
+      return change({ restoreMark, parent: step.parent, unnamedUntil: toRevision(0) });
+    if (identity.restoreMark === step.mark) return change({ restoreMark });
+    const isFree =
+      identity.restoreMark === null ||
+      ("replaces" in step && step.replaces === identity.restoreMark);
+    if (step.kind === "restore-end" || step.successor === null)
+      return isFree ? change({ restoreMark }) : refused("other-restore");
+    if (this.keys.some((key) => this.#valueAt(key, at.index) !== null))
+      return refused(isFree ? "not-empty" : "other-restore");
+    const { id, parent, revision } = step.successor;
+    this.#write(at, { kind: "jump", revision, compactsAlways: true });
+    for (const lease of this.leases.openIds) this.leases.end(lease, at.index);
+    for (const [name, { usedBy }] of this.#sessions)
+      if (usedBy !== at.index) this.#sessions.delete(name);
+    return change({ id, parent, unnamedUntil: toRevision(0), restoreMark });
+  }
+
+  outcomeAt(index: number): AppliedCommand | null {
+    return this.#outcomes.get(index) ?? null;
+  }
+
+  effectIndexOf(id: RequestId): LogIndex | null {
+    return this.#effects.get(formatRequestId(id)) ?? null;
+  }
+
+  /**
+   * Returns true if the request was ever answered with an error because its reply was lost for the
+   * given reason.
+   */
+  hadLostReply(id: RequestId, reason: LostReplyReason): boolean {
+    return this.#lostReplies.has(`${reason} ${formatRequestId(id)}`);
+  }
+
+  #addLostReply(id: RequestId, reason: LostReplyReason): void {
+    this.#lostReplies.add(`${reason} ${formatRequestId(id)}`);
+  }
+
+  /** The log index of every request that took effect, keyed by request ID. */
+  get allEffects(): ReadonlyMap<string, LogIndex> {
+    return this.#effects;
+  }
+
+  get keys(): readonly string[] {
+    return [...this.#versions.keys()].sort();
+  }
+
+  /** The session IDs, least recently used first. */
+  get sessionIds(): readonly number[] {
+    const byUse = [...this.#sessions].sort(([, a], [, b]) => a.usedBy - b.usedBy);
+    return byUse.map(([name]) => name);
+  }
+
+  /** Replays the log to return the model as it was after the entry at `index`. */
+  asOf(index: number): StoreModel {
+    const [first, ...raises] = this.#levels;
+    const pastModel = new StoreModel(first!.limits);
+    const raiseUpTo = (last: number): void => {
+      while (raises[0] !== undefined && raises[0].at <= last)
+        pastModel.#levels.push(raises.shift()!);
+    };
+    for (const { command, at } of this.#outcomes.values()) {
+      if (at.index > index) break;
+      raiseUpTo(at.index);
+      pastModel.apply(at, command);
+    }
+    raiseUpTo(index);
+    return pastModel;
+  }
+
+  /**
+   * Returns a session's acknowledged sequence number and cached replies, or null if it is unknown.
+   */
+  sessionOf(name: number): Pick<Session, "acknowledged" | "replies"> | null {
+    return this.#sessions.get(name) ?? null;
+  }
+
+  /**
+   * Returns the correct reply to a read after the entry at `index`. `now` is only copied into lease
+   * listings, where it is not checked.
+   */
+  read(operation: ReadOperation, index: number, now = millis(0)): Reply {
+    if (operation.kind === "leases") {
+      const keysOf = (id: LeaseId): number => this.#keysOfLease(id, index).length;
+      return { kind: "leases-listed", now, ...this.leases.listAt(index, operation, keysOf) };
+    }
+    if (operation.kind === "lease-keys") {
+      const all = operation.lease === 0 ? [] : this.#keysOfLease(operation.lease, index);
+      const keys = all.filter((key) => key > operation.after);
+      return { kind: "lease-keys-listed", keys, hasMore: false };
+    }
+    assert(operation.kind !== "access-read", "named keys have a simulation of their own");
+    assert(operation.kind !== "sizes", "the clients of the simulator do not ask for sizes");
+    assert(operation.kind !== "queue-query", "queues have a simulation of their own");
+    assert(operation.kind !== "time", "the time of day has a simulation of its own");
+    if (operation.kind === "identity")
+      return {
+        kind: "identity",
+        identity: this.#identities.findLast(({ at }) => at <= index)!.identity,
+      };
+    if (operation.kind === "history") return this.#versionsOf(operation, index);
+    const { revision } = operation;
+    if (revision !== 0 && !this.#isReadable(revision, index))
+      return { kind: "revision-unavailable", revision };
+    // A revision lasts until the entry just before the one that creates the next revision.
+    const next = this.#revisions.find((later) => later.revision > revision);
+    const readAt = revision === 0 ? index : (next?.at ?? index + 1) - 1;
+    const view: View = {
+      revision: revision === 0 ? this.#revisionAt(index) : revision,
+      keys: this.keys,
+      read: (key) => this.#valueAt(key, readAt, index),
+    };
+    if (operation.kind === "count") {
+      const keys = view.keys.filter(
+        (key) => isIn(operation, key) && key > operation.after && view.read(key) !== null,
+      );
+      return { kind: "counted", revision: view.revision, keys: keys.length, continueAfter: null };
+    }
+    return operation.kind === "get" ? found(view.read(operation.key)) : list(view, operation);
+  }
+
+  #versionsOf(
+    { key, before, limit }: Extract<ReadOperation, { kind: "history" }>,
+    index: number,
+  ): Reply {
+    const compacted = this.#compactedAt(index);
+    const known = (this.#versions.get(key) ?? []).filter((version) => version.index <= index);
+    const oldest = known.findLastIndex(({ revision }) => revision <= compacted);
+    const readable = known
+      .slice(Math.max(0, oldest))
+      .filter(({ revision, value }) => revision > compacted || value !== null)
+      .filter(({ revision }) => before === 0 || revision < before)
+      .toReversed();
+    let bytes = 0;
+    const end = readable.findIndex(({ value }, at) => {
+      bytes += key.length + (value?.length ?? 0);
+      return at > 0 && (at >= limit || bytes > storeLimits.listBytesMax);
+    });
+    const items = (end < 0 ? readable : readable.slice(0, end)).map(withoutIndex);
+    const revision = this.#revisionAt(index);
+    return { kind: "history", compacted, revision, items, hasMore: end >= 0 };
+  }
+
+  versionAt(key: string, index: number): Version | null {
+    return this.#versions.get(key)?.findLast((version) => version.index <= index) ?? null;
+  }
+
+  /**
+   * Returns the key's value after the entry at `index`, or null. The expiry time is taken from the
+   * key's TTL as of the log index `now`, and is omitted if that TTL no longer exists.
+   */
+  #valueAt(key: string, index: number, now = index): StoredValue | null {
+    const version = this.versionAt(key, index);
+    if (version === null || version.value === null) return null;
+    const { index: _index, key: _key, value, ...metadata } = version;
+    return { ...metadata, value, ...this.leases.expiryOf(version.lease, now) };
+  }
+
+  /**
+   * Returns the changes under `prefix` within the inclusive revision range, ordered by revision and
+   * then by key.
+   */
+  changesIn(
+    prefix: string,
+    range: { readonly from: number; readonly to: number },
+  ): readonly KeyVersion[] {
+    return this.#changes
+      .filter(
+        ({ key, revision }) =>
+          revision >= range.from && revision <= range.to && key.startsWith(prefix),
+      )
+      .sort((a, b) => a.revision - b.revision || (a.key < b.key ? -1 : 1))
+      .map(withoutIndex);
+  }
+
+  #register(index: LogIndex, time: Millis): Reply {
+    for (const [name, session] of this.#sessions)
+      if (this.#isIdle(session, time)) this.#expire(name);
+    while (this.#sessions.size >= this.#limits.sessionsMax) {
+      this.#sessions.delete(must(this.sessionIds[0], "there is one too many"));
+      this.#coverage.add("sessions-evicted");
+    }
+    const replies = new Map<number, Reply>();
+    const acknowledgement = { acknowledged: 1, deletedBelow: 1 };
+    const session = this.identity.id + index;
+    this.#sessions.set(session, { ...acknowledgement, replies, usedAt: time, usedBy: index });
+    return { kind: "registered", session };
+  }
+
+  #isIdle({ usedAt }: Session, time: Millis): boolean {
+    return usedAt + this.#limits.sessionIdleMs <= time;
+  }
+
+  #expire(name: number): void {
+    this.#sessions.delete(name);
+    this.#coverage.add("sessions-expired");
+  }
+
+  #request(at: CommitPoint, command: Request): Reply {
+    const { index, time } = at;
+    const known = this.#sessions.get(command.session);
+    if (known !== undefined && this.#isIdle(known, time)) this.#expire(command.session);
+    const session = this.#sessions.get(command.session);
+    if (session === undefined) {
+      this.#addLostReply(command, "session-expired");
+      return { kind: "session-unknown" };
+    }
+    session.usedAt = time;
+    session.usedBy = index;
+    this.#acknowledge(session, command.acknowledged);
+    const { sequence, operation } = command;
+    if (sequence < session.deletedBelow) this.#addLostReply(command, "reply-deleted");
+    if (sequence < session.acknowledged) return deletedReply;
+    if (sequence >= session.acknowledged + this.#limits.sessionWindow) {
+      return { kind: "window-exceeded" };
+    }
+    const earlier = session.replies.get(sequence);
+    if (earlier !== undefined) {
+      this.#coverage.add("duplicate-requests");
+      if (earlier === deletedReply) this.#addLostReply(command, "reply-deleted");
+      return earlier;
+    }
+    if (isReadOperation(operation)) return this.read(operation, index, at.time);
+    const reply = this.#write(at, operation);
+    if (onlyReads(operation)) return reply;
+    const dropsLists = "isUnbounded" in operation && replySize(reply) > 2048;
+    const cached = dropsLists ? emptyLists(reply) : reply;
+    const size = replySize(cached);
+    const isTooLarge = size > 64 && repliesSize(session) + size > this.#limits.sessionReplyBytesMax;
+    session.replies.set(sequence, isTooLarge ? deletedReply : cached);
+    if (isTooLarge) this.#coverage.add("replies-deleted");
+    this.#effects.set(formatRequestId(command), index);
+    this.#deleteOldReplies(session);
+    return reply;
+  }
+
+  #acknowledge(session: Session, acknowledged: number): void {
+    session.acknowledged = Math.max(session.acknowledged, acknowledged);
+    for (const sequence of session.replies.keys())
+      if (sequence < session.acknowledged) session.replies.delete(sequence);
+  }
+
+  #deleteOldReplies(current: Session): void {
+    const sessions = [...this.#sessions.values()];
+    const size = (): number => sum(sessions.map(repliesSize));
+    if (size() <= this.#limits.replyBytesMax) return;
+    for (const session of sessions.sort((a, b) => a.usedBy - b.usedBy)) {
+      if (size() <= this.#limits.replyBytesMax / 2) return;
+      if (session === current || session.replies.size === 0) continue;
+      this.#coverage.add("replies-deleted", session.replies.size);
+      session.deletedBelow = Math.max(...session.replies.keys()) + 1;
+      this.#acknowledge(session, session.deletedBelow);
+    }
+  }
+
+  #write(at: CommitPoint, operation: WriteOperation): Reply {
+    const { index } = at;
+    switch (operation.kind) {
+      case "noop":
+        return { kind: "done" };
+      case "abort":
+        return { kind: "txn-refused", reason: "aborted", operationIndex: 0 };
+      case "keep-history":
+        this.#retainedMs = operation.durationMs;
+        if (operation.durationMs === 0) this.#marks.length = 0;
+        return { kind: "history-kept" };
+      case "compact": {
+        const { revision } = operation;
+        if (!this.#isReadable(revision, index)) return { kind: "revision-unavailable", revision };
+        this.#coverage.add("compactions");
+        this.#compact(index, revision);
+        return { kind: "compacted", revision };
+      }
+      case "jump": {
+        const { revision } = operation;
+        this.#coverage.add("jumps");
+        if (revision > this.revision) this.#revisions.push({ at: index, revision });
+        const isEmpty = this.keys.every((key) => this.#valueAt(key, index) === null);
+        if (isEmpty || operation.compactsAlways) this.#compact(index, this.revision);
+        this.leases.idOffset = Math.max(this.leases.idOffset, revision - index);
+        return { kind: "jumped", revision: this.revision };
+      }
+      case "restore-begin":
+      case "restore-end":
+        return this.#restoreStep(at, operation);
+      case "txn":
+        return this.#transact(at, operation);
+      case "delete-range": {
+        const deleted = this.keys.filter(
+          (key) => isIn(operation, key) && this.#valueAt(key, index) !== null,
+        );
+        for (const key of deleted) this.#change(index, key, null);
+        return { kind: "range-deleted", revision: this.#revisionAt(index), keys: deleted.length };
+      }
+      case "lease-grant":
+      case "lease-revoke":
+      case "lease-keep-alive":
+        return this.#writeLease(at, operation);
+      case "leases-keep-alive": {
+        const unknown = operation.leases.filter((id) => !this.leases.canRenew(id, at));
+        for (const id of operation.leases) if (!unknown.includes(id)) this.leases.renew(id, at);
+        const ttlsMs = operation.leases.flatMap((id) =>
+          unknown.includes(id) ? [] : this.leases.findOpen(id)!.ttlMs,
+        );
+        return { kind: "leases-renewed", unknown, ttlsMs };
+      }
+      default:
+    }
+    assert(operation.kind !== "access", "named keys have a simulation of their own");
+    assert(!isTimedStep(operation), "timed steps have a simulation of their own");
+    assert(operation.kind !== "sweep", "queues have a simulation of their own");
+    const { key } = operation;
+    const held = this.#valueAt(key, index);
+    const revision = held?.revision ?? noRevision;
+    const next = toRevision(this.revision + 1);
+    const refusal = (value: Uint8Array, lease: LeaseId, created: NewLease | null = null) => {
+      const expiry =
+        created === null
+          ? this.leases.expiryOf(lease, index)
+          : this.leases.expiryOfNew(created, index);
+      return this.#refusal(
+        new Map([[key, { value, lease: created === null ? lease : unopenedLease, ...expiry }]]),
+      );
+    };
+    if (operation.kind === "delete") {
+      if (held === null) return { kind: "absent" };
+      this.#change(index, key, null);
+      return { kind: "deleted", revision: next };
+    }
+    if (operation.kind === "incr") {
+      const result = addInteger(held, operation.by);
+      if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
+      const created =
+        held === null
+          ? this.leases.describeNew(key, expiryOfIncrement(operation), { ...at, level: this.level })
+          : null;
+      const value = encodeUtf8(`${result}`);
+      const full = refusal(value, held?.lease ?? 0, created);
+      if (full !== null) return full;
+      const lease =
+        held?.lease ??
+        (created === null ? 0 : this.leases.grant({ id: 0, origin: "put", ...created }, at));
+      this.#change(index, key, { value, lease });
+      return { kind: "incremented", revision: next, value: Number(result) };
+    }
+    if (operation.kind === "update") {
+      const { expiry } = operation;
+      if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
+        return { kind: "lease-unknown", lease: expiry.lease };
+      if (held === null) return { kind: "absent" };
+      const kept = held.lease === 0 ? null : ({ kind: "lease", lease: held.lease } as const);
+      const value = operation.value ?? held.value;
+      return this.#write(at, {
+        ...operation,
+        kind: "put",
+        value,
+        expiry: expiry?.kind === "keep" ? kept : expiry,
+      });
+    }
+    const { value } = operation;
+    if (operation.kind === "cas") {
+      if (held === null || !bytesEqual(held.value, operation.expected))
+        return { kind: "condition-failed", revision };
+      const full = refusal(value, held.lease);
+      if (full !== null) return full;
+      this.#change(index, key, { value, lease: held.lease });
+      return { kind: "written", revision: next, lease: held.lease };
+    }
+    const { condition, expiry } = operation;
+    const isMet =
+      condition.kind === "always" ||
+      (condition.kind === "absent" ? held === null : condition.revision === revision);
+    if (!isMet) return { kind: "condition-failed", revision };
+    if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
+      return { kind: "lease-unknown", lease: expiry.lease };
+    const named = expiry?.kind === "lease" ? expiry.lease : 0;
+    const created =
+      expiry?.kind === "lease"
+        ? null
+        : this.leases.describeNew(key, expiry, { ...at, level: this.level });
+    const full = refusal(value, named, created);
+    if (full !== null) return full;
+    const lease =
+      created === null ? named : this.leases.grant({ id: 0, origin: "put", ...created }, at);
+    this.#change(index, key, { value, lease });
+    return { kind: "written", revision: next, lease };
+  }
+
+  #writeLease(
+    at: CommitPoint,
+    operation: Extract<Operation, { kind: "lease-grant" | "lease-revoke" | "lease-keep-alive" }>,
+  ): Reply {
+    const { lease } = operation;
+    const known = this.leases.findOpen(lease);
+    if (operation.kind === "lease-grant") {
+      if (known !== null) return { kind: "lease-exists", lease };
+      const { ttlMs } = operation;
+      const full = this.#refusal(new Map(), 1);
+      if (full !== null) return full;
+      return {
+        kind: "lease-granted",
+        revision: this.revision,
+        lease: this.leases.grant(
+          { id: lease, origin: "grant", ttlMs, tag: operation.leaseTag },
+          at,
+        ),
+      };
+    }
+    if (known === null) return { kind: "lease-unknown", lease };
+    if (operation.kind === "lease-revoke") {
+      this.#coverage.add("leases-revoked");
+      const keys = this.#endLease(lease, at.index);
+      return { kind: "lease-revoked", revision: this.revision, lease, keys };
+    }
+    if (!this.leases.canRenew(lease, at)) return { kind: "lease-unknown", lease };
+    this.leases.renew(lease, at);
+    return { kind: "lease-renewed", lease, ttlMs: known.ttlMs };
+  }
+
+  /** Expires the named leases. A lease whose deadline has not been reached is skipped. */
+  #expireLeases({ index, time }: CommitPoint, named: readonly LeaseId[]): Reply {
+    const leases = named.filter((id) => this.leases.deadlineOf(id) <= time);
+    this.#coverage.add("leases-expired", leases.length);
+    this.#coverage.add("lease-expiries-skipped", named.length - leases.length);
+    return { kind: "expired", leases, keys: sum(leases.map((id) => this.#endLease(id, index))) };
+  }
+
+  #keysOfLease(id: LeaseId, index: number): readonly string[] {
+    return this.keys.filter((key) => this.#valueAt(key, index)?.lease === id);
+  }
+
+  #endLease(id: LeaseId, index: LogIndex): number {
+    const keys = this.#keysOfLease(id, index);
+    this.leases.end(id, index);
+    for (const key of keys) this.#change(index, key, null);
+    return keys.length;
+  }
+
+  #change(index: LogIndex, key: string, content: ModelWrite | null): void {
+    const before = this.#valueAt(key, index);
+    const revision = this.#newRevision(index);
+    const created = content === null ? noRevision : (before?.created ?? revision);
+    const version = content === null ? 0 : (before?.version ?? 0) + 1;
+    const { value, lease } = content ?? { value: null, lease: 0 };
+    const changed = {
+      value,
+      lease,
+      index,
+      key,
+      revision,
+      created,
+      version,
+      ...this.leases.tagOf(lease),
+      ...this.leases.expiryOf(lease, index),
+    };
+    this.#changes.push(changed);
+    this.#versions.set(key, [...(this.#versions.get(key) ?? []), changed]);
+    if (before !== null) this.#leftLeases.add(before.lease);
+  }
+
+  /** Runs a transaction and applies its writes. A rejected transaction changes nothing. */
+  #transact(at: CommitPoint, operation: Transaction): Reply {
+    const { index } = at;
+    const transaction = new TransactionModel({
+      firstLeaseId: index + this.leases.idOffset,
+      revision: this.#revisionAt(index),
+      keys: this.keys,
+      read: (key) => this.#valueAt(key, index),
+      hasLease: (id) => this.leases.findOpen(id) !== null,
+      tagOf: (id) => this.leases.tagOf(id),
+      expiryOf: (id) => this.leases.expiryOf(id, index),
+      describeNew: (key, expiry) =>
+        this.leases.describeNew(key, expiry, { ...at, level: this.level }),
+      expiryOfNew: (created) => this.leases.expiryOfNew(created, index),
+    });
+    const reply = transaction.execute(operation);
+    if (reply.kind === "txn-refused") return reply;
+    const { writes } = transaction;
+    const full = this.#refusal(writes);
+    if (full !== null) return full;
+    if (writes.size > 0) this.#newRevision(index);
+    for (const { id, created } of transaction.newLeases) {
+      const isUsed = [...writes.values()].some((write) => write?.lease === id);
+      if (isUsed) this.leases.grant({ id, origin: "put", ...created }, at);
+    }
+    for (const [key, write] of writes)
+      if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
+    return reply;
+  }
+}
+
+const withoutIndex = ({ index: _, ...version }: Version): KeyVersion => version;
+
+const onlyReads = (operation: Operation): boolean =>
+  isReadOperation(operation) ||
+  operation.kind === "abort" ||
+  (operation.kind === "txn" && [...operation.success, ...operation.failure].every(onlyReads));
+
+const isIn = ({ prefix, from, to }: KeyRange, key: string): boolean =>
+  key.startsWith(prefix) && key >= from && (to === "" || key < to);
+
+/** The state of the store as seen by a read. */
+type View = {
+  readonly revision: Revision;
+  readonly keys: readonly string[];
+  readonly read: (key: string) => StoredValue | null;
+};
+
+const found = (stored: StoredValue | null): Extract<Reply, { kind: "found" | "absent" }> =>
+  stored === null ? { kind: "absent" } : { kind: "found", ...stored };
+
+function list(
+  { revision, keys, read }: View,
+  operation: ListOperation,
+): Extract<Reply, { kind: "listed" }> {
+  const { after, includeValues, limit } = operation;
+  const items: KeyVersion[] = [];
+  let bytes = 0;
+  const isReversed = operation.isReversed === true;
+  for (const key of isReversed ? keys.toReversed() : keys) {
+    const stored = read(key);
+    const isListed = after !== "" && (isReversed ? key >= after : key <= after);
+    if (stored === null || !isIn(operation, key) || isListed) continue;
+    const value = includeValues ? stored.value : null;
+    bytes += key.length + (value?.length ?? 0);
+    if (items.length > 0 && (items.length >= limit || bytes > storeLimits.listBytesMax))
+      return { kind: "listed", revision, items, continueAfter: items.at(-1)?.key ?? null };
+    items.push({ ...stored, key, value });
+  }
+  return { kind: "listed", revision, items, continueAfter: null };
+}
+
+/**
+ * Returns true if two replies are equal. The current time in a lease listing is ignored, because it
+ * depends on the leader that answers.
+ */
+export const repliesEqual = (a: Reply, b: Reply): boolean =>
+  a.kind === "leases-listed" && b.kind === "leases-listed"
+    ? valuesEqual({ ...a, now: 0 }, { ...b, now: 0 })
+    : valuesEqual(a, b);
+
+/**
+ * Compares objects, arrays and bytes by content, regardless of field order. Ignores `changedAt`,
+ * which the model does not track.
+ */
+export function valuesEqual(a: unknown, b: unknown): boolean {
+  if (a === b) return true;
+  if (a instanceof Uint8Array && b instanceof Uint8Array) return bytesEqual(a, b);
+  if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return false;
+  const fieldsOf = (one: object) => Object.entries(one).filter(([name]) => name !== "changedAt");
+  const [fields, others] = [fieldsOf(a), new Map(fieldsOf(b))];
+  return (
+    fields.length === others.size &&
+    fields.every(([name, value]) => others.has(name) && valuesEqual(value, others.get(name)))
+  );
+}
+
+type Transaction = Extract<Operation, { kind: "txn" }>;
+type Transacted = Extract<Reply, { kind: "transacted" }>;
+type Refused = Extract<Reply, { kind: "txn-refused" }>;
+type Expiry = { readonly expiresAt?: number | undefined };
+type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId } & Expiry;
+/**
+ * A lease that a write is about to create. `deadline` is in real time, and is set only if the lease
+ * implements a key's TTL.
+ */
+type NewLease = { readonly ttlMs: number; readonly deadline?: number; readonly isMoment?: boolean };
+
+const isLockEntry = (key: string): boolean =>
+  /^(lock|elect|semaphore)\/(.*\/)?[0-9a-f]{12}$/s.test(key);
+
+function expiryOfIncrement({
+  ttlMs,
+  expiresAt,
+}: Extract<Operation, { kind: "incr" }>): OwnExpiry | null {
+  if (expiresAt !== undefined) return { kind: "at", expiresAt };
+  return ttlMs === undefined ? null : { kind: "ttl", ttlMs };
+}
+
+const maxInteger = 2n ** 53n - 1n;
+
+/** Adds `by` to the stored integer. Returns the sum, or the reason why the increment fails. */
+function addInteger(
+  held: StoredValue | null,
+  by: number,
+): bigint | "not-an-integer" | "out-of-range" {
+  const text = held === null ? "0" : new TextDecoder("latin1").decode(held.value);
+  if (!/^-?\d+$/.test(text) || String(BigInt(text)) !== text) return "not-an-integer";
+  const before = BigInt(text);
+  if (before > maxInteger || before < -maxInteger) return "not-an-integer";
+  const sum = before + BigInt(by);
+  return sum > maxInteger || sum < -maxInteger ? "out-of-range" : sum;
+}
+
+type TransactionStart = View & {
+  readonly firstLeaseId: LeaseId;
+  readonly hasLease: (id: LeaseId) => boolean;
+  readonly tagOf: (id: LeaseId) => LeaseTag;
+  readonly expiryOf: (id: LeaseId) => Expiry;
+  readonly describeNew: (key: string, expiry: OwnExpiry) => NewLease | null;
+  readonly expiryOfNew: (created: NewLease) => Expiry;
+};
+
+/** Evaluates a transaction without modifying the store model. */
+class TransactionModel {
+  /** The transaction's writes so far, by key. A null value means that the key is deleted. */
+  readonly writes = new Map<string, ModelWrite | null>();
+  /** The leases that the transaction creates. Writes with the same TTL share one lease. */
+  readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
+  readonly #store: TransactionStart;
+  #replyBytes = 0;
+
+  constructor(store: TransactionStart) {
+    this.#store = store;
+  }
+
+  /**
+   * Evaluates a transaction and returns its reply. All conditions, including nested ones, see the
+   * store as it was before the transaction.
+   */
+  execute(transaction: Transaction): Transacted | Refused {
+    const branch = compareHolds(transaction.compare, this.#store) ? "then" : "else";
+    const replies: TxnOperationReply[] = [];
+    const operations = branch === "then" ? transaction.success : transaction.failure;
+    for (const [operationIndex, operation] of operations.entries()) {
+      const reply = operation.kind === "txn" ? this.execute(operation) : this.#apply(operation);
+      if (typeof reply === "string") return { kind: "txn-refused", reason: reply, operationIndex };
+      if (reply.kind === "txn-refused") return { ...reply, operationIndex };
+      if (operation.kind !== "txn") this.#replyBytes += replySize(reply);
+      if (this.#replyBytes > storeLimits.txnReplyBytesMax)
+        return { kind: "txn-refused", reason: "reply-too-large", operationIndex };
+      replies.push(reply);
+    }
+    return { kind: "transacted", revision: this.#revision, branch, replies };
+  }
+
+  /** The store's revision after the operations executed so far. */
+  get #revision(): Revision {
+    return toRevision(this.#store.revision + (this.writes.size > 0 ? 1 : 0));
+  }
+
+  get #view(): View {
+    const keys = [...new Set([...this.#store.keys, ...this.writes.keys()])].sort();
+    return { revision: this.#revision, keys, read: (key) => this.#read(key) };
+  }
+
+  #read(key: string): StoredValue | null {
+    const write = this.writes.get(key);
+    const before = this.#store.read(key);
+    if (write === undefined) return before;
+    if (write === null) return null;
+    const revision = toRevision(this.#store.revision + 1);
+    const created = before?.created ?? revision;
+    return {
+      ...write,
+      ...this.#store.tagOf(write.lease),
+      revision,
+      created,
+      version: (before?.version ?? 0) + 1,
+    };
+  }
+
+  #leaseFor(key: string, expiry: OwnExpiry): LeaseId {
+    const [created, isShared] = [this.#store.describeNew(key, expiry)!, expiry.kind === "ttl"];
+    const same = this.newLeases.find(
+      (one) => isShared && one.isShared && valuesEqual(one.created, created),
+    );
+    if (same !== undefined) return same.id;
+    let id: LeaseId = this.#store.firstLeaseId;
+    while (this.#store.hasLease(id) || this.newLeases.some((one) => one.id === id))
+      id = (id + 2 ** 40 + 1) % 2 ** 48;
+    this.newLeases.push({ id, created, isShared });
+    return id;
+  }
+
+  #put(key: string, value: Uint8Array, lease: LeaseId): void {
+    const { created } = this.newLeases.find(({ id }) => id === lease) ?? {};
+    const expiry =
+      created === undefined ? this.#store.expiryOf(lease) : this.#store.expiryOfNew(created);
+    this.writes.set(key, { value, lease, ...expiry });
+  }
+
+  #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {
+    const revision = toRevision(this.#store.revision + 1);
+    if (operation.kind === "abort") return "aborted";
+    if (operation.kind === "list") return list(this.#view, operation);
+    if (operation.kind === "delete-range") {
+      const { keys, read } = this.#view;
+      const deleted = keys.filter((key) => isIn(operation, key) && read(key) !== null);
+      for (const key of deleted) this.writes.set(key, null);
+      return { kind: "range-deleted", revision: this.#revision, keys: deleted.length };
+    }
+    assert(!isTimedStep(operation), "timed steps have a simulation of their own");
+    assert(operation.kind !== "sweep", "queues have a simulation of their own");
+    const { key } = operation;
+    const held = this.#read(key);
+    switch (operation.kind) {
+      case "get":
+        return found(held);
+      case "put": {
+        const { expiry } = operation;
+        const named = expiry?.kind === "lease" ? expiry.lease : 0;
+        if (named !== 0 && !this.#store.hasLease(named)) return "no-such-lease";
+        const lease =
+          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.#leaseFor(key, expiry) : named;
+        this.#put(key, operation.value, lease);
+        return { kind: "written", revision, lease };
+      }
+      case "update": {
+        const { value, expiry } = operation;
+        const isUnknown =
+          expiry?.kind === "lease" && expiry.lease !== 0 && !this.#store.hasLease(expiry.lease);
+        if (isUnknown) return "no-such-lease";
+        if (held === null) return "no-such-key";
+        const named = expiry === null ? 0 : expiry.kind === "lease" ? expiry.lease : held.lease;
+        const lease =
+          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.#leaseFor(key, expiry) : named;
+        this.#put(key, value ?? held.value, lease);
+        return { kind: "written", revision, lease };
+      }
+      case "incr": {
+        const result = addInteger(held, operation.by);
+        if (typeof result === "string") return result;
+        const expiry = expiryOfIncrement(operation);
+        const lease = held?.lease ?? (expiry === null ? 0 : this.#leaseFor(key, expiry));
+        this.#put(key, encodeUtf8(`${result}`), lease);
+        return { kind: "incremented", revision, value: Number(result) };
+      }
+      case "delete":
+        if (held === null) return { kind: "absent" };
+        this.writes.set(key, null);
+        return { kind: "deleted", revision };
+    }
+  }
+}
+
+function compareHolds(compare: Compare, store: View): boolean {
+  switch (compare.kind) {
+    case "and":
+      return compare.operands.every((one) => compareHolds(one, store));
+    case "or":
+      return compare.operands.some((one) => compareHolds(one, store));
+    case "not":
+      return !compareHolds(compare.operand, store);
+    default:
+  }
+  const { keys } = compare;
+  const selected = typeof keys === "string" ? [keys] : store.keys.filter((key) => isIn(keys, key));
+  const held = selected.flatMap((key) => store.read(key) ?? []);
+  if (compare.kind === "exists") return held.length > 0;
+  const { relation } = compare;
+  if (compare.kind === "value") {
+    if (held.length === 0) return relation === "!=";
+    return held.every(({ value }) => relationHolds(relation, Buffer.compare(value, compare.value)));
+  }
+  if (compare.field === "lease") {
+    const operand = { lease: compare.operand, leaseTag: compare.leaseTag };
+    return (held.length === 0 ? [{ lease: 0 }] : held).every((one) =>
+      relationHolds(
+        relation,
+        one.lease === operand.lease ? 0 : Number(etcdId(one) - etcdId(operand)),
+      ),
+    );
+  }
+  const { field } = compare;
+  if (field === "count") return relationHolds(relation, held.length - compare.operand);
+  const numbers = held.length === 0 ? [0] : held.map((stored) => stored[field]);
+  return numbers.every((number) => relationHolds(relation, number - compare.operand));
+}
+
+function etcdId({ lease, leaseTag = 0 }: { readonly lease: LeaseId } & LeaseTag): bigint {
+  const low = (BigInt(lease) + BigInt(leaseTag) * (2n ** 48n - 0x9e3779b97f4bn)) % 2n ** 48n;
+  return BigInt(leaseTag < 2 ** 15 ? leaseTag : leaseTag - 2 ** 16) * 2n ** 48n + low;
+}
+
+/**
+ * Returns true if a comparison result satisfies `relation`. `order` is negative, zero or positive,
+ * like the result of a sort comparator.
+ */
+function relationHolds(relation: string, order: number): boolean {
+  if (relation === "!=") return order !== 0;
+  if (order === 0) return relation.includes("=");
+  return relation.includes(order < 0 ? "<" : ">");
+}
+
+/** Index, time and term of a committed entry. */
+type CommitPoint = { readonly index: LogIndex; readonly time: Millis; readonly term: Term };
+
+const tagField = (leaseTag: number | undefined): LeaseTag =>
+  leaseTag === undefined ? {} : { leaseTag };
+
+type LeaseRecord = {
+  readonly id: LeaseId;
+  readonly tag?: number | undefined;
+  readonly origin: "grant" | "put";
+  readonly ttlMs: number;
+  /** The entries that granted and renewed the lease. */
+  readonly renewals: CommitPoint[];
+  /**
+   * The history of the lease's deadline in real time, with the log index of each change. Empty
+   * unless the lease implements a key's TTL.
+   */
+  readonly deadlines: { readonly index: LogIndex; readonly deadline: number }[];
+  /** True if the deadline was given as a wall-clock time and no renewal has extended it. */
+  isMoment?: boolean;
+  endedAt: LogIndex | null;
+};
+
+/**
+ * Tracks the full history of every lease: when it was granted, renewed and removed. It does not
+ * track a lease's keys, because each key records its own lease.
+ */
+class LeaseModel {
+  idOffset = 0;
+  readonly #leases: LeaseRecord[] = [];
+  readonly #clocks = [{ index: noIndex, clock: unsetClock }];
+  readonly #coverage: Coverage;
+
+  constructor(coverage: Coverage) {
+    this.#coverage = coverage;
+  }
+
+  clockAt(index: number): StoreClock {
+    return this.#clocks.findLast((one) => one.index <= index)!.clock;
+  }
+
+  setClock(index: LogIndex, clock: StoreClock): void {
+    if (clock !== this.clockAt(index)) this.#clocks.push({ index, clock });
+  }
+
+  /**
+   * Describes the lease that a write with this expiry would create, or returns null if it has no
+   * expiry.
+   */
+  describeNew(
+    key: string,
+    expiry: OwnExpiry | null,
+    { index, time, level }: CommitPoint & { readonly level: number },
+  ): NewLease | null {
+    if (expiry === null) return null;
+    const clock = this.clockAt(index);
+    const now = realTime(clock, time);
+    if (expiry.kind === "ttl") {
+      const { ttlMs } = expiry;
+      return clock.isSet && !isLockEntry(key) ? { ttlMs, deadline: now + ttlMs } : { ttlMs };
+    }
+    const deadline = deadlineAt(clock, expiry.expiresAt);
+    const ttlMs = expiry.ttlMs ?? Math.min(9e12, Math.max(100, deadline - now));
+    return { ttlMs, deadline, isMoment: level >= 4 };
+  }
+
+  /**
+   * Adjusts the fixed deadlines after the clock was set at `index`, so that each one keeps its
+   * wall-clock time.
+   */
+  shiftFixedDeadlines(index: LogIndex, before: StoreClock): void {
+    for (const { isMoment, endedAt, deadlines } of this.#leases) {
+      if (isMoment !== true || endedAt !== null) continue;
+      const unixMs = deadlines.at(-1)!.deadline - before.realOffset + before.unixOffset;
+      deadlines.push({ index, deadline: deadlineAt(this.clockAt(index), unixMs) });
+    }
+  }
+
+  expiryOfNew({ deadline }: Pick<NewLease, "deadline">, index: number): Expiry {
+    return deadline === undefined
+      ? {}
+      : { expiresAt: wallClockTimeOf(this.clockAt(index), deadline) };
+  }
+
+  /**
+   * Returns a lease's expiry time after the entry at `index`. The result is empty unless the lease
+   * implements a key's TTL at that point.
+   */
+  expiryOf(id: LeaseId, index: number): Expiry {
+    if (id === 0) return {};
+    const lease = this.#leases.findLast(
+      (one) =>
+        one.id === id &&
+        one.renewals[0]!.index <= index &&
+        (one.endedAt === null || one.endedAt > index),
+    );
+    return this.expiryOfNew(lease?.deadlines.findLast((one) => one.index <= index) ?? {}, index);
+  }
+
+  /** Converts a lease that was created by a put into a TTL with a deadline in real time. */
+  convert(id: LeaseId, index: LogIndex): void {
+    const { origin, deadlines } = this.findOpen(id)!;
+    if (origin !== "put" || deadlines.length > 0) return;
+    deadlines.push({ index, deadline: realTime(this.clockAt(index), this.deadlineOf(id)) });
+    this.#coverage.add("ttls-converted");
+  }
+
+  isTtl(id: LeaseId): boolean {
+    return (this.findOpen(id)?.deadlines.length ?? 0) > 0;
+  }
+
+  canRenew(id: LeaseId, { time }: CommitPoint): boolean {
+    return this.isTtl(id) ? this.deadlineOf(id) > time : this.findOpen(id) !== null;
+  }
+
+  /**
+   * Creates a lease and returns its ID. If `id` is 0, the ID is the log index plus `idOffset`. If
+   * that ID is in use, an ID far above all log indexes is chosen.
+   */
+  grant(
+    { deadline, ...parts }: Pick<LeaseRecord, "id" | "tag" | "origin"> & NewLease,
+    at: CommitPoint,
+  ): LeaseId {
+    let { id } = parts;
+    if (id === 0)
+      for (id = at.index + this.idOffset; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
+    const deadlines = deadline === undefined ? [] : [{ index: at.index, deadline }];
+    this.#leases.push({ ...parts, id, renewals: [at], deadlines, endedAt: null });
+    if (deadline !== undefined) this.#coverage.add("ttls-set");
+    this.#coverage.add("leases-granted");
+    return id;
+  }
+
+  /** Returns the lease with this ID, or null if it does not currently exist. */
+  findOpen(id: LeaseId): LeaseRecord | null {
+    return this.#leases.findLast((one) => one.id === id && one.endedAt === null) ?? null;
+  }
+
+  tagOf(id: LeaseId): LeaseTag {
+    return tagField(this.findOpen(id)?.tag);
+  }
+
+  renew(id: LeaseId, at: CommitPoint): void {
+    const lease = must(this.findOpen(id), "a lease that is renewed is open");
+    const { renewals, deadlines, ttlMs } = lease;
+    const deadline = realTime(this.clockAt(at.index), at.time) + ttlMs;
+    if (deadline > (deadlines.at(-1)?.deadline ?? Infinity)) {
+      deadlines.push({ index: at.index, deadline });
+      lease.isMoment = false;
+    }
+    this.#coverage.add("leases-renewed");
+    if (renewals.at(-1)?.term !== at.term) {
+      this.#coverage.add("leases-renewed-across-terms");
+    }
+    renewals.push(at);
+  }
+
+  end(id: LeaseId, at: LogIndex): void {
+    must(this.findOpen(id), "a lease that ends is open").endedAt = at;
+  }
+
+  /** Returns a lease's deadline in cluster time, or `noDeadline` if the lease does not exist. */
+  deadlineOf(id: LeaseId): Millis {
+    const lease = this.findOpen(id);
+    if (lease === null) return noDeadline;
+    const real = lease.deadlines.at(-1);
+    if (real !== undefined) return clusterTimeOf(this.clockAt(Infinity), real.deadline);
+    return addMs(must(lease.renewals.at(-1), "a lease was granted").time, lease.ttlMs);
+  }
+
+  listAt(
+    index: number,
+    asked: { readonly after: LeaseId; readonly limit: number },
+    keysOf: (id: LeaseId) => number,
+  ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
+    const all = this.#leases
+      .filter(({ id, renewals, endedAt }) => {
+        const isGranted = must(renewals[0], "a lease was granted").index <= index;
+        return isGranted && id > asked.after && (endedAt === null || endedAt > index);
+      })
+      .sort((a, b) => a.id - b.id);
+    const items = all
+      .slice(0, asked.limit)
+      .map(({ id, tag, origin, ttlMs, renewals, deadlines }) => {
+        const real = deadlines.findLast((one) => one.index <= index);
+        const renewed = renewals.findLast((one) => one.index <= index);
+        const { time } = must(renewed, "a listed lease was granted before");
+        return {
+          lease: id,
+          origin,
+          ttlMs,
+          deadline:
+            real === undefined
+              ? addMs(time, ttlMs)
+              : clusterTimeOf(this.clockAt(index), real.deadline),
+          keys: keysOf(id),
+          ...tagField(tag),
+        };
+      });
+    return { items, hasMore: all.length > items.length };
+  }
+
+  /** The IDs of the leases that currently exist. */
+  get openIds(): readonly LeaseId[] {
+    return this.#leases.filter(({ endedAt }) => endedAt === null).map(({ id }) => id);
+  }
+}
