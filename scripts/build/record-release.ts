@@ -64,5 +64,4 @@ export function recordRelease(commit: string): void {
   const script = 'hostname host && FAKETIME_DONT_FAKE_MONOTONIC=1 faketime 2025-06-01 "$@"';
   const record = [process.execPath, join(fixturesFolder, "record.ts")];
   run("unshare", "--map-root-user", "--uts", "sh", "-c", script, "sh", ...record);
-  run(process.execPath, "run", "biome", "format", "--write", fixturesFolder);
 }

@@ -21,6 +21,7 @@ export const releaseNames = [
   "33629a68",
   "ea85b51c",
   "f4ce60a5",
+  "b07268c6",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -32,6 +33,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   "33629a68": "33629a68fe315921472023869f3e48a3d0c2d851",
   ea85b51c: "ea85b51c9c391c110ed2fe5eee7ad7374bd9969d",
   f4ce60a5: "f4ce60a5cf5b7feb7f9bd6587a697f879b5eb864",
+  b07268c6: "b07268c63e2112fbf3dc38f0a23da00664eba3a3",
 };
 
 export type Release = {

@@ -9,7 +9,8 @@
  * 3. The store ID, from which session IDs are derived, and the restore mark (identity.ts). Ranks,
  *    labels, pauses and the value of `unique` in "schedule" and "take". The "sizes" read. The
  *    reserve, the cap on rate limit storage, and quotas for named keys (keys/quota.ts). Wall-clock
- *    time (time.ts). TTLs that include downtime, and expiry at a fixed time (leases/key-ttls.ts).
+ *    time (clock-operations.ts). TTLs that include downtime, and expiry at a fixed time
+ *    (leases/key-ttls.ts).
  * 4. Queue limits and groups (queues/), fixed-time deadlines that follow a clock correction, and
  *    `parent` in "restore-end".
  * 5. The in-memory index of groups, "sweep", "queue-query", suspect jobs in "take", paused groups,

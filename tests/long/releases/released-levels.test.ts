@@ -2,6 +2,7 @@
  * Checks that the files written by each release (tests/support/fixtures/level-N) open with all their data,
  * and that the application that wrote them can continue.
  */
+
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { cpSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -18,6 +19,7 @@ import {
   recordings,
   yearMs,
 } from "../../support/harness/application-data.ts";
+import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { EtcdJson } from "../../support/harness/etcd-json.ts";
 import { queueKeyKinds } from "../../support/harness/level-3-data.ts";
 import { groupIndexKeyKinds, level4QueueKeyKinds } from "../../support/harness/level-4-data.ts";
@@ -38,7 +40,9 @@ const etcdAddress = `127.0.0.1:${basePort + 7}`;
 
 beforeAll(buildExecutable);
 
-describe.each([...recordings])("the files written by $release", (recording) => {
+describe.each([...recordings])("the files written by $release", (stored) => {
+  const recording = { ...stored, folder: temporaryFolder() };
+  unpackFolder({ from: stored.folder, to: recording.folder });
   const { level } = recording;
   const recorded = describeRecorded(recording, "cluster");
 

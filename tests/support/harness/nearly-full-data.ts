@@ -2,12 +2,12 @@
  * An embedded store that 0.4.0 filled to 90 % of its quota, including completed jobs that
  * still have their data. tests/support/fixtures/nearly-full holds its files, compressed.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { gunzipSync, gzipSync } from "node:zlib";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
 import type { Boat } from "../../../src/index.ts";
 import { type ApplicationData, readApplicationData, yearMs } from "./application-data.ts";
+import { compressFolder, unpackFolder } from "./compressed-folder.ts";
 import { eventually, temporaryFolder } from "./real-cluster.ts";
 import { fixturesFolder, isDataOfFixture } from "./released-data.ts";
 
@@ -55,16 +55,15 @@ export async function recordNearlyFull(): Promise<void> {
   await writeData(boat);
   writeFileSync(join(data, descriptionName), JSON.stringify(await readApplicationData(boat)));
   await boat.dispose();
-  mkdirSync(folder);
-  for (const name of readdirSync(data).filter(isDataOfFixture))
-    writeFileSync(join(folder, `${name}.gz`), gzipSync(readFileSync(join(data, name))));
+  compressFolder({ from: data, to: folder }, isDataOfFixture);
   rmSync(data, { recursive: true });
 }
 
 /** Unpacks the fixture into the folder `data`, and returns what 0.4.0 read from it. */
 export function unpackNearlyFull(data: string): ApplicationData {
-  const unpack = (name: string) => gunzipSync(readFileSync(join(folder, `${name}.gz`)));
-  for (const name of readdirSync(folder).map((file) => file.replace(/\.gz$/, "")))
-    if (name !== descriptionName) writeFileSync(join(data, name), unpack(name));
-  return JSON.parse(unpack(descriptionName).toString());
+  unpackFolder({ from: folder, to: data });
+  const path = join(data, descriptionName);
+  const description = JSON.parse(readFileSync(path, "utf8"));
+  rmSync(path);
+  return description;
 }

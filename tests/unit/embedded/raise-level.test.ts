@@ -4,7 +4,7 @@
  */
 
 import { afterAll, expect, test } from "bun:test";
-import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { withDataFlag } from "../../../src/base/data-flag.ts";
@@ -13,6 +13,7 @@ import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { type Recording, recordings } from "../../support/harness/application-data.ts";
+import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 
@@ -21,7 +22,7 @@ afterAll(() => rmSync(base, { recursive: true }));
 
 async function oldFolder(name: string, recording: Recording) {
   const data = join(base, name);
-  cpSync(join(recording.folder, "embedded"), data, { recursive: true });
+  unpackFolder({ from: join(recording.folder, "embedded"), to: data });
   await acceptCopiedData({ data });
   const warnings: string[] = [];
   const log = ({ level, message }: LogEntry): void => {
