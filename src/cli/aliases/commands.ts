@@ -7,7 +7,7 @@ import { hasResponse, queryCluster, queryPatiently } from "../../connection/node
 import { countIn, duration, flag, option } from "../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../args/target.ts";
 import { type Command, command } from "../command.ts";
-import { checkImport, importArgs, runImport } from "../commands/client/export-import.ts";
+import { checkImport, importArgs, runImport } from "../commands/client/import.ts";
 import type { CommandTimeout } from "../commands/cluster/command-timeout.ts";
 import {
   addCommand,

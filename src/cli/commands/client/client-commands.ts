@@ -28,8 +28,8 @@ export const clientTasks = {
   },
   "manage the store": {
     status: async () => (await import("../cluster/status.ts")).statusCommand,
-    export: async () => (await import("./export-import.ts")).exportCommand,
-    import: async () => (await import("./export-import.ts")).importCommand,
+    export: async () => (await import("./export.ts")).exportCommand,
+    import: async () => (await import("./import.ts")).importCommand,
     compact: async () => (await import("./write-commands.ts")).compactCommand,
   },
 } satisfies CommandsByTask;

@@ -1,35 +1,23 @@
 /**
- * `client export` prints all keys as of one revision, and `client import` writes them to a cluster.
- * The format is described in backup/export-format.ts.
+ * `client import` writes the keys of an export to a cluster. It also reads the output of etcd and
+ * Consul (see backup/import-parser.ts).
  */
 
 import { statSync } from "node:fs";
 import { Batches, BatchWriter } from "../../../backup/batch-writer.ts";
 import { Destination } from "../../../backup/destination.ts";
-import { ExportChecksum, ExportLines, exportVersion } from "../../../backup/export-format.ts";
+import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
-import { UnknownTtls } from "../../../backup/key-copy.ts";
 import { type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
 import { expiryOf } from "../../../backup/saved-expiry.ts";
-import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { formatJson } from "../../../base/safe-message.ts";
-import { restoreIncompleteError } from "../../../client/restore-mark.ts";
 import { streamInputFile } from "../../../platform/input-file.ts";
-import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
+import { putOperation } from "../../../store/operations/command.ts";
 import { isPlausibleRevision } from "../../../store/operations/revision-jump.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
-import {
-  argument,
-  filePath,
-  flag,
-  keyType,
-  option,
-  optionalArgument,
-  rangeEndType,
-} from "../../args/flag-values.ts";
+import { argument, filePath, flag, option } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { pluralize, roundMs } from "../../output/format-values.ts";
@@ -41,107 +29,10 @@ import {
   clientArgs,
   type OperationScope,
   stdinOf,
-  throwIfInterrupted,
   untilInterrupted,
   withConnection,
 } from "./context.ts";
-import { atRevision, listOperation } from "./read-commands.ts";
 import { invalidOperationError } from "./request-errors.ts";
-
-export const exportCommand = command({
-  description: "Print all keys and values at one revision as JSON lines.",
-  args: {
-    prefix: optionalArgument("Export only keys with this prefix", keyType),
-    from: option("First key of the range", keyType),
-    to: option("End of the range (exclusive)", rangeEndType),
-    at: option(
-      "Export this revision, unless it has been compacted (default: the current revision)",
-      atRevision,
-    ),
-    stale: flag("Read from any node, even without a leader; the latest writes may be missing"),
-    ...clientArgs,
-  },
-  examples: {
-    "rusty-boat client export > backup.jsonl": "export all keys",
-    "rusty-boat client export user/ | jq -r .key": "print the keys that start with user/",
-    "rusty-boat client export --stale > rescue.jsonl": "export from a cluster without a quorum",
-  },
-  run(call) {
-    const { args } = call;
-    const operation = listOperation({ ...args, values: true });
-    const consistency = args.stale === true ? "stale" : "linearizable";
-    return withConnection(call, (scope) =>
-      exportAll(scope, sourceOf(scope, consistency), operation),
-    );
-  },
-});
-
-async function exportAll(
-  scope: OperationScope,
-  source: BackupSource,
-  operation: ListOperation,
-): Promise<void> {
-  const { output, messages } = scope.context;
-  const { prefix } = operation;
-  const lines = new ExportLines();
-  const { restoreMark } = await source.identity();
-  if (restoreMark !== null) throw restoreIncompleteError("cannot export the keys", restoreMark);
-  const hasAuth = await source.hasEtcdAuth();
-  const leadMs = await source.leadMs();
-  const unknownTtls = new UnknownTtls();
-  let exported: number | null = null;
-  const onNoFile = ({ message }: OperatorError): void =>
-    void messages.printLine(`warning: ${message}; heavy write traffic may abort this export`);
-  try {
-    for await (const { copy, items } of source.stream(operation, onNoFile)) {
-      const { revision } = copy;
-      if (exported === null) {
-        const cluster = copy.ttls.size === 0 ? null : await source.clusterId();
-        await output.printJson(lines.first({ prefix, revision, cluster, hasAuth, leadMs }));
-      }
-      exported = revision;
-      for (const item of items) await output.printJson(lines.key(item, (id) => copy.ttlOf(id)));
-      for (const item of items) unknownTtls.check(copy, item);
-      throwIfInterrupted(scope.connection);
-    }
-  } catch (error) {
-    if (!(error instanceof CompactedError)) throw error;
-    if (operation.revision > 0 && lines.keys === 0)
-      throw revisionUnavailableError(operation.revision);
-    throw incompleteExportError(error, lines.keys);
-  }
-  await output.printLine(formatJson(lines.last()));
-  await output.flush();
-  await warn(scope.context, unknownTtls.warnings);
-  if (messages.isTerminal && !output.isTerminal) {
-    await messages.printLine(`exported ${pluralize(lines.keys, "key")} at revision ${exported}`);
-  }
-}
-
-const revisionUnavailableError = (revision: number): OperatorError =>
-  new OperatorError({
-    code: "revision-unavailable",
-    message: `cannot export revision ${revision}`,
-    reason: "it has been compacted, or the node has not applied it yet",
-    suggestions: [
-      "omit --at to export the current revision",
-      { purpose: "read older states from a node's log", command: "inspect FILE --at INDEX" },
-    ],
-    exitCode: exitCodes.negative,
-    effect: "nothing was exported",
-  });
-
-/**
- * Creates the error for an export that stopped partway. The output lacks its closing line, so
- * `import` will reject it.
- */
-const incompleteExportError = ({ details }: OperatorError, keys: number): OperatorError =>
-  new OperatorError({
-    ...details,
-    message: `the export is incomplete: it ended after ${keys} keys`,
-    suggestions: ["export again, or export in parts with a prefix, --from or --to"],
-    effect: "the output is incomplete: its last line is missing",
-  });
 
 export const importArgs = {
   file: argument(
