@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../src/base/address.ts";
 import { featureLevel, millis, noIndex } from "../../src/base/ids.ts";
-import { limitLines, spaceLines } from "../../src/cli/commands/cluster/status.ts";
+import { limitLines, spaceLines } from "../../src/cli/output/status-warnings.ts";
 import { clusterSpace } from "../../src/client/status/cluster-space.ts";
 import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
 import { clusterLimits } from "../../src/client/status/limit-warnings.ts";

@@ -9,15 +9,16 @@ import { resolveTarget, type TargetFlags, targetArgs } from "../args/target.ts";
 import { type Command, command } from "../command.ts";
 import { checkImport, importArgs, runImport } from "../commands/client/import.ts";
 import type { CommandTimeout } from "../commands/cluster/command-timeout.ts";
+import { replyTimeoutArg } from "../commands/cluster/command-timeout.ts";
 import {
   addCommand,
   memberArgs,
   replaceCommand,
   startChange,
 } from "../commands/cluster/members.ts";
-import { statusResult, timeoutArg } from "../commands/cluster/status.ts";
 import { pluralize } from "../output/format-values.ts";
 import { formatResult } from "../output/output.ts";
+import { statusResult } from "../output/status-table.ts";
 import { pollUntilSignal } from "../signals.ts";
 
 export const partialImportCommand = command({
@@ -44,7 +45,7 @@ export const watchStatusCommand = command({
   description: "Print the status whenever it changes, until Ctrl-C.",
   args: {
     ...targetArgs,
-    timeout: timeoutArg,
+    timeout: replyTimeoutArg,
     every: option("Delay between queries", duration, { default: "1s" }),
   },
   examples: {},

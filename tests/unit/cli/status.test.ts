@@ -5,8 +5,9 @@
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/cluster/status.ts";
+import { throwWithoutQuorum } from "../../../src/cli/commands/cluster/status-errors.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
+import { statusResult } from "../../../src/cli/output/status-table.ts";
 import {
   clusterStatus,
   type StatusResult,

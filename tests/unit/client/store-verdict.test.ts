@@ -1,7 +1,8 @@
 /** Tests the verdicts in "Which store is the real one" (architecture.md), and how they are reported. */
 import { describe, expect, test } from "bun:test";
-import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/cluster/status.ts";
+import { throwWithoutQuorum } from "../../../src/cli/commands/cluster/status-errors.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
+import { statusResult } from "../../../src/cli/output/status-table.ts";
 import { diagnoseCluster, loneNodeLines } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { formatConflict } from "../../../src/client/stores/store-conflict.ts";

@@ -28,7 +28,7 @@ import { resolveTarget, type TargetFlags } from "../../args/target.ts";
 import { invalidValue } from "../../args/usage-errors.ts";
 import { type Command, command } from "../../command.ts";
 import type { CommandResult } from "../../output/output.ts";
-import { throwWithoutQuorum } from "./status.ts";
+import { throwWithoutQuorum } from "./status-errors.ts";
 
 /**
  * The timeout for a request to the supervisor. The supervisor may itself be waiting for a node to

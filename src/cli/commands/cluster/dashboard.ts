@@ -18,10 +18,10 @@ import { escapeControl } from "../../output/format-values.ts";
 import { wrapLine } from "../../output/layout.ts";
 import type { Colors, Output } from "../../output/output.ts";
 import { toPrintable } from "../../output/output.ts";
+import { formatLeader, quorumLabels } from "../../output/status-table.ts";
 import type { Signals } from "../../signals.ts";
 import { parseGroups } from "./control-commands.ts";
 import { type DisplayedEvent, type EventView, EventWriter, formatEvent } from "./events.ts";
-import { formatLeader, quorumLabels } from "./status.ts";
 
 const redrawMs = 200;
 const logLineCount = 15;

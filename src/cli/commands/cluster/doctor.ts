@@ -45,10 +45,6 @@ import { command } from "../../command.ts";
 import { withClusterFlags } from "../../output/format-error.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { columnsOf, wrapLine } from "../../output/layout.ts";
-import { openLogs } from "../inspect/log-files.ts";
-import { type LogScan, scanAsAtStartup } from "../inspect/log-reader.ts";
-import { findStartError } from "../inspect/verify.ts";
-import { readSuspects, suspectAdvice, suspectLines } from "./doctor-suspects.ts";
 import {
   levelJson,
   levelLines,
@@ -59,9 +55,13 @@ import {
   restoreJson,
   restoreLines,
   spaceLines,
-  throwIfDenied,
-  timeoutArg,
-} from "./status.ts";
+} from "../../output/status-warnings.ts";
+import { openLogs } from "../inspect/log-files.ts";
+import { type LogScan, scanAsAtStartup } from "../inspect/log-reader.ts";
+import { findStartError } from "../inspect/verify.ts";
+import { replyTimeoutArg } from "./command-timeout.ts";
+import { readSuspects, suspectAdvice, suspectLines } from "./doctor-suspects.ts";
+import { throwIfDenied } from "./status-errors.ts";
 
 /**
  * The delay between the two status samples that the command takes. It compares the samples to find
@@ -74,7 +74,7 @@ export const doctorCommand = command({
     "Explain why there is no leader, or which node needs attention. Exit 1 if a node needs attention, 4 if there is no leader, 3 if no node responds.",
   args: {
     ...targetArgs,
-    timeout: timeoutArg,
+    timeout: replyTimeoutArg,
   },
   examples: {
     "rusty-boat cluster doctor": "one sentence",

@@ -34,7 +34,7 @@ import { joinOptions } from "../../output/format-error.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 import { nodeArg, requestControl } from "./control-commands.ts";
-import { throwIfDenied, throwWithoutQuorum } from "./status.ts";
+import { throwIfDenied, throwWithoutQuorum } from "./status-errors.ts";
 
 const pollTiming = { firstAttemptMs: 300, intervalMs: 100 } as const;
 

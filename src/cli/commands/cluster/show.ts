@@ -28,7 +28,8 @@ import {
 } from "../../output/node-snapshot.ts";
 import { screenOf } from "../../output/sexpr-printer.ts";
 import { pollUntilSignal, signalExitCode } from "../../signals.ts";
-import { throwWithoutQuorum, timeoutArg } from "./status.ts";
+import { replyTimeoutArg } from "./command-timeout.ts";
+import { throwWithoutQuorum } from "./status-errors.ts";
 
 const pollMs = 100;
 
@@ -40,7 +41,7 @@ export const showCommand = command({
     full: flag("Print every field: addresses, limits, counters and more"),
     follow: flag("Keep running and print changes", { alias: "f" }),
     ...targetArgs,
-    timeout: timeoutArg,
+    timeout: replyTimeoutArg,
   },
   examples: {
     "rusty-boat cluster show": "role, term, log and store of each node",

@@ -14,8 +14,9 @@ import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { queryPatiently } from "../../../connection/node-client.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
+import { levelOf } from "../../output/status-table.ts";
 import { memberArgs, requestChange, startChange } from "./members.ts";
-import { levelOf, throwWithoutQuorum } from "./status.ts";
+import { throwWithoutQuorum } from "./status-errors.ts";
 
 export const upgradeCommand = command({
   description:
