@@ -281,6 +281,17 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly startFlags?: StartFlags;
   };
 
+type ReplicaOptions<Machine extends StateMachine> = {
+  readonly settings: ReplicaSettings;
+  readonly journal: Journal;
+  readonly definition: MachineDefinition<Machine>;
+  readonly recovered: RecoveredJournal<Machine>;
+  readonly random: Random;
+  readonly now: Millis;
+  /** Overrides the Raft step function. The simulator passes a wrapper that also records each step. */
+  readonly step?: typeof step;
+};
+
 export class Replica<Machine extends StateMachine = StateMachine> {
   readonly state: RaftState;
   readonly #step: typeof step;
@@ -308,7 +319,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly applier: Applier<Machine>;
   readonly clientService: ClientService;
   readonly #gate: AccessGate;
-  readonly #createService: () => MachineService | null;
   #service: MachineService | null;
   readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
@@ -343,47 +353,25 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    */
   #isDiskFull = false;
   readonly #events: NodeEvent[] = [];
+  readonly #report = (event: NodeEvent): void => {
+    this.#events.push(event);
+  };
   /** Number of consecutive turns that have ended with committed entries still unapplied. */
   #deferredTurns = 0;
 
-  constructor(options: {
-    settings: ReplicaSettings;
-    journal: Journal;
-    definition: MachineDefinition<Machine>;
-    recovered: RecoveredJournal<Machine>;
-    random: Random;
-    now: Millis;
-    /**
-     * Overrides the Raft step function. The simulator passes a wrapper that also records each step.
-     */
-    step?: typeof step;
-  }) {
-    const { settings, definition, recovered, random, now } = options;
+  /** The order matters, because each `#create…` method uses the components created before it. */
+  constructor(options: ReplicaOptions<Machine>) {
+    const { settings, definition, journal, recovered, now } = options;
     this.#step = options.step ?? step;
-    const { me, timing, preVote } = settings;
     this.#settings = settings;
     this.#definition = definition;
     this.#supportedLevel = settings.supportedLevel ?? latestLevel;
-    this.#journal = options.journal;
+    this.#journal = journal;
     this.#now = now;
-    const report = (event: NodeEvent) => this.#events.push(event);
-    this.#transport = new ReplicaTransport({
-      settings,
-      codec: definition.codec,
-      incarnations: recovered.peers,
-      configuration: recovered.configuration,
-      random,
-      counters: this.counters,
-      report,
-      servesClients: true,
-    });
-    this.#identityHandshake = new IdentityHandshake({
-      settings,
-      transport: this.#transport,
-      journal: this.#journal,
-      report,
-      now,
-    });
+    const report = this.#report;
+    const transport = this.#createTransport(options);
+    this.#transport = transport;
+    this.#identityHandshake = new IdentityHandshake({ settings, transport, journal, report, now });
     this.#recorder = new ActivityRecorder(now, this.counters);
     this.#linkMonitor = new LinkMonitor(now);
     this.#divergenceCheck = new DivergenceCheck(this.counters);
@@ -391,175 +379,134 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       report({ code: "message-refused", text }),
     );
     this.applier = new Applier(recoveredState(recovered, definition.create), this.#divergenceCheck);
+    this.state = this.#createRaftState(options);
+    const { state, applier } = this;
+    this.#lostCommitCheck = new LostCommitCheck(state, transport);
+    const levels = this.#createLevelKeeper();
+    this.#levels = levels;
+    this.#gate = this.#createAccessGate();
+    this.#leaderMonitor = this.#createLeaderMonitor();
+    this.#plannedStop = new PlannedStop({ state, transport, step: this.#step });
+    this.#idle = new IdlePolicy({ state, applier, step: this.#step });
+    this.clientService = this.#createClientService();
+    const checksCatchUp = settings.checksCatchUp === true;
+    this.#catchUp = new CatchUpMonitor({ state, reads: this.clientService, checksCatchUp });
+    this.#removal = this.#createRemovalMonitor();
+    this.#rejection = this.#createRejectionMonitor();
+    this.#strangers = new StrangerFilter({ state, transport, linkMonitor: this.#linkMonitor });
+    this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
+    const snapshots = this.#createSnapshotManager(recovered, definition);
+    this.snapshots = snapshots;
+    this.persister = new Persister({ journal, state, snapshots, recorded: recovered.hardState });
+    this.repairServer = this.#createRepairServer();
+    this.backupServer = this.#createBackupServer();
+    this.#transportConfiguration = recovered.configuration;
+    this.#applyConfiguration();
+    this.#service = this.#createService();
+    this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
+    this.#facts = this.#createFactKeepers();
+    this.#limitMonitor = this.#createLimitMonitor();
+    this.legacyPeers = this.#createLegacyPeers();
+    this.#step(state, now, { kind: "start" });
+    if (applier.level > this.#supportedLevel) this.#stopAsTooOld(applier.level);
+    this.#checkLevelsOf(recovered.entries);
+  }
+
+  #createTransport({ recovered, random }: ReplicaOptions<Machine>): ReplicaTransport {
+    return new ReplicaTransport({
+      settings: this.#settings,
+      codec: this.#definition.codec,
+      incarnations: recovered.peers,
+      configuration: recovered.configuration,
+      random,
+      counters: this.counters,
+      report: this.#report,
+      servesClients: true,
+    });
+  }
+
+  #createRaftState({ settings, recovered, random }: ReplicaOptions<Machine>): RaftState {
+    const { me, timing, preVote } = settings;
     const { appendBytesMax } = this.#transport;
     const packing = settings.packing === undefined ? {} : { packing: settings.packing };
-    this.state = createRaftState(
+    return createRaftState(
       { me, timing, preVote, idles: settings.idles === true, appendBytesMax, ...packing },
       { ...recovered, baseTime: recovered.snapshot?.metadata.time ?? millis(0) },
       random,
     );
-    const { state, applier, counters } = this;
-    const transport = this.#transport;
-    this.#lostCommitCheck = new LostCommitCheck(state, transport);
-    const supportedLevel = this.#supportedLevel;
-    const levels = new LevelKeeper({
+  }
+
+  #createLevelKeeper(): LevelKeeper {
+    const { state, applier } = this;
+    return new LevelKeeper({
       state,
       step: this.#step,
       applier,
-      transport,
-      supportedLevel,
+      transport: this.#transport,
+      supportedLevel: this.#supportedLevel,
       fillsUpAt: (level) => {
         const isAlone = this.#otherMembers().length === 0;
-        return definition.fillsUpAt?.(applier.machine, { level, isAlone }) ?? false;
+        return this.#definition.fillsUpAt?.(applier.machine, { level, isAlone }) ?? false;
       },
     });
-    this.#levels = levels;
-    this.#gate = new AccessGate({
-      settings,
-      applier,
-      transport,
-      counters,
+  }
+
+  #createAccessGate(): AccessGate {
+    return new AccessGate({
+      settings: this.#settings,
+      applier: this.applier,
+      transport: this.#transport,
+      counters: this.counters,
       upToDateAt: () => this.clientService.upToDateAt,
       refresh: () => this.clientService.requestReadIndexIfOlder(this.#now, -1),
     });
-    this.#leaderMonitor = new LeaderMonitor({
-      state,
-      counters,
+  }
+
+  #createLeaderMonitor(): LeaderMonitor {
+    return new LeaderMonitor({
+      state: this.state,
+      counters: this.counters,
       step: this.#step,
-      probePort: settings.probePort,
-      addressOf: (peer) => transport.peers.addresses.streamTargetOf(peer),
+      probePort: this.#settings.probePort,
+      addressOf: (peer) => this.#transport.peers.addresses.streamTargetOf(peer),
     });
-    this.#plannedStop = new PlannedStop({ state, transport, step: this.#step });
-    this.#idle = new IdlePolicy({ state, applier, step: this.#step });
-    this.clientService = new ClientService({
+  }
+
+  #createClientService(): ClientService {
+    return new ClientService({
       awaitsLeader: (at) =>
         this.#plannedStop.awaitsLeader(at) || this.#leaderMonitor.awaitsLeader(at),
       isTimePending: () => this.#timerProposer.holdsReads,
       gate: this.#gate,
-      levels,
-      definition,
-      state,
+      levels: this.#levels,
+      definition: this.#definition,
+      state: this.state,
       step: this.#step,
-      applier,
-      transport,
-      counters,
-      pendingBytesMax: settings.pendingBytesMax,
+      applier: this.applier,
+      transport: this.#transport,
+      counters: this.counters,
+      pendingBytesMax: this.#settings.pendingBytesMax,
       slowdown: () => this.snapshots.backlog.slowdown,
     });
-    this.#catchUp = new CatchUpMonitor({
-      state,
-      reads: this.clientService,
-      checksCatchUp: settings.checksCatchUp === true,
-    });
-    this.#removal = new RemovalMonitor({
-      state,
-      transport,
+  }
+
+  #createRemovalMonitor(): RemovalMonitor {
+    return new RemovalMonitor({
+      state: this.state,
+      transport: this.#transport,
       onRemoved: () => this.#dismissClients(this.#removal.informant),
     });
-    this.#rejection = new RejectionMonitor({
-      state,
-      incarnation: settings.incarnation,
-      rejectedBy: settings.rejectedBy ?? null,
-      transport,
+  }
+
+  #createRejectionMonitor(): RejectionMonitor {
+    return new RejectionMonitor({
+      state: this.state,
+      incarnation: this.#settings.incarnation,
+      rejectedBy: this.#settings.rejectedBy ?? null,
+      transport: this.#transport,
       reads: this.clientService,
       onRejected: (leader) => this.#dismissClients(leader),
     });
-    this.#strangers = new StrangerFilter({ state, transport, linkMonitor: this.#linkMonitor });
-    this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
-    this.snapshots = this.#createSnapshotManager(recovered, definition);
-    const { snapshots } = this;
-    const recorded = recovered.hardState;
-    const journal = this.#journal;
-    this.persister = new Persister({ journal, state, snapshots, recorded });
-    this.repairServer = new RepairServer({
-      transport,
-      source: () => repairSourceOf(state.log, state.commitIndex),
-      currentSnapshot: () => snapshots.current,
-      chunkBytes: settings.snapshots?.chunkBytes ?? defaultSnapshotSettings.chunkBytes,
-      now: () => this.#now,
-      chunkReader: snapshots.chunkReader,
-      counters,
-    });
-    this.backupServer = new BackupServer({
-      transport,
-      snapshots,
-      hasDiskRoom: () => this.#hasSpaceForSnapshot(),
-      readChanges: (query, from) =>
-        definition.readChanges?.(
-          applier.machine,
-          query,
-          this.#transport.clients.routeTo(from).features,
-        ) ?? { kind: "gone" },
-    });
-    this.#transportConfiguration = recovered.configuration;
-    this.#applyConfiguration();
-    this.#createService = () =>
-      definition.createService?.({
-        machine: () => applier.machine,
-        now: () => state.now,
-        ageMs: (at) => this.clientService.ageMs(at),
-        checkReads: (caller, check) => this.#gate.checkReads(caller, check),
-        clients: transport.clients,
-        counters,
-      }) ?? null;
-    this.#service = this.#createService();
-    this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
-    const facts = definition.createFacts?.({
-      me,
-      startedAt: now,
-      now: () => this.#now,
-      members: () => memberIds(state.membership.current),
-      voters: () => state.membership.current.voters,
-      leadership: () => {
-        const { role, term } = state;
-        if (role.kind !== "leader") return null;
-        return { term, clusterTime: clusterTimeAfter(state, role, this.#now - state.now) };
-      },
-      configuration: () => state.membership.current,
-      machine: () => (applier.isLoading ? null : applier.machine),
-      report: (code, text) => reportEvent(state, code, text),
-    });
-    const meter = definition.createLimitMeter?.();
-    this.#limitMonitor = new LimitMonitor({
-      me,
-      measure: (at) =>
-        applier.isSettled
-          ? [
-              meter?.measure(applier.machine, at),
-              this.#service?.limitUses(),
-              this.channelUse(at),
-            ].flatMap((uses) => uses ?? [])
-          : null,
-      warn: (text) => report({ code: "quota-near", text }),
-    });
-    this.legacyPeers = new LegacyPeers({
-      me,
-      isEnabled: settings.legacyHandshake ?? true,
-      level: () => applier.level,
-      clientsSince: (since) => this.legacyClients(since),
-      warn: (text) => report({ code: "legacy-refused", text }),
-    });
-    const keeping = { state, applier, transport, proposer: this.#timerProposer };
-    this.#facts = (facts ?? []).map((fact) => new FactKeeper(fact, keeping));
-    this.#step(this.state, now, { kind: "start" });
-    if (applier.level > supportedLevel) this.#stopAsTooOld(applier.level);
-    this.#checkLevelsOf(recovered.entries);
-  }
-
-  /**
-   * Returns true if this server supports every feature level set by `entries`. Otherwise marks the
-   * server as failed and returns false.
-   */
-  #checkLevelsOf(entries: readonly Entry[]): boolean {
-    for (const entry of entries)
-      if (entry.kind === "level" && entry.body > this.#supportedLevel)
-        this.#stopAsTooOld(entry.body);
-    return this.#failure === null;
-  }
-
-  #stopAsTooOld(level: FeatureLevel | null): void {
-    const supportedLevel = this.#supportedLevel;
-    this.#failure = releaseTooOldError(this.#settings.me, { level, supportedLevel });
   }
 
   #createSnapshotManager(
@@ -599,6 +546,110 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       pinnedUntil: (file) =>
         millis(Math.max(this.repairServer.pinnedUntil(file), this.backupServer.pinnedUntil(file))),
     });
+  }
+
+  #createRepairServer(): RepairServer {
+    const { state, snapshots, counters } = this;
+    return new RepairServer({
+      transport: this.#transport,
+      source: () => repairSourceOf(state.log, state.commitIndex),
+      currentSnapshot: () => snapshots.current,
+      chunkBytes: this.#settings.snapshots?.chunkBytes ?? defaultSnapshotSettings.chunkBytes,
+      now: () => this.#now,
+      chunkReader: snapshots.chunkReader,
+      counters,
+    });
+  }
+
+  #createBackupServer(): BackupServer {
+    return new BackupServer({
+      transport: this.#transport,
+      snapshots: this.snapshots,
+      hasDiskRoom: () => this.#hasSpaceForSnapshot(),
+      readChanges: (query, from) =>
+        this.#definition.readChanges?.(
+          this.applier.machine,
+          query,
+          this.#transport.clients.routeTo(from).features,
+        ) ?? { kind: "gone" },
+    });
+  }
+
+  #createService(): MachineService | null {
+    const { state, applier, counters } = this;
+    const service = this.#definition.createService?.({
+      machine: () => applier.machine,
+      now: () => state.now,
+      ageMs: (at) => this.clientService.ageMs(at),
+      checkReads: (caller, check) => this.#gate.checkReads(caller, check),
+      clients: this.#transport.clients,
+      counters,
+    });
+    return service ?? null;
+  }
+
+  #createFactKeepers(): readonly FactKeeper[] {
+    const { state, applier } = this;
+    const facts = this.#definition.createFacts?.({
+      me: this.#settings.me,
+      startedAt: this.#now,
+      now: () => this.#now,
+      members: () => memberIds(state.membership.current),
+      voters: () => state.membership.current.voters,
+      leadership: () => {
+        const { role, term } = state;
+        if (role.kind !== "leader") return null;
+        return { term, clusterTime: clusterTimeAfter(state, role, this.#now - state.now) };
+      },
+      configuration: () => state.membership.current,
+      machine: () => (applier.isLoading ? null : applier.machine),
+      report: (code, text) => reportEvent(state, code, text),
+    });
+    const keeping = { state, applier, transport: this.#transport, proposer: this.#timerProposer };
+    return (facts ?? []).map((fact) => new FactKeeper(fact, keeping));
+  }
+
+  #createLimitMonitor(): LimitMonitor {
+    const { applier } = this;
+    const meter = this.#definition.createLimitMeter?.();
+    return new LimitMonitor({
+      me: this.#settings.me,
+      measure: (at) =>
+        applier.isSettled
+          ? [
+              meter?.measure(applier.machine, at),
+              this.#service?.limitUses(),
+              this.channelUse(at),
+            ].flatMap((uses) => uses ?? [])
+          : null,
+      warn: (text) => this.#report({ code: "quota-near", text }),
+    });
+  }
+
+  #createLegacyPeers(): LegacyPeers {
+    return new LegacyPeers({
+      me: this.#settings.me,
+      isEnabled: this.#settings.legacyHandshake ?? true,
+      level: () => this.applier.level,
+      clientsSince: (since) => this.legacyClients(since),
+      warn: (text) => this.#report({ code: "legacy-refused", text }),
+    });
+  }
+
+  /**
+   * Returns true if this server supports every feature level set by `entries`. Otherwise marks the
+   * server as failed and returns false.
+   */
+  #checkLevelsOf(entries: readonly Entry[]): boolean {
+    for (const entry of entries)
+      if (entry.kind === "level" && entry.body > this.#supportedLevel)
+        this.#stopAsTooOld(entry.body);
+    return this.#failure === null;
+  }
+
+  #stopAsTooOld(level: FeatureLevel | null): void {
+    const supportedLevel = this.#supportedLevel;
+    this.#failure = releaseTooOldError(this.#settings.me, { level, supportedLevel });
   }
 
   #raiseOwnLevel(): void {
