@@ -14,7 +14,7 @@ import { formatNodes } from "../client/status/format-nodes.ts";
 import { statusIfAlone } from "../client/stores/member-search.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
-import { deferred, sleep } from "../platform/deferred.ts";
+import { type Deferred, deferred, sleep } from "../platform/deferred.ts";
 import { FsyncPolicy, listFolder } from "../platform/disk.ts";
 import { garbageCollector } from "../platform/garbage-collector.ts";
 import { canSendTo } from "../platform/local-hosts.ts";
@@ -196,37 +196,80 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
   }
 }
 
-/**
- * Runs the node until it stops. Registers a cleanup function with `defer` for each resource that it
- * opens.
- */
-async function serve(
-  config: NodeConfig,
-  log: Logger,
-  {
-    control,
-    claim,
-    defer,
-  }: {
-    readonly control: NodeControl;
-    readonly claim: NodeClaim;
-    readonly defer: (close: () => void) => void;
-  },
-): Promise<void> {
-  const { links, stopRequested, host } = control;
+type ServeContext = {
+  readonly control: NodeControl;
+  readonly claim: NodeClaim;
+  /** Registers the cleanup function of a resource. These functions run in reverse order. */
+  readonly defer: (close: () => void) => void;
+};
+
+/** A node whose journal is open. */
+type OpenNode = ServeContext &
+  OpenedReplica &
+  Pick<OpenOptions, "disk" | "keys" | "log" | "monitor"> & {
+    readonly config: NodeConfig;
+    /** Passes an input to the replica. It must not be called before the node listens. */
+    readonly push: (input: ReplicaInput) => void;
+    /** Rejected when the node fails. */
+    readonly failed: Deferred<never>;
+  };
+
+/** Runs the node until it stops. */
+async function serve(config: NodeConfig, log: Logger, context: ServeContext): Promise<void> {
+  const { control, claim, defer } = context;
+  const { stopRequested, host } = control;
   const { machine } = host;
   const addresses = addressSettings(config, log);
   const keys = keysOf(config, log);
-  const disk = claim.openDisk(
-    (synced) => driver.push(synced),
-    new FsyncPolicy({ isAlwaysInline: !host.ownsThreadPool }),
-  );
+  const push = (input: ReplicaInput): void => driver.push(input);
+  const disk = claim.openDisk(push, new FsyncPolicy({ isAlwaysInline: !host.ownsThreadPool }));
   const checked = await checkBootstrap(config, { disk, keys, log, machine, stopRequested });
   if (checked === "stopped") return;
   garbageCollector.setMemoryMax(config.memoryBytesMax);
   logMemory(config, containerMemoryBytes(), log);
   const monitor = await startCapacityMonitor(config);
-  const definition: MachineDefinition = storeDefinition({
+  const opened = await openReplica(config, {
+    machine,
+    monitor,
+    streamTo: (to, receiver) => socket.streamTo(to, receiver),
+    probePort: (address) => socket.probePort?.(address),
+    definition: defineStore(config, monitor, log),
+    disk,
+    addresses,
+    keys,
+    log,
+    stopRequested,
+    onRepairStarted: (describe) => {
+      control.running = { ...control.running, describe };
+    },
+  });
+  if (opened === "stopped") return;
+  const { replica } = opened;
+  control.running = replica;
+  const failed = deferred<never>();
+  const node: OpenNode = { ...context, ...opened, config, log, disk, keys, monitor, push, failed };
+  const checkStart = guardStart(node);
+  const onPeer = startMemberSearch(node);
+  const locationRecorder = startLocationRecorder(node);
+  const watchWhileAsleep = createFolderWatcher(node);
+  const { socket, driver, close }: ServedReplica<UdpSocket> = await listen(node, {
+    onPeer,
+    afterTurn() {
+      checkStart();
+      locationRecorder.onTurn();
+      watchWhileAsleep();
+    },
+  });
+  defer(close);
+  replica.channelUse = socket.limitUse;
+  replica.legacyClients = socket.legacyClients;
+  logListening(config, socket, log);
+  control.onListening(socket.address);
+  await runAsMember(node, driver, locationRecorder);
+}
+
+function defineStore(config: NodeConfig, monitor: CapacityMonitor, log: Logger): MachineDefinition {
+  return storeDefinition({
     hashSeed: randomId(),
     watchBytesMax: monitor.budgets.watchBytes,
     capacity: monitor.capacity,
@@ -239,37 +282,37 @@ async function serve(
     onWork: (bytes) => garbageCollector.onWork(bytes),
     clientUrls: () => config.clientUrls ?? [],
   });
-  const opened = await openReplica(config, {
-    machine,
-    monitor,
-    streamTo: (to, receiver) => socket.streamTo(to, receiver),
-    probePort: (address) => socket.probePort?.(address),
-    definition,
-    disk,
-    addresses,
-    keys,
-    log,
-    stopRequested,
-    onRepairStarted: (describe) => {
-      control.running = { ...control.running, describe };
-    },
-  });
-  if (opened === "stopped") return;
-  const { journal, replica, start } = opened;
-  const { identity } = journal;
-  control.running = replica;
-  const failed = deferred<never>();
-  const checkRejection = guardRejection(replica, { disk, incarnation: identity.incarnation, log });
+}
+
+/**
+ * Throws if the cluster has rejected this node. Returns a function that repeats this check after
+ * each turn, and that warns if the node's flags could create a second cluster.
+ */
+function guardStart({ config, log, disk, journal, replica }: OpenNode): () => void {
+  const { incarnation } = journal.identity;
+  const checkRejection = guardRejection(replica, { disk, incarnation, log });
   checkRejection();
   const checkBootstrapFlag = warnOfBootstrap(config, replica, log);
+  return () => {
+    checkRejection();
+    checkBootstrapFlag();
+  };
+}
+
+/**
+ * Lets a node that runs alone find out whether another cluster lists it as a member. Returns the
+ * function to call when a peer contacts the node.
+ */
+function startMemberSearch(node: OpenNode): (from: Address) => void {
+  const { config, log, keys, journal, replica, push, defer } = node;
   let hasWarnedOfMembers = false;
   const search = createMemberSearch({
     config,
     keys,
-    cluster: identity.cluster,
+    cluster: journal.identity.cluster,
     status: () => statusIfAlone(replica),
     onResult({ ids, leader }) {
-      if (leader !== null) driver.push({ kind: "rejected", by: leader });
+      if (leader !== null) push({ kind: "rejected", by: leader });
       else if (ids.length > 0 && !hasWarnedOfMembers)
         log.warn(formatMembersWarning(config.id, ids));
       hasWarnedOfMembers ||= ids.length > 0;
@@ -277,9 +320,12 @@ async function serve(
     onError: (error) => log.warn(`n${config.id} cannot ask the nodes that contact it: ${error}`),
   });
   defer(() => search.stop());
-  const onPeer = (from: Address): void => {
+  return (from) => {
     if (replica.isFounderAlone) search.onPeer(from);
   };
+}
+
+function startLocationRecorder({ config, log, claim, journal, defer }: OpenNode): LocationRecorder {
   const locationRecorder: LocationRecorder = new LocationRecorder({
     // The location recorder gets its own `Disk` instance, because its syncs must not block the
     // event loop or be mistaken for journal syncs.
@@ -293,22 +339,45 @@ async function serve(
     warn: log.warn,
   });
   defer(() => locationRecorder.stop());
+  return locationRecorder;
+}
+
+/**
+ * Returns a function to call after each turn. It watches the data folder while the replica is
+ * asleep, so that a change to the folder wakes the replica.
+ */
+function createFolderWatcher({ disk, replica, push, defer }: OpenNode): () => void {
+  let stopWatching: (() => void) | null = null;
+  defer(() => stopWatching?.());
+  return () => {
+    if (replica.isAsleep === (stopWatching !== null)) return;
+    stopWatching?.();
+    stopWatching = replica.isAsleep ? watchFolder(disk.folder, () => push({ kind: "tick" })) : null;
+  };
+}
+
+/** Opens the node's socket, and runs the replica on it. */
+function listen(
+  { config, log, control, disk, keys, monitor, journal, replica, push, failed }: OpenNode,
+  {
+    onPeer,
+    afterTurn,
+  }: { readonly onPeer: (from: Address) => void; readonly afterTurn: () => void },
+): Promise<ServedReplica<UdpSocket>> {
+  const { machine } = control.host;
   const checkFolder = guardFolder(
     disk,
     config.id,
     () => replica.state.membership.current.voters.length > 1,
   );
-  /** Stops the folder watcher. Non-null only while the node is asleep. */
-  let stopWatching: (() => void) | null = null;
-  defer(() => stopWatching?.());
-  const { socket, driver, close }: ServedReplica<UdpSocket> = await serveReplica({
+  return serveReplica({
     machine: replica.isFounderAlone ? observeHellos(machine, onPeer) : machine,
     listen: config.listen,
     log,
     socket: {
-      me: identity,
+      me: journal.identity,
       keys,
-      links,
+      links: control.links,
       datagramBytesMax: config.datagramBytesMax,
       isMtuFixed: config.isMtuFixed,
       clientBytesMax: monitor.budgets.pendingBytes,
@@ -316,12 +385,12 @@ async function serve(
         if (sender.role === "peer") onPeer(from);
       },
       onConnectionRefused: (address) => {
-        if (address !== undefined) driver.push({ kind: "port-refused", address });
+        if (address !== undefined) push({ kind: "port-refused", address });
       },
       onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
       legacyPolicy: {
         allows: replica.legacyPeers.allows,
-        onRefused: (peer) => driver.push({ kind: "legacy-refused", peer }),
+        onRefused: (peer) => push({ kind: "legacy-refused", peer }),
       },
     },
     driver: {
@@ -331,16 +400,7 @@ async function serve(
         checkFolder(now, inputs);
         monitor.beforeTurn(now, { isBusy: inputs.some(isWork), isWaking: replica.isAsleep });
       },
-      afterTurn() {
-        checkRejection();
-        checkBootstrapFlag();
-        locationRecorder.onTurn();
-        if (replica.isAsleep === (stopWatching !== null)) return;
-        stopWatching?.();
-        stopWatching = replica.isAsleep
-          ? watchFolder(disk.folder, () => driver.push({ kind: "tick" }))
-          : null;
-      },
+      afterTurn,
       onStopped: (error) => failed.reject(error),
     },
     onSent: (datagrams) => {
@@ -348,12 +408,15 @@ async function serve(
       garbageCollector.onTurn();
     },
   });
-  defer(close);
-  replica.channelUse = socket.limitUse;
-  replica.legacyClients = socket.legacyClients;
-  logListening(config, socket, log);
-  control.onListening(socket.address);
+}
 
+/** Joins the cluster if necessary, waits for the request to stop, and then stops gracefully. */
+async function runAsMember(
+  { config, log, control, keys, journal, replica, start, failed }: OpenNode,
+  driver: ReplicaDriver,
+  locationRecorder: LocationRecorder,
+): Promise<void> {
+  const { identity } = journal;
   const aborter = new AbortController();
   const { signal } = aborter;
   const onMember = (): void =>
@@ -368,7 +431,7 @@ async function serve(
     failed.reject,
   );
   try {
-    const reason = await Promise.race([stopRequested, failed.promise]);
+    const reason = await Promise.race([control.stopRequested, failed.promise]);
     if (reason === "transfer") await Promise.race([handOver(driver, replica), failed.promise]);
     await Promise.race([takeLastSnapshot(driver, replica), failed.promise]);
     locationRecorder.stop();
@@ -393,6 +456,12 @@ type OpenOptions = Pick<
   readonly probePort: (address: Address) => void;
 };
 
+type OpenedReplica = {
+  readonly journal: Journal;
+  readonly replica: Replica;
+  readonly start: StartState;
+};
+
 /**
  * Opens the journal and creates the replica from it. The result deliberately omits the recovered
  * entries and store. If they were included, `serve` would keep them in memory for as long as the
@@ -401,7 +470,7 @@ type OpenOptions = Pick<
 async function openReplica(
   config: NodeConfig,
   options: OpenOptions,
-): Promise<{ journal: Journal; replica: Replica; start: StartState } | "stopped"> {
+): Promise<OpenedReplica | "stopped"> {
   const { definition, keys, log, streamTo, probePort } = options;
   const startedAt = systemClock.now();
   const opened = await openNodeJournal(config, options);
