@@ -1,0 +1,144 @@
+/**
+ * The changes that a backup has fetched, on their way into files.
+ *
+ * S3 objects cannot be appended to, so each write creates a new file. The queue keeps the contents
+ * of small files, and writes them again as one large file once there are enough of them.
+ */
+import { must } from "../../base/assert.ts";
+import { noRevision, type Revision } from "../../base/ids.ts";
+import type { BackupFileId, EncodedPage, PageTimes } from "../backup-file.ts";
+import { type HeldPage, PageBuffer } from "./page-buffer.ts";
+
+/** See `backupLimits`. */
+type QueueLimits = Readonly<Record<"fileBytes" | "partsMax" | "queueBytesMax", number>>;
+
+/**
+ * The changes of one or more complete revisions, waiting to be written. A large revision is split
+ * into several parts.
+ */
+export type QueuedPage = PageTimes & {
+  readonly from: Revision;
+  readonly to: Revision;
+  readonly parts: readonly HeldPage[];
+};
+
+/** Takes ownership of the bytes of a fetched page. */
+export type Hold = (bytes: Uint8Array) => HeldPage;
+
+/** The next file to write. */
+type ChangesFile = {
+  readonly id: BackupFileId & { readonly previous: Revision };
+  readonly pages: Iterable<EncodedPage>;
+  /** Removes the file's changes from the queue. */
+  readonly onWritten: () => void;
+};
+
+export class ChangeQueue implements Disposable {
+  readonly #limits: QueueLimits;
+  /** The last revision written to a changes file. */
+  #stored: Revision;
+  /** Holds the contents of `#queue` and `#parts`. */
+  readonly #buffer = new PageBuffer();
+  #queue: QueuedPage[] = [];
+  /**
+   * Tracks the small files of changes that have been written since the last merge. `pages` holds
+   * their contents, and `files` is their count. `previous` is copied from the first file's header.
+   */
+  #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
+
+  constructor(limits: QueueLimits, stored: Revision) {
+    this.#limits = limits;
+    this.#stored = stored;
+  }
+
+  /** The size of the changes that have not been written. */
+  get bytes(): number {
+    return sizeOf(this.#queue);
+  }
+
+  get isFull(): boolean {
+    return this.bytes >= this.#limits.queueBytesMax;
+  }
+
+  /** Returns the unwritten page that contains the revision after `revision`. */
+  pageAfter(revision: Revision): QueuedPage | undefined {
+    return this.#queue.find(({ from, to }) => from <= revision + 1 && revision < to);
+  }
+
+  /**
+   * Runs `fetch`, which holds pages as they arrive and calls `add` once they are known to be valid.
+   * Pages that it does not add are released.
+   */
+  async fill(
+    fetch: (hold: Hold, add: (pages: readonly QueuedPage[]) => void) => Promise<void>,
+  ): Promise<void> {
+    const unqueued = new Set<HeldPage>();
+    const hold = (bytes: Uint8Array): HeldPage => {
+      const part = this.#buffer.hold(bytes);
+      unqueued.add(part);
+      return part;
+    };
+    try {
+      await fetch(hold, (pages) => {
+        this.#queue.push(...pages);
+        for (const part of partsOf(pages)) unqueued.delete(part);
+      });
+    } finally {
+      for (const part of unqueued) part.release();
+    }
+  }
+
+  /** Yields the files for the pages that are queued now. Each must be written before the next. */
+  *files(): Generator<ChangesFile> {
+    const end = this.#queue.at(-1)?.to ?? 0;
+    while ((this.#queue[0]?.to ?? Infinity) <= end) yield this.#nextFile();
+  }
+
+  #nextFile(): ChangesFile {
+    const { fileBytes, partsMax } = this.#limits;
+    const added = takeFile(this.#queue, fileBytes);
+    const continues = this.#parts.pages.at(-1)?.to === added[0]!.from - 1;
+    const parts = continues ? this.#parts : { pages: [], files: 0, previous: this.#stored };
+    const joined = [...parts.pages, ...added];
+    const merges = parts.files >= partsMax || sizeOf(joined) >= fileBytes;
+    const pages = merges ? joined : added;
+    const { to, notAfterMs: timeMs } = must(pages.at(-1), "a file has a page");
+    const id = { kind: "changes", from: pages[0]!.from, to, timeMs } as const;
+    const previous = merges ? parts.previous : this.#stored;
+    const onWritten = (): void => {
+      this.#queue = this.#queue.slice(added.length);
+      this.#stored = to;
+      const unneeded = [...(continues ? [] : this.#parts.pages), ...(merges ? joined : [])];
+      for (const part of partsOf(unneeded)) part.release();
+      this.#parts = { ...parts, pages: merges ? [] : joined, files: parts.files + 1 };
+    };
+    return { id: { ...id, previous }, pages: contentsOf(pages), onWritten };
+  }
+
+  [Symbol.dispose](): void {
+    this.#buffer[Symbol.dispose]();
+  }
+}
+
+const partsOf = (pages: readonly QueuedPage[]): readonly HeldPage[] =>
+  pages.flatMap(({ parts }) => parts);
+
+export const sizeOf = (pages: readonly QueuedPage[]): number =>
+  partsOf(pages).reduce((sum, { length }) => sum + length, 0);
+
+function* contentsOf(pages: readonly QueuedPage[]): Generator<EncodedPage> {
+  for (const { notBeforeMs, notAfterMs, parts } of pages)
+    for (const part of parts) yield { notBeforeMs, notAfterMs, bytes: part.read() };
+}
+
+/**
+ * Returns the pages at the front of the queue that should be written as one file. The file ends at
+ * a gap in the revisions, or once the pages total at least `bytesMin` bytes.
+ */
+function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly QueuedPage[] {
+  let count = 1;
+  let bytes = sizeOf([queue[0]!]);
+  while (bytes < bytesMin && queue[count]?.from === queue[count - 1]!.to + 1)
+    bytes += sizeOf([queue[count++]!]);
+  return queue.slice(0, count);
+}

@@ -1,0 +1,111 @@
+/**
+ * Makes sure that every key for which a backup is encrypted (a recipient) can restore the latest
+ * state. If the target's files have other recipients, the policy warns and asks for a full copy.
+ */
+import type { Revision } from "../../base/ids.ts";
+import type { BackupFile, Catalog } from "../catalog.ts";
+import { countOtherRecipients, hasOtherRecipients } from "../encryption/key-check.ts";
+import type { BackupTarget } from "../target.ts";
+import type { BackupEvent } from "./events.ts";
+
+type BackupView = {
+  /** Returns the files of the store that is being backed up. */
+  readonly catalog: () => Catalog;
+  /** Returns the files of the other stores on the target. */
+  readonly others: () => readonly Catalog[];
+  readonly fullIntervalMs: number;
+  readonly report: (event: BackupEvent) => void;
+};
+
+export class RecipientPolicy {
+  readonly #backup: BackupView;
+  /**
+   * True if restoring the latest state needs a file that is not encrypted for the current
+   * recipients. Until the next full copy, a new key or recovery key could then restore nothing.
+   */
+  #hasOldRecipients = false;
+  /** The newest full copy as of the last check of its recipients. */
+  #checkedCopy: BackupFile | undefined;
+  /**
+   * Set if another process has added a full copy for other recipients. A copy of revision `to` or
+   * later must follow, at the wall-clock time `dueAtMs`.
+   */
+  #foreignCopy: { readonly to: Revision; readonly dueAtMs: number } | null = null;
+
+  constructor(backup: BackupView) {
+    this.#backup = backup;
+    this.#checkedCopy = backup.catalog().fulls.at(-1);
+  }
+
+  /** Warns if a key that opens the target's newest copy will not open this backup's files. */
+  async checkCount(target: BackupTarget): Promise<void> {
+    // A store that has just been restored has no files yet, so it is compared with its parent.
+    const ofOthers = this.#backup
+      .others()
+      .flatMap(({ fulls }) => fulls)
+      .sort((a, b) => a.timeMs - b.timeMs);
+    const newest = this.#checkedCopy ?? ofOthers.at(-1);
+    const countBefore = (newest && (await countOtherRecipients(target, newest))) ?? 0;
+    const { recipientCount } = target.encryption;
+    if (countBefore > recipientCount)
+      this.#backup.report({ kind: "fewer-recipients", recipientCount, countBefore });
+  }
+
+  /**
+   * Schedules a full copy if another process has added one for other recipients. Otherwise the
+   * retention period would eventually remove the last copy that our recovery key can read.
+   *
+   * The new copy is due at once only if the other one has fewer recipients. Two running backups
+   * with different keys therefore cannot keep each other busy.
+   */
+  async checkNewestCopy(target: BackupTarget): Promise<void> {
+    const before = this.#checkedCopy;
+    const newest = this.#backup.catalog().fulls.at(-1);
+    if (newest === undefined || newest.name === before?.name) return;
+    const count = await countOtherRecipients(target, newest);
+    this.#checkedCopy = newest;
+    if (count === null) return;
+    const isFewer = count < target.encryption.recipientCount;
+    const dueAtMs = isFewer ? 0 : (before?.timeMs ?? 0) + this.#backup.fullIntervalMs;
+    this.#foreignCopy = {
+      to: newest.to,
+      dueAtMs: Math.min(dueAtMs, this.#foreignCopy?.dueAtMs ?? dueAtMs),
+    };
+    this.#backup.report({ kind: "foreign-copy", path: target.pathOf(newest.name) });
+  }
+
+  /**
+   * Checks the recipients of the first and the last file that a restore needs. `StoreBackup.verify`
+   * also checks the files in between.
+   */
+  async checkNeededFiles(target: BackupTarget, needed: readonly BackupFile[]): Promise<void> {
+    for (const file of new Set([...needed.slice(0, 1), ...needed.slice(-1)]))
+      if (await hasOtherRecipients(target, file)) return this.onOldRecipients(target);
+  }
+
+  onOldRecipients({ key }: BackupTarget): void {
+    if (key === undefined || this.#hasOldRecipients) return;
+    this.#hasOldRecipients = true;
+    const files = [this.#backup.catalog(), ...this.#backup.others()].flatMap(
+      (catalog) => catalog.files,
+    );
+    const unencryptedFiles = files.filter(({ isEncrypted }) => !isEncrypted).length;
+    this.#backup.report({ kind: "new-recipients", recipients: key.recipients, unencryptedFiles });
+  }
+
+  get hasOldRecipients(): boolean {
+    return this.#hasOldRecipients;
+  }
+
+  isFullDue(unixMs: number): boolean {
+    return this.#hasOldRecipients || unixMs >= (this.#foreignCopy?.dueAtMs ?? Infinity);
+  }
+
+  /** Called once this backup's own full copy is in the catalog. */
+  onFullWritten(name: string, revision: Revision): void {
+    const newest = this.#backup.catalog().fulls.at(-1);
+    if (newest?.name === name) this.#checkedCopy = newest;
+    this.#hasOldRecipients = false;
+    if (this.#foreignCopy !== null && revision >= this.#foreignCopy.to) this.#foreignCopy = null;
+  }
+}
