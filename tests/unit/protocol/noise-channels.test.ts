@@ -416,6 +416,20 @@ describe("the keys of a channel", () => {
     },
   );
 
+  test("stop decrypting on time after a change, even if the channel stays busy", () => {
+    const { wire, one, two, beat } = twoServers();
+    beat(1);
+    one.send(addressOf(2), 2, "heartbeat", 2);
+    const [late] = wire.sent.splice(0);
+    wire.wait(rekeyMs);
+    for (let ms = 0; ms < previousKeyMs; ms += keysMs) {
+      beat(3);
+      wire.wait(keysMs);
+    }
+    two.receive(late);
+    expect(two.contents).not.toContain(2);
+  });
+
   test("are erased when the channel is idle, even if the other process has gone away", () => {
     const { wire, one, two, beat } = twoServers();
     beat(1);

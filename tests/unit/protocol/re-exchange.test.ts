@@ -157,6 +157,19 @@ describe("the old keys", () => {
     expectUndisturbed();
   });
 
+  test("expire on time even if the channel stays busy", () => {
+    const { wire, client, server, request, respond, call, hold } = connected();
+    wire.wait(exchangeMs.max);
+    const late = [hold(() => respond(1)), hold(() => request(1))];
+    for (let ms = 0; ms < previousKeyMs; ms += keysMs) {
+      call(2);
+      wire.wait(keysMs);
+    }
+    wire.sent.push(...late);
+    wire.deliver();
+    expect([...client.contents, ...server.contents]).not.toContain(1);
+  });
+
   test("can be reported as unknown without closing the channel", () => {
     const { wire, client, request, call, hold, expectUndisturbed } = connected();
     wire.wait(exchangeMs.max);
