@@ -30,6 +30,21 @@ jobs:
         if: runner.os == 'Linux'
       - run: npm test
 
+  # Runs all cases of the tests of which `npm test` runs a sample.
+  sweeps:
+    name: Sweeps
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - run: npm ci
+      - run: npm run verify -- tests sweeps
+
   # Follows a new user's first steps: install the package, start a cluster, put, get and inspect a
   # key, and run the README's example.
   installation:

@@ -30,6 +30,12 @@ export const shortRunEnvironment: Readonly<Record<string, string>> = {
   BUN_JSC_maximumInliningDepth: "2",
 };
 
+/** Returns this process's environment, without the variables that change what `bun test` prints. */
+export function plainTestEnvironment(): Record<string, string | undefined> {
+  const { AGENT, CLAUDECODE, REPL_ID, FORCE_COLOR, ...rest } = process.env;
+  return rest;
+}
+
 export const start = (words: readonly string[]) =>
   Bun.spawn([...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
 

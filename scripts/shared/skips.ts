@@ -15,8 +15,8 @@ const optionalRequirements: readonly RegExp[] = [
   /^TLC \(/,
   /^Node\.js 24$/,
   /^`(weed|nginx|zsh|fish)` /,
-  // Files outside the repository.
-  /\.\.\/shared\/oracles/,
+  // Other projects' test data, which is not part of this repository.
+  / of github\.com\//,
   // Properties of the machine.
   /^network namespaces |^the permission for `unshare/,
   /^root\b/,

@@ -1,28 +1,33 @@
 /**
- * The script behind `npm test` and `npm run test:all`. Bun's test runner finds, schedules and
- * reports the tests. This script only builds the programs that they share, and starts `bun test`
- * for each tier with suitable JIT options.
+ * The script behind `npm test` and `npm run test:all`. It builds the programs that the tests share,
+ * starts `bun test` for each tier with suitable JIT options, and prints the progress and a summary.
  */
 
+import { once } from "node:events";
+import { readdirSync, readFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { Readable } from "node:stream";
 import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import {
   buildExecutable,
   buildLibrary,
+  plainTestEnvironment,
   root,
   say,
   shortRunEnvironment,
   stopAtExit,
 } from "../shared/programs.ts";
 import { buildRelease, hasRelease, releaseNames } from "../shared/releases.ts";
+import { type Counts, formatCounts, TestOutput } from "./test-output.ts";
 
 const { operands, flags } = parseCommandLine({
   name: "verify tests",
   description: `Runs tiers of tests (default: quick and cluster). "cluster" is tests/cluster, "long" is tests/long, and "quick" is
-everything else.`,
-  operands: { placeholder: "[TIER…]", choices: ["quick", "cluster", "long"] },
+everything else. "sweeps" runs all cases of the tests of which "quick" runs a sample.`,
+  operands: { placeholder: "[TIER…]", choices: ["quick", "cluster", "sweeps", "long"] },
   flags: {
     soak: toggle(
       "repeat faults more often, and use the shipped JIT settings everywhere (docs/verification.md)",
@@ -50,7 +55,10 @@ const cores = Math.min(8, availableParallelism());
 /** One run of `bun test`. */
 type Suite = {
   readonly name: string;
-  readonly args: readonly string[];
+  readonly flags: readonly string[];
+  /** The files or folders to run, relative to tests/. */
+  readonly paths: readonly string[];
+  readonly ignoredFolders?: readonly string[];
   readonly environment: Environment;
   /** If true, the suite runs at a lower priority than the suites beside it. */
   readonly isBackground?: boolean;
@@ -65,19 +73,38 @@ const inProcess = [`--parallel=${cores}`, "--no-isolate"];
 /** Tests with real processes mostly wait, so they get more workers than there are cores. */
 const withProcesses = [`--parallel=${cores + 1}`];
 
-const ignore = (...folders: readonly string[]): string[] =>
-  folders.map((folder) => `--path-ignore-patterns=**/tests/${folder}/**`);
+const testFiles = readdirSync(join(root, "tests"), { recursive: true, encoding: "utf8" })
+  .filter((file) => file.endsWith(".test.ts"))
+  .map((file) => file.replaceAll("\\", "/"));
+
+function filesOf({ paths, ignoredFolders = [] }: Suite): readonly string[] {
+  const isIn = (file: string, places: readonly string[]): boolean =>
+    places.some((place) => file.startsWith(place));
+  return testFiles.filter((file) => isIn(file, paths) && !isIn(file, ignoredFolders));
+}
 
 const quick: Suite = {
   name: "quick",
-  args: [...inProcess, ...ignore("cluster", "long")],
+  flags: inProcess,
+  paths: [""],
+  ignoredFolders: ["cluster/", "long/"],
+  environment: shortRunEnvironment,
+};
+
+const sweeps: Suite = {
+  name: "sweeps",
+  flags: inProcess,
+  paths: filesOf(quick).filter((file) =>
+    readFileSync(join(root, "tests", file), "utf8").includes('/harness/sweep.ts"'),
+  ),
   environment: shortRunEnvironment,
 };
 
 /** The cluster tier. It sets no JIT options, so the executable runs with its shipped settings. */
 const cluster: Suite = {
   name: "cluster",
-  args: [...withProcesses, "./tests/cluster"],
+  flags: withProcesses,
+  paths: ["cluster/"],
   environment: {},
 };
 
@@ -87,7 +114,8 @@ const cluster: Suite = {
  */
 const longSimulation: Suite = {
   name: "long/simulation",
-  args: [...inProcess, "./tests/long/simulation"],
+  flags: inProcess,
+  paths: ["long/simulation/"],
   environment: { ...shortRunEnvironment, TEST_TIMEOUT_MS: `${30 * 60_000}` },
   isBackground: true,
 };
@@ -99,13 +127,16 @@ const longSimulation: Suite = {
  */
 const longHosts: Suite = {
   name: "long/hosts",
-  args: ["--isolate", "./tests/long/hosts"],
+  flags: ["--isolate"],
+  paths: ["long/hosts/"],
   environment: shortProcessEnvironment,
 };
 
 const longProcesses: Suite = {
   name: "long, with real processes",
-  args: [...withProcesses, ...ignore("long/simulation", "long/hosts"), "./tests/long"],
+  flags: withProcesses,
+  paths: ["long/"],
+  ignoredFolders: ["long/simulation/", "long/hosts/"],
   environment: shortProcessEnvironment,
 };
 
@@ -116,24 +147,75 @@ function timingFlags(name: string): readonly string[] {
   return ["--update-timings", `--timings=${join(folder, `${name.replaceAll(/\W+/g, "-")}.json`)}`];
 }
 
-const results: string[] = [];
-
-async function run({ name, args, environment, isBackground }: Suite): Promise<void> {
-  say(`${name}: running …`);
-  const began = performance.now();
-  const common = ["--only-failures", "--timeout=600000", ...timingFlags(name)];
-  const child = Bun.spawn([process.execPath, "test", ...common, ...args], {
+function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
+  const { name, paths, ignoredFolders = [], environment } = suite;
+  const args = [
+    "--timeout=600000",
+    ...timingFlags(name),
+    ...suite.flags,
+    ...ignoredFolders.map((folder) => `--path-ignore-patterns=**/tests/${folder}**`),
+    ...paths.map((path) => `./tests/${path}`),
+  ];
+  return Bun.spawn([process.execPath, "test", ...args], {
     cwd: root,
-    stdio: ["ignore", "inherit", "inherit"],
-    env: { ...(flags.soak ? { TEST_SOAK: "1" } : environment), ...process.env },
+    stdio: ["ignore", "inherit", "pipe"],
+    env: {
+      ...(flags.soak ? { TEST_SOAK: "1" } : environment),
+      ...(suite === sweeps ? { TEST_SWEEPS: "1" } : {}),
+      ...plainTestEnvironment(),
+    },
   });
+}
+
+type Result = {
+  readonly name: string;
+  readonly output: TestOutput;
+  readonly hasPassed: boolean;
+  readonly seconds: number;
+};
+
+const results: Result[] = [];
+const progressMs = tiers.has("long") ? 60_000 : 10_000;
+
+async function run(suite: Suite): Promise<void> {
+  const { name, isBackground } = suite;
+  const began = performance.now();
+  const seconds = (): number => Math.round((performance.now() - began) / 1000);
+  const fileCount = filesOf(suite).length;
+  say(`${name}: running ${fileCount} files …`);
+  const child = spawnSuite(suite);
   if (isBackground === true) setPriority(child.pid, constants.priority.PRIORITY_BELOW_NORMAL);
   const cancelStop = stopAtExit(() => child.kill());
+  const output = new TestOutput();
+  const progress = setInterval(
+    () => say(`${name}: file ${output.files.size} of ${fileCount}, ${seconds()} s`),
+    progressMs,
+  );
+  const lines = createInterface({ input: Readable.from(child.stderr) });
+  lines.on("line", (line) => {
+    const text = output.read(line);
+    if (text !== null) say(text);
+  });
+  const closed = once(lines, "close");
   const hasPassed = (await child.exited) === 0;
+  // A process that a failed test left behind can keep the pipe open.
+  await Promise.race([closed, Bun.sleep(5000)]);
+  clearInterval(progress);
   cancelStop();
-  const seconds = Math.round((performance.now() - began) / 1000);
-  results.push(`${name}: ${hasPassed ? "passed" : "FAILED"} in ${seconds} s`);
-  if (!hasPassed) process.exitCode = 1;
+  results.push({ name, output, hasPassed, seconds: seconds() });
+}
+
+function printSummary(): void {
+  say("");
+  for (const { name, output, hasPassed, seconds } of results)
+    say(
+      `${name}: ${hasPassed ? "passed" : "FAILED"} in ${seconds} s (${formatCounts(output.counts)})`,
+    );
+  for (const requirement of new Set(results.flatMap(({ output }) => [...output.missing])))
+    say(`skipped: the tests that need ${requirement}`);
+  const sum = (outcome: keyof Counts): number =>
+    results.reduce((total, { output }) => total + output.counts[outcome], 0);
+  say(formatCounts({ pass: sum("pass"), fail: sum("fail"), skip: sum("skip") }));
 }
 
 /**
@@ -147,6 +229,8 @@ async function buildPrograms(): Promise<void> {
 
 if (tiers.has("cluster") || tiers.has("long")) await buildPrograms();
 await Promise.all([quick, cluster].filter(({ name }) => tiers.has(name)).map(run));
+if (tiers.has("sweeps")) await run(sweeps);
 if (tiers.has("long"))
   await Promise.all([run(longSimulation), run(longHosts).then(() => run(longProcesses))]);
-say(`\n${results.join("\n")}`);
+printSummary();
+process.exit(results.every(({ hasPassed }) => hasPassed) ? 0 : 1);

@@ -1,6 +1,6 @@
 /**
- * Conditions for `test.skipIf` and `describe.skipIf`. They print why tests are skipped, because
- * `bun test --only-failures` does not show the names of skipped tests.
+ * Conditions for `test.skipIf` and `describe.skipIf`. They print why tests are skipped, and `npm test`
+ * lists these reasons in its summary.
  */
 import { test } from "bun:test";
 import { isEtcdBuilt } from "../../../scripts/shared/go-programs.ts";

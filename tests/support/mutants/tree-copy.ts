@@ -13,6 +13,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
+import { plainTestEnvironment } from "../../../scripts/shared/programs.ts";
 import type { Detector } from "./detectors.ts";
 import { type Mutant, type Patched, patch } from "./mutant.ts";
 
@@ -123,12 +124,10 @@ export class TreeCopy {
     const output = openSync(this.#outputPath, "w");
     const cpuSeconds = limits.cpuMs === undefined ? null : Math.ceil(limits.cpuMs / 1000);
     const limited = `ulimit -c 0; ulimit -t ${cpuSeconds ?? "unlimited"}; exec "$@"`;
-    // If any of these environment variables is set, `bun test` does not print passing tests.
-    const { AGENT, CLAUDECODE, REPL_ID, ...inherited } = process.env;
     const child = Bun.spawn(["sh", "-c", limited, "sh", process.execPath, ...words], {
       cwd: this.root,
       env: {
-        ...inherited,
+        ...plainTestEnvironment(),
         NO_COLOR: "1",
         TEST_TIMEOUT_MS: "60000",
         TMPDIR: this.#temporary,

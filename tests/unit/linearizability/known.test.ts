@@ -143,7 +143,7 @@ describe("malformed input is reported with its line number", () => {
 });
 
 const oracles = `${import.meta.dir}/../../../../shared/oracles`;
-if (lacks("the verdicts of other checkers in ../shared/oracles", existsSync(oracles))) {
+if (lacks("the histories in test_data of github.com/anishathalye/porcupine", existsSync(oracles))) {
   test.skip("the checker agrees with other checkers", () => {});
 } else {
   describe("the checker agrees with other checkers", () => {

@@ -17,7 +17,12 @@ import { lacks } from "../../support/harness/skip.ts";
 
 const vectorFile = `${import.meta.dir}/../../../../shared/oracles/noise-vectors.json`;
 
-test.skipIf(lacks("the Noise test vectors in ../shared/oracles", existsSync(vectorFile)))(
+test.skipIf(
+  lacks(
+    "the Noise test vectors of github.com/haskell-cryptography/cacophony",
+    existsSync(vectorFile),
+  ),
+)(
   `the handshake and the transport messages match the public vectors for ${noiseProtocolName}`,
   () => {
     const vectors = JSON.parse(readFileSync(vectorFile, "utf8")).vectors.filter(

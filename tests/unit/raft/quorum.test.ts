@@ -128,7 +128,7 @@ function play(command: string): string {
   return { won: "VoteWon", lost: "VoteLost", pending: "VotePending" }[result];
 }
 
-if (lacks("etcd's quorum tables in ../shared/oracles/quorum", existsSync(folder))) {
+if (lacks("the tables in quorum/testdata of github.com/etcd-io/raft", existsSync(folder))) {
   test.skip("quorum results match etcd's tables", () => {});
 } else {
   for (const file of readdirSync(folder).sort()) {
