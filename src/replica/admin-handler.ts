@@ -3,15 +3,15 @@
  *
  * Each request describes the desired end state and is therefore idempotent. The response says
  * whether that state has been reached, what the request is waiting for, or why the request was
- * rejected. The handler stores nothing about a request.
+ * rejected.
  *
  * A request for a membership change or a transfer also includes the configuration index or term
  * that the operator last saw. If that index or term is no longer current, the handler rejects the
  * request. A delayed duplicate therefore has no effect.
  */
 
-import { unreachable } from "../base/assert.ts";
-import type { Millis, NodeId } from "../base/ids.ts";
+import { assert, unreachable } from "../base/assert.ts";
+import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import { applyConfigurationChanges, withMemberInfo } from "../raft/configuration-change.ts";
 import {
@@ -19,9 +19,15 @@ import {
   transferObstacle,
   transferRefusal,
 } from "../raft/leadership-transfer.ts";
-import { membershipChangeRefusal } from "../raft/membership-change.ts";
+import {
+  hasQuorumAnswered,
+  haveSameVoters,
+  membershipChangeRefusal,
+  requestHeartbeatRound,
+} from "../raft/membership-change.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { knownLeader, type RaftState } from "../raft/state.ts";
+import type { Configuration } from "../raft/types.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
@@ -32,6 +38,8 @@ export class AdminHandler {
   readonly #step: typeof step;
   readonly #transport: ReplicaTransport;
   readonly #levels: LevelKeeper;
+  /** The first heartbeat round after the latest request to change the voters. */
+  #probe: { readonly term: Term; readonly version: LogIndex; readonly round: number } | null = null;
 
   constructor(options: {
     state: RaftState;
@@ -88,16 +96,35 @@ export class AdminHandler {
       const objection = this.#levels.checkNewMember(now, change.member.id, change.member.address);
       if (objection !== null) return objection;
     }
-    if (expectedVersion !== state.membership.configurationIndex) return versionConflict(state);
     const { target } = result;
+    // A client's first attempt never has the version, which distinguishes it from the retries.
+    const isNewRequest = expectedVersion !== state.membership.configurationIndex;
+    const hasQuorum = haveSameVoters(current, target) || this.#probeVoters(target, isNewRequest);
+    if (isNewRequest) return versionConflict(state);
     const refusal = membershipChangeRefusal(state, target);
     if (refusal !== null) return pending(refusal);
+    if (!hasQuorum) return pending("would-lose-quorum");
     this.#step(state, now, {
       kind: "change-membership",
       target,
       leaving: current.memberInfo ?? [],
     });
     return started;
+  }
+
+  /**
+   * Sends heartbeats for a new request, and returns whether a majority of the new voters has
+   * answered since then. An earlier response could come from a voter that has crashed in the
+   * meantime. A change that depended on that voter would leave the cluster without a leader.
+   */
+  #probeVoters(target: Configuration, isNewRequest: boolean): boolean {
+    const state = this.#state;
+    const { role, term } = state;
+    assert(role.kind === "leader", "only a leader changes the voters");
+    const version = state.membership.configurationIndex;
+    if (isNewRequest || this.#probe?.term !== term || this.#probe.version !== version)
+      this.#probe = { term, version, round: requestHeartbeatRound(state, role) };
+    return hasQuorumAnswered(state, role, { target, round: this.#probe.round });
   }
 
   /**

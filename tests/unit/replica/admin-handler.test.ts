@@ -34,6 +34,20 @@ function leading(): LoneReplica {
   return replica;
 }
 
+/** Makes a follower answer the leader's latest heartbeat. */
+function answerHeartbeat(replica: LoneReplica, from: NodeId): void {
+  const { role, term } = replica.replica.state;
+  const { matchIndex } = role.followers.get(from);
+  replica.receive({
+    kind: "heartbeat-response",
+    from,
+    to: one,
+    term,
+    round: role.round,
+    matchIndex,
+  });
+}
+
 const appendOf = (configuration: Configuration, from = two): Message => {
   const entry: Entry = {
     ...{ index: logIndex(1), term: term(1), time: millis(0) },
@@ -98,6 +112,7 @@ describe("an admin request", () => {
     const promote = { ...change({ kind: "promote", id: four }), expectedVersion: logIndex(2) };
     expect(replica.administer(promote)).toEqual({ kind: "pending", reason: "not-caught-up" });
     replica.receive(accepted(four, 2));
+    for (const id of [two, four]) answerHeartbeat(replica, id);
     expect(replica.administer(promote)).toEqual({ kind: "pending", reason: "started" });
   });
 
@@ -157,6 +172,37 @@ describe("an admin request", () => {
   });
 });
 
+describe("a change of the voters", () => {
+  const removeTwo = change({ kind: "remove", id: two });
+  const firstAttempt = { ...removeTwo, expectedVersion: null };
+  const waiting = { kind: "pending", reason: "would-lose-quorum" };
+
+  test("counts only the future voters that respond after the request", () => {
+    const replica = leading();
+    answerHeartbeat(replica, three);
+    replica.administer(firstAttempt);
+    answerHeartbeat(replica, two);
+    expect(replica.administer(removeTwo)).toEqual(waiting);
+    answerHeartbeat(replica, three);
+    expect(replica.administer(removeTwo)).toEqual({ kind: "pending", reason: "started" });
+  });
+
+  test("does not count the responses to an earlier request that was abandoned", () => {
+    const replica = leading();
+    replica.administer(firstAttempt);
+    answerHeartbeat(replica, three);
+    replica.administer(firstAttempt);
+    expect(replica.administer(removeTwo)).toEqual(waiting);
+  });
+
+  test("does not count a voter that a new leader has never heard from", () => {
+    const replica = new LoneReplica();
+    replica.winElection();
+    replica.receive(accepted(two, 1));
+    expect(replica.administer(removeTwo)).toEqual(waiting);
+  });
+});
+
 describe("a delayed duplicate of an admin request", () => {
   test("does not change the membership if the configuration has changed in the meantime", () => {
     const replica = leading();
@@ -200,7 +246,10 @@ describe("the first membership change", () => {
 
   test("keeps the addresses of removed members while they are still voting", () => {
     const replica = leading();
-    replica.administer(change(addFour, { kind: "remove", id: three }));
+    const replace = change(addFour, { kind: "remove", id: three });
+    replica.administer(replace);
+    answerHeartbeat(replica, two);
+    replica.administer(replace);
     const { current } = replica.replica.state.membership;
     expect(current.outgoing).toEqual([one, two, three]);
     expect(current.memberInfo).toEqual([member(1, 77), member(2), member(3), member(4)]);

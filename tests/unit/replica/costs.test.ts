@@ -228,6 +228,10 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
       const { membership } = state;
       const expectedVersion = membership.configurationIndex;
       const command = { kind: "change", changes: [change], expectedVersion } as const;
+      // A client first asks for the version. Meanwhile, the leader checks that the voters respond.
+      adminHandler.handle(cluster.clock.now(), { ...command, expectedVersion: null });
+      steady.leader.push({ kind: "tick" });
+      cluster.clock.advance(commitMs);
       const { ms } = steady.costOf(() => {
         const outcome = adminHandler.handle(cluster.clock.now(), command);
         expect(outcome).toEqual({ kind: "pending", reason: "started" });

@@ -354,9 +354,10 @@ test("if the record of a dead peer is damaged, the server waits for that peer un
   const replica = must(leader?.replica, "there is a leader");
   const changes = [{ kind: "remove", id: nodeId(5) }] as const;
   const expectedVersion = replica.state.membership.configurationIndex;
-  const outcome = replica.adminHandler.handle(stage.cluster.clock.now(), {
-    ...{ kind: "change", changes, expectedVersion },
-  });
-  expect(outcome).toMatchObject({ reason: "started" });
+  const command = { kind: "change", changes, expectedVersion } as const;
+  stage.until(
+    "the change starts",
+    () => replica.adminHandler.handle(stage.cluster.clock.now(), command).reason === "started",
+  );
   stage.until("no peer is unconfirmed", () => !isUnconfirmed());
 });

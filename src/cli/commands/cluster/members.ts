@@ -38,6 +38,12 @@ import { throwIfDenied, throwWithoutQuorum } from "./status-errors.ts";
 
 const pollTiming = { firstAttemptMs: 300, intervalMs: 100 } as const;
 
+/**
+ * How long the voters may take to respond before the command reports them. The leader contacts them
+ * before every change, so a short wait is normal.
+ */
+const voterResponseMs = 1000;
+
 const timeoutArg = option("Maximum time to wait for the change", duration, { default: "60s" });
 
 /**
@@ -369,6 +375,7 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
   const { nodes, leader } = await waitForLeader(call);
   const leaderFirst = nodes.toSorted((a, b) => Number(b.id === leader) - Number(a.id === leader));
   let reported: AdminPendingReason | null = null;
+  const quietUntil = performance.now() + voterResponseMs;
   const outcome = await runAdminRequest({
     action,
     clusterId,
@@ -378,6 +385,7 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
     firstAttemptMs: patience.attemptMs,
     nodes: () => leaderFirst.map(({ address }) => address),
     onWaiting: (reason) => {
+      if (reason === "would-lose-quorum" && performance.now() < quietUntil) return;
       if (reason !== reported) void context.messages.printLine(pendingReasons[reason]);
       reported = reason;
     },
