@@ -1,12 +1,14 @@
 /** Tracks a client's locks and leases, and releases them gracefully when the client is disposed. */
 
 import { describeValue } from "../base/describe-value.ts";
+import type { Millis } from "../base/ids.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
+import { undoGrant, withdraw } from "../client/locks/withdrawal.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
 import { holderOf } from "../connection/client.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
-import { noLease, storeLimits } from "../store/operations/command.ts";
+import { type LeaseId, noLease, storeLimits } from "../store/operations/command.ts";
 import {
   argumentError,
   checkArgument,
@@ -35,6 +37,14 @@ type Work<T> = (held: Held) => T | Promise<T>;
  * either order.
  */
 export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
+
+type Grant = {
+  readonly id: LeaseId;
+  readonly ttlMs: number;
+  /** When the lease was requested. */
+  readonly startedAt: Millis;
+  readonly pin: StorePin;
+};
 
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
 
@@ -193,13 +203,23 @@ export class Holdings {
   }
 
   async #grant({ ttlMs, ...options }: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
-    const { client, closed } = this.#calls;
-    const startedAt = client.now;
+    const startedAt = this.#calls.client.now;
     const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
     const pin: StorePin = {};
-    const { reply } = await this.#calls.send(grant, options, { pin });
+    const { reply } = await this.#calls.send(grant, options, { pin, undo: undoGrant });
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
+    try {
+      return await this.#keepAlive({ id, ttlMs, startedAt, pin }, options);
+    } catch (error) {
+      withdraw(this.#services.access, { operation: { kind: "lease-revoke", lease: id }, pin });
+      throw error;
+    }
+  }
+
+  /** Starts renewing a lease that has just been granted. */
+  async #keepAlive({ id, ttlMs, startedAt, pin }: Grant, options: CallOptions): Promise<Lease> {
+    const { client, closed } = this.#calls;
     let requestedAt = startedAt;
     // The client counts a lease's TTL from the time the request was sent. After a slow reply, the
     // new lease may therefore be about to expire. Keep renewing the lease until a round trip takes
@@ -243,10 +263,7 @@ export class Holdings {
   }
 }
 
-/**
- * Creates the error for a lease that took too long to grant. The lease needs no cleanup, since it
- * has no keys and will expire.
- */
+/** Creates the error for a lease that took too long to grant. */
 const slowGrantError = (ttlMs: number, waitedMs: number): BoatError =>
   new BoatError(
     `lease: the cluster took ${Math.round(waitedMs)} ms to answer, which is too long for a lease of ${ttlMs} ms; try again, or use a longer \`ttlMs\``,

@@ -21,9 +21,12 @@ describe("a lease", () => {
   ])(
     "with replies %j and options %j is renewed with timeouts %j",
     async (replies, options, timeouts, text) => {
-      const { holdings, sent } = play({ replies });
+      const { holdings, sent, withdrawn } = play({ replies });
       expect(await refusalOf(holdings.lease({ ttlMs: 1000, ...options }))).toStartWith(text);
       expect(sent.slice(1).map(({ timeoutMs }) => timeoutMs)).toEqual(timeouts);
+      expect(withdrawn).toEqual(
+        text.includes("lease-lost") ? [{ kind: "lease-revoke", lease: 7 }] : [],
+      );
       // Renewals are pinned to the original store, so they cannot renew a lease with the same ID in
       // another store.
       for (const { lease, pin } of sent.slice(1))

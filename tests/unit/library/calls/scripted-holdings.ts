@@ -15,7 +15,7 @@ export const closedText = "BoatError closed no: the client is closed";
 export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000 } = {}) {
   const clock = new ManualClock();
   const [closing, aborting] = [new AbortController(), new AbortController()];
-  const [locks, sent, renewers] = [[], [], new Map()];
+  const [locks, sent, withdrawn, renewers] = [[], [], [], new Map()];
   stub(holders, "LockHolder", (options, listener) => {
     // Like the real `LockHolder`, this stub sends a request only when `step` is called.
     const holder = { ...listener, options, state: "new", releases: 0 };
@@ -41,7 +41,7 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
     };
   });
   stub(runners, "lockServicesOf", () => ({
-    access: { clock },
+    access: { clock, submit: ({ operation }) => withdrawn.push(operation) },
     leases: { add: (one, wake) => renewers.set(one, wake), remove: (one) => renewers.delete(one) },
   }));
   const calls = {
@@ -83,6 +83,7 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
     signal: aborting.signal,
     locks,
     sent,
+    withdrawn,
     renewers,
     listeners,
   };
