@@ -1,6 +1,7 @@
 /** The errors of the etcd API. Clients identify them by their code and exact message. */
 
 import type { RequestFailure } from "../../client/failure.ts";
+import type { RequestResult } from "../../client/request.ts";
 import { DecodeError, NestingError } from "./grpc/protobuf.ts";
 
 /**
@@ -77,6 +78,16 @@ export class EtcdError extends Error {
 /** Thrown when a request needs a higher feature level than the cluster has. */
 export class LevelTooLowError extends EtcdError {
   readonly details = { code: "level-too-low" };
+}
+
+/** Thrown when a write has failed, but may have been applied or may still be applied. */
+export class UnknownOutcomeError extends EtcdError {
+  readonly result: RequestResult;
+
+  constructor({ code, message }: EtcdError, result: RequestResult) {
+    super(code, message);
+    this.result = result;
+  }
 }
 
 /** Thrown when a node rejects the caller because of invalid credentials or missing permissions. */

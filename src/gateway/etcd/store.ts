@@ -6,6 +6,12 @@
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
 import { LeaseRenewals, type RenewalResult } from "../../client/locks/lease-renewals.ts";
+import {
+  type Undo,
+  undoAbandoned,
+  type WithdrawalHost,
+  withdraw,
+} from "../../client/locks/withdrawal.ts";
 import type { Request, RequestResult } from "../../client/request.ts";
 import type { StorePin } from "../../client/stores/known-store.ts";
 import type { Client } from "../../connection/client.ts";
@@ -32,6 +38,7 @@ import {
   type EtcdErrorName,
   etcdError,
   requestError,
+  UnknownOutcomeError,
 } from "./errors.ts";
 import { RangeResources } from "./keys/range-buffers.ts";
 import { toEtcdLease } from "./leases/lease-ids.ts";
@@ -125,6 +132,7 @@ class Shared {
   readonly reads = new RequestBatches();
   readonly writes = new RequestBatches();
   readonly writesBeforeCompaction = new Set<Promise<unknown>>();
+  readonly grantedLocks = new Set<number>();
   remainingKeys = new RemainingKeys();
   /** The highest revision and Raft term seen in any reply so far. */
   revision = noRevision;
@@ -135,6 +143,7 @@ class Shared {
   constructor(connection: Pick<Connection, "onStoreReplaced">) {
     connection.onStoreReplaced(() => {
       this.remainingKeys = new RemainingKeys();
+      this.grantedLocks.clear();
       this.revision = noRevision;
       this.term = 0;
       this.compacted = noRevision;
@@ -193,6 +202,11 @@ export class EtcdStore {
    */
   onBehalfOf(caller: StoreCaller): EtcdStore {
     return new EtcdStore(this.#client, this.clusterId, { own: this.own, caller });
+  }
+
+  /** The creation revisions of the lock keys that this gateway has most recently handed out. */
+  get grantedLocks(): Set<number> {
+    return this.#shared.grantedLocks;
   }
 
   get remainingKeys(): RemainingKeys {
@@ -258,6 +272,31 @@ export class EtcdStore {
     return result === "unknown-lease" ? 0 : result;
   }
 
+  /** Waits for a write that acquires something. If it times out, it is undone in the background. */
+  async undoOnFailure<Response>(write: Promise<Response>, undo: Undo): Promise<Response> {
+    try {
+      return await write;
+    } catch (error) {
+      if (error instanceof UnknownOutcomeError)
+        undoAbandoned(this.#withdrawalHost, error.result, { undo });
+      throw error;
+    }
+  }
+
+  /** Removes in the background what a failed call has created. */
+  withdraw(operation: Operation, pin: StorePin): void {
+    withdraw(this.#withdrawalHost, { operation, pin });
+  }
+
+  /** A withdrawal can wait for a whole outage, so it must not be part of a batch. */
+  get #withdrawalHost(): WithdrawalHost {
+    const onBehalfOf = this.caller?.onBehalfOf;
+    return {
+      clock: this.#client.clock,
+      submit: (request, onResult) => this.#client.submit({ ...request, onBehalfOf }, onResult),
+    };
+  }
+
   #send(request: Request): Promise<RequestResult> {
     // Reads and writes are batched separately, because reads do not have to wait for the disk.
     const batches = isReadOperation(request.operation) ? this.#shared.reads : this.#shared.writes;
@@ -272,7 +311,10 @@ export class EtcdStore {
     if (sent.kind === "rejected" && sent.reason.kind === "denied")
       throw this.#deniedError(sent.reason.denial);
     const result = toOutcome(sent, operation);
-    if (result.kind === "failed") throw requestError(result.failure);
+    if (result.kind === "failed") {
+      const error = requestError(result.failure);
+      throw sent.kind === "unknown" ? new UnknownOutcomeError(error, sent) : error;
+    }
     this.#shared.term = Math.max(this.#shared.term, result.term);
     return result.reply;
   }
