@@ -483,7 +483,8 @@ class SimulatedMachine implements ClientMachine {
 
   readonly openChannels = openChannels;
 
-  readonly unixMs = (): number => this.#time.unixMs();
+  /** Returns whole milliseconds, like `Date.now`, because the library puts them into keys. */
+  readonly unixMs = (): number => Math.floor(this.#time.unixMs());
 
   readonly onTimeSkipped = (listener: () => void): (() => void) => {
     this.#skipListeners.add(listener);

@@ -98,6 +98,8 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
   readonly connected: boolean;
   /** @internal See `WatchStream.hasCaughtUp`. */
   hasCaughtUp(revision: number): boolean;
+  /** @internal See `WatchStream.hasUpdateAfter`. */
+  hasUpdateAfter(revision: number): boolean;
   /**
    * Yields the changes grouped by revision, so that a transaction is never split. Use either
    * `batches()` or the watch's own iterator, but not both.
@@ -147,6 +149,7 @@ export class Watches {
       ready: { get: () => reader.ready() },
       connected: { get: () => reader.isConnected },
       hasCaughtUp: { value: reader.hasCaughtUp },
+      hasUpdateAfter: { value: reader.hasUpdateAfter },
       batches: { value: () => stoppable(reader.batches(), reader) },
     }) as Watch;
   }
@@ -260,6 +263,9 @@ class WatchReader {
 
   readonly hasCaughtUp = (revision: number): boolean =>
     this.#stream?.hasCaughtUp(revision) ?? false;
+
+  readonly hasUpdateAfter = (revision: number): boolean =>
+    this.#stream?.hasUpdateAfter(revision) ?? false;
 
   /** Resolves once a node is serving the watch. Also resolves if the watch ends first. */
   ready(): Promise<void> {

@@ -50,8 +50,13 @@ test.each(
 )(
   "after a freeze of %d s, a mirror is current only with the latest value (socket of %d, round trip of %d ms)",
   async (seconds, socketSize, roundTripMs) => {
-    const { cluster, boat, writer, valueWhenCurrent } = await mirrored(roundTripMs);
+    const { cluster, boat, writer, mirror, valueWhenCurrent } = await mirrored(roundTripMs);
     await using _ = cluster;
+    const applied = [];
+    // Only a mirror with a listener delays an update, so the runs cover both kinds.
+    const hasListener = seconds < 20;
+    if (hasListener)
+      mirror.onChange(() => mirror.isCurrent && applied.push(mirror.get("config/a").text()));
     // The second freeze shows that the first one leaves nothing behind.
     for (const value of ["first", "second"]) {
       const resume = cluster.freeze(boat, socketSize);
@@ -63,6 +68,7 @@ test.each(
       resume();
       expect(await valueWhenCurrent(300 + 10 * roundTripMs)).toBe(value);
     }
+    if (hasListener) expect(applied).toEqual(["first", "second"]);
   },
 );
 
@@ -95,6 +101,39 @@ test("after a partition, a mirror is current only once it has applied its whole 
   cluster.heal();
   expect(await valueWhenCurrent(2000)).toBe("new");
   expect(seen).toEqual([...Array(20).fill(false), true]);
+});
+
+test.each([false, true])(
+  "after a partition, a mirror is current in its last update (compacted: %p)",
+  async (isCompacted) => {
+    const { cluster, boat, writer, mirror } = await mirrored(2);
+    await using _ = cluster;
+    const seen = [];
+    mirror.onChange(() => seen.push(mirror.isCurrent));
+    cluster.partition([boat], [1, 2, 3]);
+    await cluster.advance("6s");
+    await writer.put("config/a", "new");
+    const { revision } = await writer.put("elsewhere", "");
+    if (isCompacted) await writer.compact(revision);
+    await cluster.advance("1s");
+    cluster.heal();
+    await cluster.advance("3s");
+    expect(seen).toEqual([true]);
+  },
+);
+
+test("a mirror still reports a change if no node can confirm that it is the last", async () => {
+  const { cluster, boat, writer, mirror } = await mirrored(2);
+  await using _ = cluster;
+  const seen = [];
+  mirror.onChange(() => seen.push(mirror.isCurrent));
+  const resume = cluster.freeze(boat, 10);
+  await writer.put("config/a", "new");
+  await cluster.advance("2s");
+  for (const node of [1, 2, 3]) cluster.kill(node);
+  resume();
+  await cluster.advance("5100ms");
+  expect(seen).toEqual([false]);
 });
 
 test("a mirror stays current under load, and through a pause that is shorter than its timeout", async () => {

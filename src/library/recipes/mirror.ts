@@ -34,6 +34,12 @@ export type MirrorOptions<T = unknown> = CallOptions & {
 export type MirrorUpdate = { readonly revision: number; readonly changes: readonly Change[] };
 
 /**
+ * An update waits up to 5 s for a node to confirm that it is the latest. That is long enough for an
+ * election and a switch to another node. Without a leader, the confirmation would never come.
+ */
+const confirmation = { pollMs: 20, pollsMax: 250 } as const;
+
+/**
  * An in-process copy of the keys under a prefix, returned by `mirror`. Its contents always match
  * the store as of `revision`.
  */
@@ -105,7 +111,7 @@ export class Mirror<T = unknown> {
   get isCurrent(): boolean {
     const watch = this.#watch;
     if (this.#closed.signal.aborted || watch === null) return false;
-    return watch.connected && watch.hasCaughtUp(this.#revision);
+    return isCurrentAt(watch, this.#revision);
   }
 
   /**
@@ -199,7 +205,7 @@ export class Mirror<T = unknown> {
       try {
         const watch = this.#watch ?? (await this.#list({ signal }));
         for await (const update of watch.batches()) {
-          await this.#apply(update);
+          await this.#apply(update, watch);
           retries.onSuccess();
         }
         // The iteration ends without an error only if the watch or its client was closed.
@@ -239,21 +245,41 @@ export class Mirror<T = unknown> {
         changes.push(dated({ ...entry, type: "put" } as const, entry));
     }
     for (const key of gone) changes.push({ type: "delete", key, revision });
-    await this.#apply({ revision, changes });
-    this.#error = null;
-    this.#watch = boat.watch({ prefix, after: revision, signal: this.#closed.signal });
-    return this.#watch;
+    const watch = boat.watch({ prefix, after: revision, signal: this.#closed.signal });
+    await this.#apply({ revision, changes }, watch);
+    return watch;
+  }
+
+  /**
+   * Returns whether an update may be the last one, although it would not make `isCurrent` true yet.
+   * After an interruption, the missed changes can arrive before the proof that they are complete.
+   * No event announces that proof, so a listener that checks `isCurrent` would miss the update.
+   */
+  #needsConfirmation({ revision, changes }: MirrorUpdate, watch: Watch): boolean {
+    if (this.#listeners.size === 0 || changes.length === 0 || this.#closed.signal.aborted)
+      return false;
+    return !isCurrentAt(watch, revision) && !watch.hasUpdateAfter(revision);
   }
 
   /**
    * Applies an update atomically. A schema can be asynchronous, so all values are validated before
    * any of them becomes visible.
    */
-  async #apply({ revision, changes }: MirrorUpdate): Promise<void> {
+  async #apply(update: MirrorUpdate, watch: Watch): Promise<void> {
+    const host = this.#host;
+    const { revision, changes } = update;
     const entries = await Promise.all(
       changes.map((change) => (change.type === "put" ? toTypedEntry(change, this.#schema) : null)),
     );
+    for (
+      let polls = 0;
+      polls < confirmation.pollsMax && this.#needsConfirmation(update, watch);
+      polls++
+    )
+      await host.wait(sleep(host, confirmation.pollMs, {}));
     if (this.#closed.signal.aborted) return;
+    this.#watch = watch;
+    this.#error = null;
     changes.forEach(({ key }, at) => {
       const entry = entries[at];
       if (entry) this.#entries.set(key, entry);
@@ -264,6 +290,9 @@ export class Mirror<T = unknown> {
     for (const listener of [...this.#listeners]) notify(() => listener({ revision, changes }));
   }
 }
+
+const isCurrentAt = (watch: Watch, revision: number): boolean =>
+  watch.connected && watch.hasCaughtUp(revision);
 
 const needsNewList = (error: unknown): boolean =>
   error instanceof BoatError && (error.code === "compacted" || error.code === "replaced");

@@ -163,3 +163,14 @@ test("a paused client can be disposed of, and its lock stays held", async () => 
   await paused[Symbol.asyncDispose]();
   await expect(other.lock("job", { waitMs: 0 })).rejects.toMatchObject({ code: "not-acquired" });
 });
+
+test("clients see whole milliseconds, so a job that fails between two of them is listed", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = (await cluster.connect()).queue("q");
+  await queue.work(() => Promise.reject(new Error("no")), { attempts: 1, onError() {} });
+  await cluster.advance(0.3);
+  await queue.add(1);
+  await cluster.advance("1s");
+  const jobs = await queue.list({ state: "failed" });
+  expect(jobs.map(({ times }) => [times.addedAt % 1, times.finishedAt % 1])).toEqual([[0, 0]]);
+});
