@@ -6,6 +6,7 @@ import type { TestCluster } from "../../src/testing.ts";
 import { type CommandResult, isOwnBuild, release, run } from "./build.ts";
 import type { Mark } from "./results.ts";
 import { poll, type Setup } from "./setups.ts";
+import type { Warnings } from "./warnings.ts";
 
 const never = new Promise<never>(() => undefined);
 
@@ -23,6 +24,8 @@ export class Context {
    * revisions or the text of a message, none of which is promised to stay the same.
    */
   readonly isExact: boolean;
+  /** A test fails if the process emits a warning that was not passed to `warnings.expect`. */
+  readonly warnings: Pick<Warnings, "expect" | "count">;
   readonly marks: Mark[] = [];
   isExpectedToHang = false;
   readonly #setup: Setup;
@@ -30,7 +33,8 @@ export class Context {
   readonly #ended = new AbortController();
   #hasKilledLeader = false;
 
-  constructor(setup: Setup, prefix: string) {
+  constructor(setup: Setup, prefix: string, warnings: Warnings) {
+    this.warnings = warnings;
     this.#setup = setup;
     this.prefix = prefix;
     this.boat = prefix === "" ? setup.boat : setup.boat.namespace(prefix);

@@ -5,11 +5,12 @@
 import { afterAll, describe, test } from "bun:test";
 import { appendFileSync } from "node:fs";
 import { findFiles } from "../support/harness/find-files.ts";
-import { executable } from "./build.ts";
+import { executable, isOwnBuild } from "./build.ts";
 import { Context } from "./context.ts";
 import { type Result, type SetupName, setupNames } from "./results.ts";
 import { realSetups, type Setup, startSimulated } from "./setups.ts";
 import { type Behavior, behaviors } from "./suite.ts";
+import { Warnings } from "./warnings.ts";
 
 for (const file of findFiles("behavior/*.ts", import.meta.dir).sort()) await import(`./${file}`);
 
@@ -35,24 +36,34 @@ function declareTests(setupName: SetupName): void {
   // Each test gets a new simulated cluster, which is cheap. All tests share one real setup.
   const isShared = setupName !== "testCluster";
   let shared: Promise<Setup> | undefined;
-  afterAll(async () => (await shared)?.stop());
+  let sharedWarnings: Warnings | undefined;
+  afterAll(async () => {
+    await (await shared)?.stop();
+    await sharedWarnings?.stop();
+  });
 
   const runTest = async (behavior: Behavior, prefix: string): Promise<void> => {
+    const warnings = sharedWarnings ?? new Warnings();
+    if (isShared) sharedWarnings = warnings;
     if (isShared) shared ??= realSetups[setupName]();
     // One simulated node is cheaper, and is enough for a test that causes no faults.
     const hasFaults = behavior.isAlone || behavior.setups.length === 1;
     const setup = await (shared ?? startSimulated(hasFaults ? 3 : 1));
-    const context = new Context(setup, isShared ? prefix : "");
+    const context = new Context(setup, isShared ? prefix : "", warnings);
     const result = { name: behavior.name, setup: setupName, marks: context.marks };
     try {
-      await runWithLimit(behavior, context);
+      await runWithLimit(behavior, context).finally(() => context.end());
+      // Another release may have other warnings.
+      if (isOwnBuild) await warnings.check();
       record({ ...result, error: null });
     } catch (error) {
       record({ ...result, error: Bun.stripANSI(`${error}`) });
       throw error;
     } finally {
-      await context.end();
-      if (!isShared) await setup.stop();
+      if (!isShared) {
+        await setup.stop();
+        await warnings.stop();
+      }
     }
   };
 

@@ -128,3 +128,11 @@ test.simulated.long(
     );
   },
 );
+
+test("a handler can keep its own `addedAt` and `snoozes` on its job", async (t) => {
+  t.wrongResult(["b07268c6"], "These properties were read-only.");
+  const queue = t.boat.queue("q");
+  await queue.work((job) => ({ ...Object.assign(job, job.data) }), { attempts: 1, ...silent });
+  const own = { addedAt: "yesterday", snoozes: 5 };
+  expect(await queue.result((await queue.add(own)).id)).toMatchObject(own);
+});

@@ -23,6 +23,7 @@ test("workers claim distinct jobs, and each runs at most `concurrency` at a time
 });
 
 test("handlers that update the same key are serializable, and a conflict does not use up an attempt", async (t) => {
+  t.warnings.expect("conflict");
   await t.boat.transact((tx) => times(40, (at) => tx.add(t.boat.queue("q"), at)));
   for (const boat of [t.boat, t.other])
     await boat
@@ -40,6 +41,7 @@ test("handlers that update the same key are serializable, and a conflict does no
 });
 
 test("a rejected completion does not affect other completions in the same transaction", async (t) => {
+  t.warnings.expect("job-failed");
   const [queue, lease] = [t.boat.queue<number>("q"), await t.boat.lease({ ttlMs: 60_000 })];
   await lease.revoke();
   await t.boat.transact((tx) => times(10, (at) => tx.add(queue, at)));
@@ -56,6 +58,7 @@ test("a rejected completion does not affect other completions in the same transa
 });
 
 test("a job is marked as failed no matter what value its handler throws", async (t) => {
+  t.warnings.expect("job-failed");
   const queue = t.boat.queue<number>("odd");
   const thrown = [
     Object.create(null),
@@ -84,6 +87,8 @@ test("jobs of the maximum size run, even concurrently", async (t) => {
 });
 
 test("a job that reports progress continuously can still be cancelled", async (t) => {
+  // A rejected progress report can reach the worker before the notice of the cancellation.
+  t.warnings.expect("job-lost");
   const queue = t.boat.queue("q");
   await queue.work(
     async (_, { progress, signal }) => {

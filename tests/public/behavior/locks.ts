@@ -32,31 +32,53 @@ test("a lock that is already held fails immediately with waitMs 0, and otherwise
 
 test.simulated("without a quorum, a lock's error has a cause, and the client warns", async (t) => {
   t.newFeature(["33629a68", "ea85b51c", "f4ce60a5"], "The `cause` of `not-acquired`.");
-  const warnings: string[] = [];
-  const listener = ({ code }: Error & { code?: string }) => void warnings.push(`${code}`);
-  process.on("warning", listener);
-  try {
-    await t.other.lock("taken");
-    expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).cause).toBeUndefined();
-    const leader = (await t.boat.status()).leader!;
-    for (const id of [leader, (leader % 3) + 1]) await t.cluster.kill(id);
-    await t.cluster.advance("2s");
-    expect(await errorOf(t.boat.get("k"))).toMatchObject({ code: "no-leader" });
-    const now = { waitMs: 0 };
-    const calls = [
-      t.boat.lock("free", now),
-      t.boat.semaphore("free", 2, now),
-      t.boat.elect("free", "me", now),
-    ];
-    for (const error of await Promise.all(calls.map(errorOf))) {
-      expect(error).toMatchObject({ name: "TimeoutError", code: "not-acquired", applied: "no" });
-      expect(error.cause).toMatchObject({ name: "TimeoutError", code: "no-leader" });
-    }
-    await new Promise((resolve) => setImmediate(resolve));
-    expect(warnings.filter((code) => code === "lock-unanswered")).toHaveLength(3);
-  } finally {
-    process.off("warning", listener);
+  t.warnings.expect("lock-unanswered");
+  await t.other.lock("taken");
+  expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).cause).toBeUndefined();
+  const leader = (await t.boat.status()).leader!;
+  for (const id of [leader, (leader % 3) + 1]) await t.cluster.kill(id);
+  await t.cluster.advance("2s");
+  expect(await errorOf(t.boat.get("k"))).toMatchObject({ code: "no-leader" });
+  const now = { waitMs: 0 };
+  const calls = [
+    t.boat.lock("free", now),
+    t.boat.semaphore("free", 2, now),
+    t.boat.elect("free", "me", now),
+  ];
+  for (const error of await Promise.all(calls.map(errorOf))) {
+    expect(error).toMatchObject({ name: "TimeoutError", code: "not-acquired", applied: "no" });
+    expect(error.cause).toMatchObject({ name: "TimeoutError", code: "no-leader" });
   }
+  expect(await t.warnings.count("lock-unanswered")).toBe(3);
+});
+
+test.simulated("a lock whose request has failed during an outage is free afterward", async (t) => {
+  t.wrongResult(
+    ["33629a68", "ea85b51c", "f4ce60a5", "b07268c6"],
+    "The failed request held the lock for its TTL.",
+  );
+  t.warnings.expect("lock-unanswered");
+  await t.boat.put("k", "v");
+  const failed = errorOf(t.boat.lock("report", { ttlMs: 600_000 }));
+  await t.sleep(0.5);
+  t.cluster.partition([t.boat], [1, 2, 3]);
+  expect(await failed).toMatchObject({ applied: "no" });
+  t.cluster.heal();
+  expect(await t.other.lock("report", { waitMs: 5000 }, () => "free")).toBe("free");
+});
+
+test.simulated("a wait that ends by its signal or by `dispose` causes no warning", async (t) => {
+  t.wrongResult(["b07268c6"], "The client warned of an outage.");
+  await t.other.lock("taken");
+  const standby = await t.connect();
+  const stop = new AbortController();
+  const waits = [t.boat.lock("taken", { signal: stop.signal }), standby.lock("taken")].map(errorOf);
+  await t.sleep(100);
+  stop.abort();
+  await standby.dispose();
+  await t.sleep(100);
+  expect(await Promise.all(waits)).toMatchObject([{ code: "aborted" }, { code: "closed" }]);
+  expect(await t.warnings.count("lock-unanswered")).toBe(0);
 });
 
 test("a lock is not acquired after the wait is aborted", async (t) => {

@@ -21,7 +21,8 @@ test.embedded(
 
 test.embedded.long(
   "a folder has one user at a time, and keeps its keys, jobs and schedules across a restart",
-  async () => {
+  async (t) => {
+    t.warnings.expect("job-name");
     const options = { data: temporaryFolder(), ...quiet };
     const first = await open(options);
     const { revision } = await first.put("k", "v", { ttlMs: 3_600_000 });
@@ -46,7 +47,8 @@ test.embedded.long(
 
 test.embedded.long(
   "`restoreIfEmpty` brings back the last write on a new disk, and revisions keep growing",
-  async () => {
+  async (t) => {
+    t.warnings.expect("job-name");
     const options = { backup: temporaryFolder(), restoreIfEmpty: true, ...quiet };
     const first = await open({ data: temporaryFolder(), ...options });
     await first.queue("q").add("data", { id: "a" });

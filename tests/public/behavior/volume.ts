@@ -20,6 +20,7 @@ test.simulated.long(
 );
 
 test.simulated.long("a transaction without a timeout is retried until it commits", async (t) => {
+  t.warnings.expect("transact-conflicts");
   t.wrongResult(["33629a68"], "It gave up after 100 runs, although a later run would commit.");
   let runs = 0;
   await t.boat.transact(async (tx) => {

@@ -156,6 +156,25 @@ test.alone("a mirror that falls behind a compaction catches up", async (t) => {
   );
 });
 
+test.simulated(
+  "a mirror is current when it reports the last change of an interruption",
+  async (t) => {
+    t.wrongResult(
+      ["b07268c6"],
+      "`isCurrent` became true only after the last call of the listener.",
+    );
+    const mirror = await t.boat.mirror({ prefix: "c/" });
+    const applied: string[] = [];
+    mirror.onChange(({ changes }) => mirror.isCurrent && applied.push(...keysOf(changes)));
+    await t.sleep(2000);
+    t.cluster.pause(t.boat);
+    await t.other.put("c/mode", "new");
+    await t.sleep(3000);
+    t.cluster.resume(t.boat);
+    await t.within(1000, () => expect(applied).toEqual(["c/mode"]));
+  },
+);
+
 test("a mirror follows its prefix, and reports each transaction as one update", async (t) => {
   await putAll(t, "c/a", "d");
   const mirror = await t.boat.mirror({ prefix: "c/" });
