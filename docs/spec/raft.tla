@@ -41,7 +41,8 @@ MaxOf(set) == CHOOSE a \in set : \A b \in set : a >= b
 (* Entries and logs (src/raft/log.ts)                                      *)
 (*                                                                         *)
 (* `s.log` retains the entries up to `s.baseIndex` even though a snapshot  *)
-(* has replaced them. Only the invariants read those entries.              *)
+(* has replaced them. Only the invariants read those entries, and a leader *)
+(* that sends them from its journal to a lagging follower.                 *)
 
 \* A no-op or a command. The model does not distinguish them.
 PlainEntry(term) == [term |-> term, configuration |-> None]
@@ -541,7 +542,7 @@ AppendRequest(s, j, from, to) ==
 
 CanSendAppend(s, j, from, to) ==
     /\ j \in DOMAIN s.role.followers
-    /\ from > Max(s.baseIndex, s.role.followers[j].matchIndex)
+    /\ from > s.role.followers[j].matchIndex
     /\ to \in (from - 1)..LastIndex(s)
 
 \* The leader sends several append requests. `ranges` is a set of <<j, from, to>> tuples.

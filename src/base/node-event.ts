@@ -51,6 +51,8 @@ const warningCodes = [
   "disk-full",
   "writes-slowed",
   "snapshot-restarted",
+  "follower-slow",
+  "journal-unreadable",
   "clock-jumped",
   "node-removed",
   "commits-lost",

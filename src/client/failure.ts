@@ -233,7 +233,10 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         };
       for (const { slowdown } of nodes) {
         if (slowdown === undefined) continue;
-        return { ...timeout(reason.kind, formatSlowdown(slowdown)), advice: slowdownAdvice };
+        return {
+          ...timeout(reason.kind, formatSlowdown(slowdown)),
+          advice: slowdownAdvice(slowdown),
+        };
       }
       return timeout(reason.kind, `the leader is overloaded: ${formatNodeReports(nodes)}`);
     case "no-answer": {

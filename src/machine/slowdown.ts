@@ -1,8 +1,9 @@
 /**
  * Defines the reasons why a leader throttles writes (replica/snapshots/backlog.ts), and a message
  * for each reason. The leader logs the current reason and also reports it to clients in the node
- * status.
+ * status. The same goes for followers that are too slow to catch up.
  */
+import { formatBytes } from "../base/byte-size.ts";
 
 export const slowedWrites = {
   /**
@@ -25,8 +26,24 @@ export type Slowdown = {
 
 export function formatSlowdown({ cause, node }: Slowdown): string {
   const until = cause === "lag" ? "has caught up" : "has written its snapshot";
-  return `writes are throttled until node ${node} ${until}, because the memory that holds them is nearly used up`;
+  const space = cause === "lag" ? "space" : "memory";
+  return `writes are throttled until node ${node} ${until}, because the ${space} that holds them is nearly used up`;
 }
 
-export const slowdownAdvice =
-  "this resolves itself; more memory, a smaller store, or a faster disk and network on that node make it less frequent";
+export const slowdownAdvice = ({ cause }: Slowdown): string =>
+  cause === "lag"
+    ? "that node needs a faster link or disk, or the leader more free disk space; `rusty-boat cluster doctor` shows if the node is too slow"
+    : "this resolves itself; more memory, a smaller store, or a faster disk and network on that node make it less frequent";
+
+/** A follower that receives data more slowly than clients write it. */
+export type SlowFollower = {
+  readonly node: number;
+  readonly receivedBytesPerSecond: number;
+  readonly writtenBytesPerSecond: number;
+};
+
+export function formatSlowFollower(follower: SlowFollower): string {
+  const received = formatBytes(follower.receivedBytesPerSecond);
+  const written = formatBytes(follower.writtenBytesPerSecond);
+  return `node ${follower.node} cannot catch up, because it receives ${received}/s while clients write ${written}/s; give it a faster link or disk, or write less`;
+}

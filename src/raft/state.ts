@@ -72,6 +72,23 @@ export type FollowerRoute = {
   readonly pendingSince: Millis;
 };
 
+export type EntrySource = Pick<Log, "entryAt" | "entriesFrom">;
+
+/**
+ * The committed entries up to `log.base` that are still on disk. The replica reads them between
+ * steps, so none of these functions performs I/O.
+ */
+export type CompactedLog = {
+  /** Returns false if the follower must get a snapshot instead of the entries after `index`. */
+  canSendAfter(follower: NodeId, index: LogIndex): boolean;
+  /** Returns the term at an index that `canSendAfter` has accepted. */
+  termAt(index: LogIndex): Term;
+  /** Continues a search for which `Log.findConflictByTerm` has returned null. */
+  findConflictByTerm(index: LogIndex, term: Term): LogIndex | null;
+  /** Returns the entries that start at `from`, or null if they have yet to be read. */
+  entriesFor(follower: NodeId, from: LogIndex): EntrySource | null;
+};
+
 export type RaftSettings = {
   /** This server's node ID. */
   readonly me: NodeId;
@@ -109,7 +126,7 @@ export type Progress = {
    * - "probing": the leader sends one append at a time to find where the logs match.
    * - "replicating": the leader sends entries without waiting for acknowledgments, within the
    *   limits of `route`.
-   * - "snapshot": the next entry has been compacted, so the leader sends no appends until the
+   * - "snapshot": the next entry is no longer available, so the leader sends no appends until the
    *   follower has installed a snapshot.
    */
   mode: "probing" | "replicating" | "snapshot";
@@ -320,6 +337,8 @@ export type RaftState = {
   votedFor: NodeId | null;
   role: Role;
   readonly log: Log;
+  /** If this is null, every follower that lacks a compacted entry needs a snapshot. */
+  compactedLog: CompactedLog | null;
   readonly membership: Membership;
   commitIndex: LogIndex;
   /**
@@ -407,6 +426,7 @@ export function createRaftState(
     votedFor: recovered.hardState.votedFor,
     role: { kind: "follower", leader: null },
     log,
+    compactedLog: null,
     membership: new Membership(base, recovered.entries),
     commitIndex: recovered.commitIndex,
     confirmedIndex: noIndex,

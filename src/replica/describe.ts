@@ -10,6 +10,7 @@ import { formatClusterId, indexAfter, type Millis, type NodeId, noDeadline } fro
 import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import type { SlowFollower } from "../machine/slowdown.ts";
 import { formatShortStatus, type ShortStatus } from "../protocol/short-status.ts";
 import { describeState } from "../raft/describe.ts";
 import { isVoter } from "../raft/membership.ts";
@@ -140,6 +141,14 @@ function describeSilentFollowers({ role, now, settings }: RaftState): readonly S
     .map(([id]) => id)
     .sort((a, b) => a - b);
   return silent.length === 0 ? [] : [tagged("silent-followers", ...silent)];
+}
+
+/** Returns the status field `(slow-followers (NODE RECEIVED WRITTEN) …)`, in bytes per second. */
+export function describeSlowFollowers(followers: readonly SlowFollower[]): readonly SexpList[] {
+  const items = followers.map(({ node, receivedBytesPerSecond, writtenBytesPerSecond }) =>
+    list(node, receivedBytesPerSecond, writtenBytesPerSecond),
+  );
+  return items.length === 0 ? [] : [tagged("slow-followers", ...items)];
 }
 
 /**

@@ -1,5 +1,6 @@
 /**
- * Throttles client writes while any server has a large backlog (snapshots/backlog.ts). Without
+ * Throttles client writes while any server has a large backlog (snapshots/backlog.ts), or while
+ * the disk space for a lagging follower's log is running out (catch-up/retained-log.ts). Without
  * throttling, clients could write faster than a snapshot can be saved or sent.
  *
  * Large, small and coordination writes each have their own rate limit, so one kind cannot starve
@@ -107,7 +108,7 @@ export class LogThrottle {
     const { now, settings } = this.#state;
     if (now < addMs(since, throttleLimits.reportAfterMs) || now < this.#reportAt) return;
     this.#reportAt = addMs(now, throttleLimits.reportMs);
-    const text = `n${settings.me}: ${formatSlowdown(slowdown)}; ${slowdownAdvice}`;
+    const text = `n${settings.me}: ${formatSlowdown(slowdown)}; ${slowdownAdvice(slowdown)}`;
     reportEvent(this.#state, "writes-slowed", text);
   }
 }

@@ -75,12 +75,14 @@ import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
 import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
+import { PaceMonitor } from "./catch-up/pace-monitor.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
 import {
   describeElectionTimer,
   describeForClients,
   describeReplica,
+  describeSlowFollowers,
   type StartFlags,
   softwareOf,
 } from "./describe.ts";
@@ -257,8 +259,8 @@ export type ReplicaSettings = ReplicaTransportSettings &
      */
     readonly pendingBytesMax?: number;
     /**
-     * Returns the free disk space that is available for a snapshot. If omitted, space is assumed to
-     * be unlimited.
+     * Returns the free disk space that is available for a snapshot and for the log of lagging
+     * followers. If omitted, space is assumed to be unlimited.
      */
     readonly spareDiskBytes?: () => number;
     /** If true, the server wakes up less often while it is idle (see idle/idle-policy.ts). */
@@ -334,6 +336,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #leaderMonitor: LeaderMonitor;
   readonly #plannedStop: PlannedStop;
   readonly #catchUp: CatchUpMonitor;
+  readonly #pace: PaceMonitor;
   readonly #removal: RemovalMonitor;
   readonly #rejection: RejectionMonitor;
   readonly #strangers: StrangerFilter;
@@ -398,6 +401,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const snapshots = this.#createSnapshotManager(recovered, definition);
     this.snapshots = snapshots;
     this.persister = new Persister({ journal, state, snapshots, recorded: recovered.hardState });
+    this.#pace = new PaceMonitor({ state, journal, snapshots, counters: this.counters });
     this.repairServer = this.#createRepairServer();
     this.backupServer = this.#createBackupServer();
     this.#transportConfiguration = recovered.configuration;
@@ -531,6 +535,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
       bytesAfterSnapshot,
       hasDiskRoom: () => this.#hasSpaceForSnapshot(),
+      spareDiskBytes: () => this.#spareDiskBytes(),
       onInstalled: (upTo) => {
         clientService.pendingWrites.dropWrites(upTo);
         // The service holds references to the old state machine. Replacing the service allows the
@@ -658,9 +663,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.isRaiseRefused = this.adminHandler.handle(this.#now, upgrade).kind === "refused";
   }
 
+  #spareDiskBytes(): number {
+    return this.#settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY;
+  }
+
   #hasSpaceForSnapshot(): boolean {
-    const spareBytes = this.#settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY;
-    return spareBytes >= (this.applier.machine.pacing?.stateBytes() ?? 0);
+    return this.#spareDiskBytes() >= (this.applier.machine.pacing?.stateBytes() ?? 0);
   }
 
   get applied(): LogIndex {
@@ -759,6 +767,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
         ...(showsUsers ? this.legacyPeers.describe(this.#now) : []),
         ...lostCommitsToSexp(this.#lostCommitCheck.reports),
+        ...describeSlowFollowers(this.#pace.slowFollowers),
         ...extra,
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
@@ -1152,6 +1161,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
+    this.#pace.advance();
     // Propose per-member information (fact-keeper.ts) before timer commands such as lease
     // expirations. The information cannot be proposed while a timer command is in flight. In the
     // opposite order, a steady stream of expirations could delay it indefinitely.

@@ -139,6 +139,8 @@ type SimServerHooks = {
   readonly onSend?: (datagrams: readonly DatagramToSend[]) => void;
   /** Called before the replica removes a file. */
   readonly beforeRemove?: (file: string) => void;
+  /** Called before the running server reads a file. */
+  readonly beforeRead?: (file: string) => void;
   /** Like `onSend`, but called while the server is repairing its journal. */
   readonly onRepairSend?: (datagrams: readonly DatagramToSend[]) => void;
   /** Called after the datagrams of a step are sent and its disk operations are performed. */
@@ -182,6 +184,8 @@ export class SimServer {
   overflowed = 0;
   /** The maximum store size that this server can hold, or null if there is no limit. */
   capacity: Capacity | null = null;
+  /** Returns the free disk space beyond the server's budgets. */
+  spareDiskBytes = (): number => Number.POSITIVE_INFINITY;
   /** The client URLs that the server will advertise after its next start. */
   clientUrls: readonly string[] = [];
   isPaused = false;
@@ -443,6 +447,7 @@ export class SimServer {
       ...recovered.identity,
       rejectedBy: mark?.incarnation === recovered.identity.incarnation ? mark.by : undefined,
       unixMs: this.unixMs,
+      spareDiskBytes: () => this.spareDiskBytes(),
       probePort:
         this.#network.reportsClosedPorts && this.supportedLevel !== firstLevel
           ? (address: Address) => this.#running?.network.probePort?.(address)
@@ -696,6 +701,8 @@ export class SimServer {
         canWait: () => this.replica?.canWaitForDisk === true,
         report: (input) => this.push(input),
         beforeEffect: (effect) => {
+          if (effect.kind === "read")
+            for (const hooks of this.hooks) hooks.beforeRead?.(effect.file);
           if (effect.kind === "remove" && this.replica !== null)
             for (const hooks of this.hooks) hooks.beforeRemove?.(effect.file);
         },

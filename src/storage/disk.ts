@@ -160,16 +160,22 @@ export type DiskEffect =
   /** Creates the file for a snapshot that is being written or received. */
   | { readonly kind: "create"; readonly file: string; readonly bytes: Uint8Array }
   | { readonly kind: "rename"; readonly from: string; readonly to: string }
-  | { readonly kind: "remove"; readonly file: string }
-  | { readonly kind: "sync-folder"; readonly operationId: number }
+  /**
+   * `mayOvertake` marks the removal of an obsolete file, and the folder sync after it. They do not
+   * wait behind writes that a full disk has refused, because they free space for those writes.
+   */
+  | { readonly kind: "remove"; readonly file: string; readonly mayOvertake?: true }
+  | { readonly kind: "sync-folder"; readonly operationId: number; readonly mayOvertake?: true }
   /** Reads part of a file. The result is delivered as a `ReadCompleted`. */
-  | {
-      readonly kind: "read";
-      readonly file: string;
-      readonly offset: number;
-      readonly length: number;
-      readonly operationId: number;
-    };
+  | ({ readonly kind: "read"; readonly operationId: number } & FileRead);
+
+export type FileRead = {
+  readonly file: string;
+  readonly offset: number;
+  readonly length: number;
+  /** If true, a read that fails returns no bytes instead of stopping the node. */
+  readonly mayFail?: true;
+};
 
 /** The result of a "read" effect. */
 export type ReadCompleted = {
@@ -231,12 +237,19 @@ export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted
     case "sync-folder":
       disk.startFolderSync(effect.operationId);
       return null;
-    case "read": {
-      const bytes = disk.read(effect.file, effect.offset, effect.length);
-      return { kind: "read-done", operationId: effect.operationId, bytes };
-    }
+    case "read":
+      return { kind: "read-done", operationId: effect.operationId, bytes: read(disk, effect) };
     default:
       return unreachable(effect);
+  }
+}
+
+function read(disk: Disk, { file, offset, length, mayFail }: FileRead): Uint8Array {
+  try {
+    return disk.read(file, offset, length);
+  } catch (error) {
+    if (mayFail !== true || !(error instanceof DiskError)) throw error;
+    return new Uint8Array(0);
   }
 }
 

@@ -1,18 +1,15 @@
 /**
  * Bounds the memory used by the *backlog*. The backlog consists of the committed log entries held
  * in memory, plus the old key versions that a snapshot in progress still needs. It grows while a
- * snapshot is being written, sent or loaded, and while a follower lags.
+ * snapshot is being written or loaded.
  *
  * As the backlog approaches its capacity, the leader throttles writes in two steps
  * (log-throttle.ts). A follower also asks the leader to throttle writes if the follower's own
  * snapshot is filling its backlog.
  *
- * If the backlog fills up anyway, the remedy depends on the cause:
- *
- * - If a follower is lagging, the leader stops retaining entries for that follower.
- * - If the server is busy with its own snapshot, it restricts writes until the snapshot is
- *   complete. A leader accepts only small coordination and upkeep writes, such as lock operations
- *   and deletes, and a follower accepts no entries.
+ * If the backlog fills up anyway, the server restricts writes until its snapshot is complete. A
+ * leader accepts only small coordination and upkeep writes, such as lock operations and deletes,
+ * and a follower accepts no entries.
  */
 import {
   addMs,
@@ -75,27 +72,12 @@ const requestLevel = featureLevel(3);
 
 const fullStep = backlogLimits.stepShares.length;
 
-/** Tracks whether a progress counter has increased recently. */
-class Progress {
-  #mark = 0;
-  #at: Millis = distantPast;
+/** Returns true if work that last made progress at `at` does not count as stalled yet. */
+export const isRecentProgress = ({ now, settings }: RaftState, at: Millis): boolean =>
+  now < addMs(at, backlogLimits.stalledElectionTimeouts * settings.timing.electionMsMax);
 
-  note(now: Millis): void {
-    this.#at = now;
-  }
-
-  observe(now: Millis, mark: number): void {
-    if (mark > this.#mark) this.#at = now;
-    this.#mark = mark;
-  }
-
-  isRecent({ now, settings }: RaftState): boolean {
-    const ms = backlogLimits.stalledElectionTimeouts * settings.timing.electionMsMax;
-    return now < addMs(this.#at, ms);
-  }
-}
-
-type Follower = { readonly progress: Progress; step: number; askedAt: Millis };
+/** How strongly writes are throttled, and why. */
+type Throttling = Slowdown & { readonly step: number };
 
 /** Progress of a snapshot that this server is writing or loading. */
 export type SnapshotWork = { readonly kind: "writing" | "loading"; readonly bytes: number };
@@ -111,8 +93,10 @@ type BacklogOptions = {
 
 export class Backlog {
   readonly #options: BacklogOptions;
-  readonly #followers = new Map<NodeId, Follower>();
-  readonly #ownProgress = new Progress();
+  /** Each follower's latest request to throttle writes. */
+  readonly #requests = new Map<NodeId, { readonly step: number; readonly askedAt: Millis }>();
+  /** When this server's own snapshot last made progress. */
+  #workedAt: Millis = distantPast;
   #work: SnapshotWork | null = null;
   /**
    * The current throttling step, which is the number of thresholds in `stepShares` that the backlog
@@ -127,11 +111,8 @@ export class Backlog {
    */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
-  /**
-   * The lagging follower that keeps the leader from discarding its oldest log entry, or null if
-   * there is none.
-   */
-  #lagging: NodeId | null = null;
+  /** Set while a lagging follower is about to exceed its allowance (catch-up/retained-log.ts). */
+  lagging: Throttling | null = null;
   #askAt: Millis = distantPast;
 
   constructor(options: BacklogOptions) {
@@ -171,8 +152,8 @@ export class Backlog {
     if (backlogBytesMax === undefined) return false;
     const { freeShare, loadingShare, unmeasuredShare, measureMs, stepShares } = backlogLimits;
     const { log, now, commitIndex } = state;
+    if (work !== null && work.bytes > (this.#work?.bytes ?? -1)) this.#workedAt = now;
     this.#work = work;
-    this.#ownProgress.observe(now, work === null ? 0 : 1 + work.bytes);
     const { pacing } = applier.machine;
     const heldBytes = pacing?.heldBytes() ?? 0;
     const freeBytes = Math.max(0, stateBytesMax - (pacing?.memoryBytes() ?? 0)) - heldBytes;
@@ -208,35 +189,11 @@ export class Backlog {
 
   // Methods used on the leader.
 
-  /**
-   * Records a follower's progress. `mark` is a counter that increases as the follower advances. If
-   * the follower is waiting for this server, pass null to keep the follower from being counted as
-   * stalled.
-   */
-  observe(id: NodeId, mark: number | null): void {
-    const { now } = this.#options.state;
-    const { progress } = this.#follower(id);
-    if (mark === null) progress.note(now);
-    else progress.observe(now, mark);
-  }
-
-  /**
-   * Returns true if the leader should retain the entries that a follower still needs. `index` is
-   * the last entry that the follower has. Under memory pressure, the entries are retained only if
-   * the follower is making progress and the range from `index` to `last` fits in the backlog.
-   */
-  holdsLog(id: NodeId, { index, last }: { index: LogIndex; last: LogIndex }): boolean {
-    if (!this.isLarge) return true;
-    if (!this.#follower(id).progress.isRecent(this.#options.state)) return false;
-    return index >= this.#oldestWithin(1, last);
-  }
-
-  /**
-   * Records which follower is holding back log compaction, or null if no entries are being retained
-   * just for a follower.
-   */
-  setLagging(id: NodeId | null): void {
-    this.#lagging = id;
+  /** Returns true if the committed entries after `index` fit in memory without any throttling. */
+  canKeepAfter(index: LogIndex): boolean {
+    const { log, commitIndex } = this.#options.state;
+    const retain = { entries: Infinity, bytes: this.keptLogBytesMax };
+    return !this.isLarge && index >= log.compactionPoint(commitIndex, retain);
   }
 
   /**
@@ -245,34 +202,28 @@ export class Backlog {
    */
   onRequest(from: NodeId, step: number): void {
     const { now } = this.#options.state;
-    const follower = this.#follower(from);
-    follower.progress.note(now);
-    follower.step = Math.min(step, fullStep - 1);
-    follower.askedAt = now;
+    this.#requests.set(from, { step: Math.min(step, fullStep - 1), askedAt: now });
   }
 
-  #follower(id: NodeId): Follower {
-    const known = this.#followers.get(id);
-    if (known !== undefined) return known;
-    const follower = { progress: new Progress(), step: 0, askedAt: distantPast };
-    this.#followers.set(id, follower);
-    return follower;
+  /** Returns true if a follower has recently reported progress in writing or loading a snapshot. */
+  isBusyWithSnapshot(id: NodeId): boolean {
+    const request = this.#requests.get(id);
+    return request !== undefined && isRecentProgress(this.#options.state, request.askedAt);
   }
 
   /**
    * How strongly this leader should throttle writes (`step`), and why. Null if no throttling is
    * needed.
    */
-  get slowdown(): (Slowdown & { readonly step: number }) | null {
+  get slowdown(): Throttling | null {
     const { role, now, settings } = this.#options.state;
     if (role.kind !== "leader") return null;
     if (this.refusesEntries) return { step: fullStep, cause: "snapshot", node: settings.me };
     const step = Math.min(this.#step, fullStep - 1);
-    let result: (Slowdown & { step: number }) | null = null;
-    if (step > 0 && this.#lagging !== null) result = { step, cause: "lag", node: this.#lagging };
-    else if (step > 0) result = { step, cause: "snapshot", node: settings.me };
-    for (const [node, { step, askedAt }] of this.#followers) {
-      if (!role.followers.has(node)) this.#followers.delete(node);
+    let result = this.lagging;
+    if (step > (result?.step ?? 0)) result = { step, cause: "snapshot", node: settings.me };
+    for (const [node, { step, askedAt }] of this.#requests) {
+      if (!role.followers.has(node)) this.#requests.delete(node);
       else if (step > (result?.step ?? 0) && now < addMs(askedAt, settings.timing.electionMsMin))
         result = { step, cause: "snapshot", node };
     }
@@ -287,14 +238,15 @@ export class Backlog {
    * A follower that is loading a snapshot requests step 0 (no throttling), just to tell the leader
    * that loading is still making progress. This follower does not need throttling, because it can
    * reject new entries once its own backlog is full. The leader still has those entries, and only
-   * needs to know that they are worth retaining.
+   * needs to know that the follower has not stalled.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;
     const work = this.#work;
     if (work === null || state.now < this.#askAt || applier.level < requestLevel) return null;
     const to = knownLeader(state);
-    if (to === null || to === state.settings.me || !this.#ownProgress.isRecent(state)) return null;
+    if (to === null || to === state.settings.me || !isRecentProgress(state, this.#workedAt))
+      return null;
     if (work.kind === "writing" && !this.isLarge) return null;
     this.#askAt = addMs(state.now, backlogLimits.measureMs);
     return { to, step: work.kind === "loading" ? 0 : this.#step };

@@ -11,7 +11,6 @@ import {
   addMs,
   type LogIndex,
   type Millis,
-  minIndex,
   minTime,
   type NodeId,
   noDeadline,
@@ -62,6 +61,11 @@ export class SnapshotSenderPool {
       receivedBytes,
       last: source.id.last.index,
     }));
+  }
+
+  /** Returns the running transfer to a follower, or null if there is none. */
+  to(follower: NodeId): SnapshotSender | null {
+    return this.#senders.get(follower) ?? null;
   }
 
   start(to: NodeId, source: SnapshotFile | null): void {
@@ -126,19 +130,6 @@ export class SnapshotSenderPool {
       sender.readAhead();
     }
     return { messages, hasEnded };
-  }
-
-  /**
-   * Returns the highest index up to which the log can be compacted, capped at `limit`. A follower
-   * that is receiving a snapshot will need all entries after that snapshot, so those entries must
-   * be kept.
-   */
-  oldestNeededIndex(limit: LogIndex): LogIndex {
-    let lowest = limit;
-    for (const { source } of this.#senders.values()) {
-      lowest = minIndex(lowest, source.id.last.index);
-    }
-    return lowest;
   }
 
   isInUse(file: string): boolean {

@@ -2,7 +2,7 @@
 import { assert } from "../../base/assert.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
-import type { DiskEffect } from "../../storage/disk.ts";
+import type { DiskEffect, FileRead } from "../../storage/disk.ts";
 import { snapshotName } from "../../storage/file-names.ts";
 import { type CostRule, defaultCostRule } from "./cost-policy.ts";
 
@@ -48,6 +48,11 @@ export type SnapshotSettings = {
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
   /**
+   * How much of the journal the leader keeps for a lagging follower. A large state raises this
+   * limit, and a lack of disk space lowers it (catch-up/retained-log.ts).
+   */
+  readonly lagBytesMax: number;
+  /**
    * Memory available to the backlog (backlog.ts) when the state is at its maximum size. Unlimited
    * by default.
    */
@@ -71,7 +76,7 @@ export type SnapshotSettings = {
    * twice this size.
    */
   readonly sliceBytesMax: number;
-  /** Size of the chunks in which a snapshot is sent. */
+  /** Size of the chunks in which a snapshot is sent, and in which the journal is read back. */
   readonly chunkBytes: number;
   /**
    * Size limit for a received snapshot that is loaded during the transfer, alongside the old state.
@@ -87,6 +92,7 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   costRule: null,
   keptEntriesMax: 250_000,
   keptBytesMax: 32 << 20,
+  lagBytesMax: 256 << 20,
   blockBytes: 1 << 15,
   sliceBytes: 1 << 16,
   sliceBytesMax: 1 << 22,
@@ -248,8 +254,8 @@ export class TemporaryFile {
 const none: readonly DiskEffect[] = [];
 
 /**
- * Reads chunks of snapshot files asynchronously, for sending to peers and backups or for loading
- * locally.
+ * Reads chunks of snapshots and journal segments asynchronously, for sending to peers and backups
+ * or for loading locally.
  */
 export class ChunkReader {
   readonly #nextOperationId: () => number;
@@ -264,10 +270,7 @@ export class ChunkReader {
    * Queues a read. `onRead` is called in a later iteration of the replica's event loop. If the read
    * reaches the end of the file, `onRead` may receive fewer than `length` bytes.
    */
-  read(
-    chunk: { readonly file: string; readonly offset: number; readonly length: number },
-    onRead: (bytes: Uint8Array) => void,
-  ): void {
+  read(chunk: FileRead, onRead: (bytes: Uint8Array) => void): void {
     const operationId = this.#nextOperationId();
     this.#pending.set(operationId, onRead);
     this.#effects.push({ kind: "read", ...chunk, operationId });

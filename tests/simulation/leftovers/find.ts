@@ -13,10 +13,10 @@ const skipped = names(
   // The simulator and the settings.
   "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits CostPolicy.rule",
   // The stored data, which the model checks.
-  "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries",
+  "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries JournalIndex CompactedTerms",
   // Statistics and estimates.
   "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
-  "Backlog FactKeeper Replica.#facts ActivityRecorder",
+  "Backlog PaceMonitor FactKeeper Replica.#facts ActivityRecorder",
   // Descriptions of the cluster, the snapshots and the network.
   "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
 );
@@ -40,7 +40,7 @@ const lasting = names(
   "FilterIndex.#byKey FilterIndex.#byKey[] FilterIndex.#byPrefix FilterIndex.#byPrefix[] FilterIndex.#lengths",
   "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",
   // These fields have a bounded size, or describe files.
-  "Cookies.#keys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
+  "Cookies.#keys StreamReceiver.#ranges SequentialMap.#values",
   // One entry for each shared limit, and the last 8,192 registrations.
   "LimitMonitor.#uses LimitMonitor.#searches Registrations.#byName",
   // Ranges that were considered lost but did arrive are dropped only when the stream next sends.
@@ -55,7 +55,7 @@ const lasting = names(
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
   "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
   "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
-  "Journal.#closedBytes Journal.#closedSegments[].bytes Journal.historyBytes",
+  "Journal.historyBytes",
   "AddressMap.#byHost[][].channel.idleRoute.windowBytes",
   "ChannelTable.#channels[].idleRoute.windowBytes ChannelTable.#channels[].link.channel.idleRoute.windowBytes",
 );

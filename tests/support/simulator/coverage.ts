@@ -47,6 +47,11 @@ export const coverageCounters = {
   "snapshots-over-conflict": "conflicting logs replaced by a snapshot",
   "log-tail-kept": "snapshots installed while the end of the log was kept",
   "segments-removed": "journal segments removed",
+  "journal-entries-sent": "entries that a leader read back from its journal and sent",
+  "journal-entries-skipped": "overwritten entries that a leader passed over in its journal",
+  "journal-reads-failed": "reads of a leader's journal that failed or returned wrong bytes",
+  "journal-unreadable": "followers that got a snapshot because the journal was unreadable",
+  "retained-log-dropped": "followers whose log was given up for lack of disk space",
   duplicated: "datagrams duplicated",
   "duplicates-after-restart": "duplicates delivered after their receiver had restarted",
   "delivered-after-restart": "datagrams delivered after their receiver had restarted",
@@ -215,6 +220,9 @@ export const coverageCounters = {
 const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
   "snapshots-at-stop",
   "repairs-refused",
+  "journal-entries-skipped",
+  "journal-unreadable",
+  "retained-log-dropped",
 ]);
 
 export type CoverageName = keyof typeof coverageCounters;

@@ -346,6 +346,7 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
     ...(bernoulli(memory, 0.3) && !hasLargeValues
       ? { backlogBytesMax: pick(memory, [4000, 40_000]) }
       : {}),
+    lagBytesMax: pick(memory, [4000, 1 << 28]),
     everyEntries,
     keptEntriesMax: pick(random, [0, 1, 4, 15]),
     blockBytes: pick(random, [1, 60, 1000, 1 << 15]),

@@ -1,7 +1,6 @@
 /**
- * Tests the backlog limit. While a snapshot is being written or a follower is lagging, the log
- * entries and old versions that each server keeps in memory must stay within the limit, and locks
- * must keep working.
+ * Tests the backlog limit. While a snapshot is being written, the log entries and old versions that
+ * each server keeps in memory must stay within the limit, and locks must keep working.
  */
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -179,35 +178,6 @@ test("a follower with a stuck snapshot stops accepting entries and throttles the
   onSynced.mockRestore();
   for (const [id] of calls) snapshots.onSynced(id);
   trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
-});
-
-test("writes are throttled while a follower receives a snapshot, so that one snapshot is enough to catch up", () => {
-  const trio = new Trio({ chunkBytes: 1000 });
-  const { leader, follower } = trio;
-  follower.kill();
-  trio.cluster.clock.advance(2000);
-  for (let at = 0; at < 10; at++) trio.run(trio.overwrite());
-  expect(replicaOf(leader).counters.get("writes-slowed")).toBe(0);
-  follower.start();
-  const seen = trio.flood(() => replicaOf(follower).snapshots.current !== null);
-  expect(seen.peakBytes).toBeLessThan(1.1 * roomBytes);
-  expect(seen.causes).toContain(`lag ${follower.id}`);
-  expect(replicaOf(leader).counters.get("snapshot-sends")).toBe(1);
-});
-
-test("if writes outrun a snapshot transfer, the leader advises a pause, which lets the follower catch up", () => {
-  const trio = new Trio({ chunkBytes: 100 });
-  const { leader, follower } = trio;
-  follower.kill();
-  trio.cluster.clock.advance(2000);
-  for (let at = 0; at < 10; at++) trio.run(trio.overwrite());
-  follower.start();
-  trio.flood(() => replicaOf(leader).counters.get("snapshot-sends") === 3);
-  expect(replicaOf(follower).snapshots.current).toBeNull();
-  expect(leader.events.map(({ text }) => text)).toContainEqual(
-    expect.stringContaining(`pause writes and queue workers until n${follower.id} has caught up`),
-  );
-  trio.until(() => replicaOf(follower).applied === replicaOf(leader).applied);
 });
 
 test("writes are not throttled if the backlog fits in space that the store has freed or is not using", () => {

@@ -208,11 +208,10 @@ test.each([
 );
 
 test("a single node gives up its history if the disk is nearly full", () => {
-  let spareBytes = Infinity;
-  const world = new World(1, { costRule: eager }, { spareDiskBytes: () => spareBytes });
+  const world = new World(1, { costRule: eager });
   world.work(30);
   expect(segmentSizesOf(world.leader).length).toBeGreaterThan(7);
-  spareBytes = 0;
+  world.leader.spareDiskBytes = () => 0;
   world.work(5);
   expect(segmentSizesOf(world.leader).length).toBeLessThan(5);
 });

@@ -183,7 +183,7 @@ test("a follower keeps its old store until a large snapshot has arrived, and rej
   expect(readStale()).toBe("found");
 });
 
-test("a stalled snapshot transfer stops pinning the log, and the follower gets a newer snapshot", () => {
+test("a stalled snapshot transfer does not pin the log in memory, and the follower still catches up", () => {
   const trio = new Trio({ ...noSnapshots, backlogBytesMax: 20 * valueBytes });
   const { leader, follower } = trio;
   follower.kill();
@@ -194,10 +194,8 @@ test("a stalled snapshot transfer stops pinning the log, and the follower gets a
   const onResponse = spyOn(senders, "onResponse").mockReturnValue();
   const onChunk = spyOn(replicaOf(follower).snapshots, "onRaftEffects").mockReturnValue([]);
   trio.until(() => senders.targets.length > 0);
-  trio.put(8);
-  expect(logLength(leader)).toBeGreaterThanOrEqual(8);
-  trio.put(40);
-  expect(logLength(leader)).toBeLessThan(25);
+  trio.put(48);
+  expect(logLength(leader)).toBeLessThan(10);
   for (const spy of [onResponse, onChunk]) spy.mockRestore();
   trio.catchUp();
 });

@@ -70,6 +70,7 @@ class Server {
   #operationId = 0;
   readonly journal = {
     bytesWritten: 0,
+    index: { baseIndex: 0, bytes: 0, bytesAfter: () => 0 },
     nextOperationId: () => ++this.#operationId,
     takeObsoleteSegment: (base: number) =>
       this.#segments.some((last) => last <= base) ? `${this.#segments.shift()}.log` : null,
@@ -89,6 +90,7 @@ class Server {
       counters: new Counters(),
       recovered: null,
       bytesAfterSnapshot,
+      spareDiskBytes: () => Infinity,
       onInstalled: (upTo) => this.installed.push(upTo),
       supportedLevel: latestLevel,
       onTooNew: () => {},
@@ -188,8 +190,11 @@ class Server {
   }
 
   startSending(to: number): void {
-    must(followerProgress(this.solo.state, nodeId(to)), "the server is the leader").mode =
-      "snapshot";
+    const progress = must(
+      followerProgress(this.solo.state, nodeId(to)),
+      "the server is the leader",
+    );
+    Object.assign(progress, { mode: "snapshot", inflight: [] });
     this.manager.onRaftEffects({ needsSnapshot: [nodeId(to)], snapshotMessages: [] });
     this.turn();
   }
@@ -496,7 +501,10 @@ describe("a snapshot transfer", () => {
   test("that has stalled restarts with a newer snapshot", () => {
     const server = sending();
     server.startSending(3);
-    server.take(20).turn(stalledMs - 1);
+    const { solo } = server.take(20);
+    solo.now = addMs(solo.now, stalledMs - 1);
+    for (const id of [2, 3]) followerProgress(solo.state, nodeId(id))!.lastContactAt = solo.now;
+    server.turn();
     expect(server.files).toEqual(["10.snap", "20.snap"]);
     server.turn(1);
     expect(server.files).toEqual(["20.snap"]);

@@ -126,7 +126,7 @@ test("a follower that makes no progress does not prevent log compaction indefini
   trio.cutOff(follower);
   trio.put(3 * every);
   trio.heal();
-  trio.until(() => (leader.replica?.["snapshots"].senders.targets.length ?? 0) > 0);
+  trio.until(() => (leader.replica?.["snapshots"].senders.targets[0]?.receivedBytes ?? 0) > 0);
   trio.cutOff(follower);
   const kept = leader.replica?.state.log.base.index ?? 0;
   trio.put(2 * every);

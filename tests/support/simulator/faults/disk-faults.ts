@@ -12,7 +12,8 @@
  * - If the location file shows that the end of the journal is missing, the server must refuse to
  *   start.
  *
- * A read that returns wrong bytes only once must have no effect at all.
+ * A read that returns wrong bytes only once must have no effect at all. A leader that cannot read
+ * its journal back must send no wrong entries, and must keep running.
  */
 import { assert, must } from "../../../../src/base/assert.ts";
 import { bytesEqual } from "../../../../src/base/bytes.ts";
@@ -27,6 +28,7 @@ import {
 } from "../../../../src/simulator/disk.ts";
 import { pick, randomBytes } from "../../../../src/simulator/distributions.ts";
 import type { CrashPoint, SimServer } from "../../../../src/simulator/server.ts";
+import { DiskError } from "../../../../src/storage/disk.ts";
 import { activeSegmentName, closedSegmentNames } from "../../../../src/storage/file-names.ts";
 import { countHistorySegments } from "../../../../src/storage/history-segments.ts";
 import { batchHeaderRecordBytes } from "../../../../src/storage/record.ts";
@@ -91,18 +93,24 @@ export class DiskFaultInjector {
   readonly #electionTimeoutMs: number;
   readonly #pending: ReadonlyMap<NodeId, PendingDiskFaults>;
   readonly #random: Random;
+  /** Whether some reads of the journals of running servers go wrong. */
+  #hasBadReads: boolean;
 
   constructor(world: World) {
     this.#world = world;
     this.#electionTimeoutMs = world.plan.timing.electionMsMax;
     this.#random = world.randomStream("disk");
+    this.#hasBadReads = world.plan.faultRates.misread > 0;
     this.#pending = new Map(world.servers.map(({ id }) => [id, noPendingFaults()]));
     for (const server of world.servers) {
       const pending = this.#pendingFor(server);
       server.disk.faults = ({ kind }) => this.#faultFor(pending, kind);
       server.shouldCrashAt = (crashPoint) => this.#shouldCrashAt(pending, crashPoint);
       server.nextSyncMs = () => this.#nextSyncMs(pending);
+      // A disk that another program has filled has nothing to spare for lagging followers.
+      server.spareDiskBytes = () => (server.capacity?.diskBytes === 0 ? -Infinity : Infinity);
       server.hooks.push({
+        beforeRead: (file) => this.#disturbJournalRead(server, file),
         onRepaired: () => this.#onRepaired(server),
         onStop: ({ details }) => {
           if (details.code === "journal-unrepairable") pending.repair = "failed";
@@ -113,6 +121,7 @@ export class DiskFaultInjector {
 
   /** Clears all pending faults except corruption. */
   stop(): void {
+    this.#hasBadReads = false;
     for (const server of this.#world.servers) {
       const pending = this.#pendingFor(server);
       const { corruption, repair } = pending;
@@ -223,6 +232,17 @@ export class DiskFaultInjector {
       throw new Violation("I22", `n${server.id} refuses to start on an undamaged disk: ${code}`);
     }
     return this.#onStartRefused(server, corruption.undo);
+  }
+
+  #disturbJournalRead({ disk }: SimServer, file: string): void {
+    const random = this.#random;
+    if (!this.#hasBadReads || !file.endsWith(".log") || random.below(2) === 0) return;
+    disk.misreads = ({ bytes }) => {
+      // The checkers read the same disk.
+      disk.misreads = null;
+      if (random.below(3) === 0) throw new DiskError({ code: "io", operation: "read", file });
+      return misread(pick(random, misreadStyles), bytes, random.below(bytes.length));
+    };
   }
 
   #misreadOnce(server: SimServer): void {

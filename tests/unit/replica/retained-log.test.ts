@@ -1,0 +1,79 @@
+/**
+ * Tests that a follower catches up from the leader's journal while clients keep writing, and that
+ * the leader gives that journal up when it must. tests/long/simulation/catch-up.test.ts has more.
+ */
+import { expect, test } from "bun:test";
+import { DiskError } from "../../../src/storage/disk.ts";
+import { LaggingCluster, storeBytes } from "../../support/harness/lagging-cluster.ts";
+
+test.each([
+  ["from the journal", {}, true],
+  ["from memory if that is plentiful", { backlogBytesMax: 1 << 24 }, false],
+])(
+  "a follower needs one snapshot, and gets the writes after it %s",
+  (_, settings, readsJournal) => {
+    const trio = new LaggingCluster(settings).missWrites();
+    const throttled = trio.count("writes-slowed");
+    trio.catchUp();
+    expect(trio).toMatchObject({ installs: 1, failedWrites: 0, warnings: [] });
+    expect(trio.count("writes-slowed")).toBe(throttled);
+    expect(trio.count("journal-entries-sent") > 0).toBe(readsJournal);
+    expect(trio.journalBytes).toBeLessThan(2 * storeBytes);
+  },
+);
+
+test("a follower that has missed a small part of the store needs no snapshot", () => {
+  const trio = new LaggingCluster({ everyBytes: 1 << 24 }).missWrites(6);
+  trio.catchUp(0.1);
+  expect(trio.installs).toBe(0);
+  expect(trio.count("journal-entries-sent")).toBeGreaterThan(0);
+});
+
+test("if the journal cannot be read, the leader warns and sends a snapshot", () => {
+  const trio = new LaggingCluster({ everyBytes: 1 << 24 }).missWrites(6);
+  trio.leader.disk.misreads = ({ file, bytes }) => {
+    if (file.endsWith(".log")) throw new DiskError({ code: "io", operation: "read", file });
+    return bytes;
+  };
+  trio.catchUp(0.02);
+  expect(trio.installs).toBe(1);
+  expect(trio.warnings).toEqual([expect.stringMatching(/cannot read node.*log at byte 0/)]);
+});
+
+test.each([
+  ["the follower goes silent", 13_000, ({ follower }) => follower.kill()],
+  [
+    "the disk runs low",
+    200,
+    ({ leader }) => {
+      leader.spareDiskBytes = () => 0;
+    },
+  ],
+  [
+    "the disk is suddenly full",
+    200,
+    ({ leader }) => {
+      leader.disk.faults = ({ kind }) =>
+        kind === "append" ? { kind: "refused", code: "disk-full" } : null;
+    },
+  ],
+])("the leader removes the retained segments if %s", (_, withinMs, cause) => {
+  const trio = new LaggingCluster();
+  trio.writeUntil(4, () => trio.journalBytes > 3 * storeBytes);
+  cause(trio);
+  trio.writeFor(1, 50);
+  trio.cluster.clock.advance(withinMs);
+  expect(trio.journalBytes).toBeLessThan(1.5 * storeBytes);
+});
+
+test("writes are throttled only when the allowance is nearly used up", () => {
+  const lagBytesMax = 5 * storeBytes;
+  const trio = new LaggingCluster({ lagBytesMax });
+  const isThrottled = () =>
+    trio.leader.replica.describe().includes(`(slows-writes lag ${trio.follower.id})`);
+  trio.writeUntil(4, isThrottled);
+  expect(trio.journalBytes).toBeWithin(0.75 * lagBytesMax, 0.875 * lagBytesMax);
+  trio.writeFor(4, 700);
+  trio.writeUntil(0.1, () => !isThrottled());
+  expect(trio.count("snapshot-sends")).toBe(0);
+});
