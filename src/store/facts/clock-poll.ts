@@ -57,27 +57,19 @@ export class ClockPoll {
    * State that this node keeps while it is the leader. `term` is the Raft term in which it polls
    * its peers' clocks. `offset` is its own wall-clock time minus its monotonic time.
    */
-  #own: OwnClock | null = null;
+  own: OwnClock | null = null;
   /**
    * Responses are ignored if their poll was sent before this time. Such a poll predates an election
    * or a jump of the local clock.
    */
   #validFrom: Millis = distantPast;
   #askedAt: Millis = distantPast;
-  #isWaiting = false;
+  /** Whether client requests are waiting for the poll's result. */
+  isWaiting = false;
 
   constructor(host: FactHost<unknown>, readClock: () => number) {
     this.#host = host;
     this.#readClock = readClock;
-  }
-
-  get own(): OwnClock | null {
-    return this.#own;
-  }
-
-  /** Whether client requests are waiting for the poll's result. */
-  get isWaiting(): boolean {
-    return this.#isWaiting;
   }
 
   beginRound(): boolean {
@@ -88,31 +80,30 @@ export class ClockPoll {
     return this.#host.leadership() !== null;
   }
 
-  beginTurn(now: Millis): void {
+  readonly beginTurn = (now: Millis): void => {
     const term = this.#host.leadership()?.term;
     if (term === undefined) return;
     const offset = this.#readClock() - now;
-    if (this.#own?.term === term && Math.abs(offset - this.#own.offset) <= clockLimits.driftMsMax)
+    if (this.own?.term === term && Math.abs(offset - this.own.offset) <= clockLimits.driftMsMax)
       return;
     // The term is new or the local clock has jumped. Restart the response timeout, unless the
     // leader is already waiting for responses in this term. Without that exception, a clock
     // that keeps jumping would block requests forever.
-    if (this.#own?.term !== term || !this.#isWaiting) {
+    if (this.own?.term !== term || !this.isWaiting) {
       this.#validFrom = now;
       this.#askedAt = distantPast;
     }
-    this.#own = { term, offset };
-    this.#isWaiting = true;
-  }
+    this.own = { term, offset };
+    this.isWaiting = true;
+  };
 
-  needsRound(now: Millis): boolean {
-    return this.#isWaiting && now >= addMs(this.#askedAt, clockLimits.askMs);
-  }
+  readonly needsRound = (now: Millis): boolean =>
+    this.isWaiting && now >= addMs(this.#askedAt, clockLimits.askMs);
 
   /** Returns the poll's range and stops waiting, or returns null if more responses are needed. */
   conclude(heard: Heard<ClockMessage>, now: Millis): Skew | null {
     const range = this.#rangeOf(heard, now);
-    if (range !== null) this.#isWaiting = false;
+    if (range !== null) this.isWaiting = false;
     return range;
   }
 
@@ -120,14 +111,14 @@ export class ClockPoll {
     const skews = new Map<NodeId, Skew>([[this.#host.me, { min: 0, max: 0 }]]);
     const oldest = Math.max(
       Math.floor(this.#validFrom),
-      this.#isWaiting ? 0 : now - clockLimits.answerAgeMsMax,
+      this.isWaiting ? 0 : now - clockLimits.answerAgeMsMax,
     );
     for (const [id, { message, at }] of heard) {
-      if (this.#own === null || message.wantsAnswer || message.askedAt < oldest) continue;
+      if (this.own === null || message.wantsAnswer || message.askedAt < oldest) continue;
       // If the poll's send time is later than the response's arrival time, the poll must have been
       // sent before this node restarted. Such a response is ignored.
       if (message.askedAt > at) continue;
-      const ahead = message.unixMs - this.#own.offset;
+      const ahead = message.unixMs - this.own.offset;
       // The interval is widened by 1 ms on each side because both clock readings were rounded down.
       skews.set(id, { min: ahead - at - 1, max: ahead - message.askedAt + 1 });
     }
@@ -143,7 +134,7 @@ export class ClockPoll {
     const skews = this.skewsOf(heard, now);
     const known = voters.flatMap((id) => skews.get(id) ?? []);
     const range = majorityRange(known, (voters.length >> 1) + 1);
-    if (!this.#isWaiting) return range;
+    if (!this.isWaiting) return range;
     if (range === unbounded) return null;
     const isClear =
       known.length === voters.length || range.max - range.min <= clockLimits.skewMsMax;

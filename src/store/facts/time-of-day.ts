@@ -104,9 +104,9 @@ export function timeOfDayFact(
     answer: (question) => ({ ...question, unixMs: readClock(), wantsAnswer: false }),
     beginRound: () => poll.beginRound(),
     precondition: {
-      beginTurn: (now) => poll.beginTurn(now),
+      beginTurn: poll.beginTurn,
       isMet: () => !poll.isWaiting && poll.own?.term === host.leadership()?.term,
-      needsRound: (now) => poll.needsRound(now),
+      needsRound: poll.needsRound,
       needsCheck: (now) =>
         poll.isWaiting ||
         now - (host.leadership()?.clusterTime ?? now) + (logged?.clusterOffset ?? 0) >
