@@ -70,7 +70,7 @@ export const clientTiming = {
    * from the client's current store.
    */
   succeededMs: 500,
-  /** Like `replacedMs`, for a store that has proved not to be the real one. It outlasts a restart. */
+  /** Like `replacedMs`, for a store that a verdict has spoken against. It outlasts a restart. */
   wrongStoreMs: 60_000,
   /** Interval at which each responding node is asked for the cluster's member list. */
   membersMs: 1_000,

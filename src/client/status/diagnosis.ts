@@ -296,10 +296,15 @@ export function loneNodeLines(nodes: readonly NodeStatusReport[]): readonly stri
   if (status === undefined || others.length > 0 || silent.length === 0) return [];
   if (status.members.voters.length !== 1 || status.hasGrown === true) return [];
   // A recovered node has replaced the other members, which must stay stopped.
-  if (findStores([{ status }])[0]?.origin === "recovered") return [];
+  const origin = findStores([{ status }])[0]?.origin;
+  if (origin === "recovered") return [];
+  const exception =
+    origin === "founded"
+      ? ""
+      : " If you have restored or recovered it on purpose, keep the old members stopped instead.";
   const addresses = silent.map(({ address }) => formatAddress(address)).join(", ");
   return [
-    `Node ${status.id} has never had another member, and no member responds at ${addresses}. If it should have members there, it has started with an empty folder: stop it, and start them.`,
+    `Node ${status.id} has never had another member, and no member responds at ${addresses}. If it should have members there, it has started with an empty folder: stop it, and start them.${exception}`,
   ];
 }
 

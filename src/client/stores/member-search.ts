@@ -15,8 +15,8 @@ import { formatSexp, symbol, tagged } from "../../base/sexpr.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { type NodeStatus, parseNodeStatus } from "../status/node-status.ts";
 import { clientLimits } from "../timing.ts";
-import { clusterOf, type StoreReport } from "./store-facts.ts";
-import { judgeStores } from "./store-verdict.ts";
+import { clusterOf, findStores, type StoreReport } from "./store-facts.ts";
+import { findConflicts } from "./store-verdict.ts";
 
 export const searchTiming = {
   /**
@@ -156,16 +156,15 @@ function findMembers(
   mayBeMemberOf: MemberSearchOptions["mayBeMemberOf"],
 ): FoundMembers {
   const others = reports.filter(({ status }) => status.id !== own.status.id);
-  for (const cluster of new Set(others.map(clusterOf))) {
-    const members = others.filter((report) => clusterOf(report) === cluster);
-    if (cluster !== clusterOf(own) && !members.every(mayBeMemberOf)) continue;
-    const verdict = judgeStores([{ ...own, isSelf: true }, ...members], ({ reports }) =>
-      reports.some(({ isSelf }) => isSelf === true),
-    );
-    if (verdict.kind === "single" || verdict.claim?.kind !== "member") continue;
-    const { earlier, later, real } = verdict;
-    if (later.origin === "recovered" || earlier.reports[0]?.isSelf === true) continue;
-    const ids = [...new Set(earlier.nodes.map(({ id }) => id))].sort((a, b) => a - b);
+  const unrelated = others
+    .filter((report) => clusterOf(report) !== clusterOf(own) && !mayBeMemberOf(report))
+    .map(clusterOf);
+  const stores = findStores([{ ...own, isSelf: true }, ...others]);
+  for (const { earlier, later, claim, real } of findConflicts(stores)) {
+    if (later.reports[0]?.isSelf !== true || unrelated.includes(earlier.cluster)) continue;
+    // A node that may have been recovered never gives way to its old members.
+    if (claim?.kind !== "member" || ["recovered", "unknown"].includes(later.origin)) continue;
+    const ids = earlier.nodes.map(({ id }) => id);
     return { ids, leader: real === earlier ? earlier.leader : null };
   }
   return noMembers;

@@ -1,6 +1,6 @@
 /**
  * Looks for a second store at a client's addresses. The check requests the full status of the nodes,
- * and acts on the verdict of stores/store-verdict.ts. It runs for one of these reasons:
+ * and store-choice.ts decides what follows. It runs for one of these reasons:
  *
  * - "outsiders": the first member list omits an address that the client knows.
  * - "unknown-key": the first node to respond does not know the client's named key.
@@ -19,13 +19,14 @@ import {
   minTime,
   noDeadline,
   noStore,
-  type StoreId,
 } from "../../base/ids.ts";
 import type { Node, Nodes } from "../nodes.ts";
 import type { PendingRequest } from "../pending-requests.ts";
 import type { SplitReport } from "../request.ts";
 import { parseNodeStatus, type StoreStatus } from "../status/node-status.ts";
 import type { ClientTransport } from "../transport.ts";
+import type { KnownStore } from "./known-store.ts";
+import { type Choice, type ClientView, chooseStore } from "./store-choice.ts";
 import {
   adviseOnConflict,
   explainConflict,
@@ -33,7 +34,7 @@ import {
   formatUnknownKeyWarning,
 } from "./store-conflict.ts";
 import { findStores, type StoreFacts, type StoreReport } from "./store-facts.ts";
-import { type Conflict, judgeStores } from "./store-verdict.ts";
+import type { Conflict } from "./store-verdict.ts";
 
 /** The ID of the check's status requests. The IDs of attempts never get this high. */
 export const splitCheckRequestId = idLimits.uint48Max;
@@ -51,15 +52,13 @@ const timing = {
   resendMs: 100,
   /** How long the result of a check is used before the check is repeated. */
   validMs: 1000,
-  /** The delay between checks for a "doubt". It doubles with each one. */
+  /** The delay between checks for a "doubt". It doubles with each one, until the store is replaced. */
   repeatMs: { min: 1000, max: 10_000 },
-  /** A store counts as live for this long after a reply that required a quorum. */
-  servingMs: 2000,
 } as const;
 
 type RunningCheck = {
-  readonly reason: "outsiders" | "unknown-key" | "switch" | "doubt";
-  /** True if the check began with the client's first member list. */
+  readonly reason: ClientView["reason"];
+  /** True for the client's first check, and its repetitions while a conflict blocks the client. */
   readonly isFirst: boolean;
   readonly startedAt: Millis;
   /** When the last node responded, or `startedAt` if none has. */
@@ -78,18 +77,9 @@ type SplitCheckOptions = {
   >;
   /** False if the application has selected a cluster by its ID. */
   readonly mayChooseCluster: boolean;
-  /** Returns the store that the client is using, and when its quorum last replied. */
-  readonly current: () => { readonly id: StoreId; readonly confirmedAt: Millis };
-  /** Called when a check has ended. `move` is set if the client must go to another cluster. */
-  readonly onEnded: (result: CheckResult) => void;
-};
-
-export type CheckResult = {
-  /** A store that has proved to be the real one, next to one that began by accident. */
-  readonly real: StoreId | null;
-  /** A store that has proved not to be the real one. */
-  readonly wrong: StoreId | null;
-  readonly move: { readonly store: StoreFacts; readonly nodes: readonly Node[] } | null;
+  readonly current: () => KnownStore | null;
+  /** Called when a check has ended, with the nodes that responded from the chosen store's cluster. */
+  readonly onEnded: (choice: Choice, nodes: readonly Node[]) => void;
 };
 
 export class SplitCheck {
@@ -103,13 +93,11 @@ export class SplitCheck {
   #running: RunningCheck | null = null;
   #hasMemberList = false;
   #endedAt: Millis = distantPast;
-  /** True if the last check asked all nodes, as a switch requires. */
-  #hasAskedAll = false;
+  #lastCheck: (RunningCheck & { readonly store: KnownStore | null }) | null = null;
   #doubtCount = 0;
-  /** True if the last check has shown that the client's store is live and the real one. */
+  /** True if the last check has shown that the client's store is live and the better one. */
   #mustStay = false;
-  /** The last report from the client's own store, which may be gone by the next check. */
-  #ownReport: StoreReport | null = null;
+  #lastUsed: StoreFacts | undefined;
   #lastWarning = "";
   #firstTurnAt: Millis | null = null;
   /** The shortest estimate of how long a request takes if it begins with a handshake. */
@@ -135,7 +123,7 @@ export class SplitCheck {
     this.#hasMemberList = true;
     if (isFirst) this.#firstRequestMs = now - (this.#firstTurnAt ?? now);
     else if (!this.#isDoubtDue(now)) return;
-    const { nodes, mayChooseCluster } = this.#options;
+    const { nodes, mayChooseCluster, current } = this.#options;
     const others = nodes.all.filter((node) => node !== sender);
     const isMember = ({ id, otherCluster }: Node): boolean =>
       otherCluster === null && addresses.some((member) => member.id === id);
@@ -145,9 +133,11 @@ export class SplitCheck {
     const silent = others.filter(
       ({ id, isGiven }) => mayChooseCluster && isGiven && id !== null && unheard.includes(id),
     );
-    if (outsiders.length + silent.length === 0) return;
+    // Only a full status shows whether the client's store was recovered.
+    const lacksOrigin = current()?.isRestored === true && current()?.id !== this.#lastUsed?.id;
+    if (outsiders.length + silent.length === 0 && (isFirst || !lacksOrigin)) return;
     const reason = isFirst && outsiders.length > 0 ? "outsiders" : "doubt";
-    const own = addresses.length <= 1 ? [sender] : [];
+    const own = addresses.length <= 1 || reason === "outsiders" || lacksOrigin ? [sender] : [];
     this.#start(now, { reason, isFirst, nodes: [...outsiders, ...silent, ...own] });
   }
 
@@ -168,11 +158,6 @@ export class SplitCheck {
     return check.reason === "unknown-key" && (pending === undefined || this.#canWait(pending, now));
   }
 
-  /** Starts over with short delays between doubts, because the client has a different store now. */
-  onStoreReplaced(): void {
-    this.#doubtCount = 0;
-  }
-
   /** Called when a node of another cluster has responded to a request that the check did not send. */
   onOtherCluster(node: Node, now: Millis): void {
     if (node.isGiven && this.#hasMemberList && this.#isDoubtDue(now))
@@ -181,7 +166,8 @@ export class SplitCheck {
 
   #isDoubtDue(now: Millis): boolean {
     const delayMs = exponentialBackoff(timing.repeatMs, this.#doubtCount);
-    return this.#running === null && now >= addMs(this.#endedAt, delayMs);
+    const isReplaced = this.#lastCheck?.store?.isReplaced === true;
+    return this.#running === null && (isReplaced || now >= addMs(this.#endedAt, delayMs));
   }
 
   onStatus(node: Node, response: { text: string; cluster: number }, now: Millis): void {
@@ -198,7 +184,9 @@ export class SplitCheck {
   }
 
   #isOwn({ cluster, id }: Pick<StoreFacts, "cluster" | "id">): boolean {
-    return cluster === this.#options.transport.cluster && id === this.#options.current().id;
+    return (
+      cluster === this.#options.transport.cluster && id === (this.#options.current()?.id ?? noStore)
+    );
   }
 
   get #silentMs(): number {
@@ -209,7 +197,7 @@ export class SplitCheck {
   delaysSwitch(pending: PendingRequest, now: Millis): boolean {
     if (this.#options.nodes.all.length < 2) return false;
     if (this.#running?.reason === "doubt") this.#running = null;
-    if (this.#isOutdated(now) || !this.#hasAskedAll) this.#start(now, switchCheck);
+    if (this.#isOutdated(now) || this.#lastCheck?.nodes !== null) this.#start(now, switchCheck);
     return this.split !== null || this.#mustStay || this.#canWait(pending, now);
   }
 
@@ -217,7 +205,8 @@ export class SplitCheck {
   holds(pending: PendingRequest, now: Millis): boolean {
     if (this.#running === null && this.split === null) return false;
     if (pending.spec.kind !== "command" && pending.spec.kind !== "read") return false;
-    if (this.#isOutdated(now)) this.#start(now, switchCheck);
+    const isFirst = this.#lastCheck?.isFirst === true;
+    if (this.#isOutdated(now)) this.#start(now, { ...switchCheck, isFirst });
     return this.split !== null || this.#canWait(pending, now);
   }
 
@@ -267,8 +256,7 @@ export class SplitCheck {
     this.needsTurn = check !== null;
     if (check === null) return;
     const isOver = this.#unanswered(check).length === 0;
-    if (isOver || now >= addMs(check.heardAt, this.#silentMs) || this.#isDecided(check, now))
-      this.#end(check, now);
+    if (isOver || now >= addMs(check.heardAt, this.#silentMs)) this.#end(check, now);
     else this.#ask(check, now);
   }
 
@@ -290,101 +278,42 @@ export class SplitCheck {
     }
   }
 
-  /** Returns true if the silent nodes cannot change the verdict, because both stores have a leader. */
-  #isDecided(check: RunningCheck, now: Millis): boolean {
-    if (check.nodes !== null) return false;
-    const stores = findStores(this.#reportsOf(check, now));
-    const hasOwn = stores.some(({ cluster }) => cluster === this.#options.transport.cluster);
-    return hasOwn && stores.length === 2 && stores.every(({ leader }) => leader !== null);
-  }
-
-  #reportsOf(check: RunningCheck, now: Millis): readonly StoreReport[] {
-    const isServing = now < addMs(this.#options.current().confirmedAt, timing.servingMs);
-    return [...check.reports.values()].flatMap((report) =>
-      report === null ? [] : { ...report, isServing: isServing && this.#isOwnReport(report) },
-    );
-  }
-
-  #isOwnReport({ cluster = 0, status }: StoreReport): boolean {
-    return this.#isOwn({ cluster, id: status.identity?.id ?? noStore });
-  }
-
   #end(check: RunningCheck, now: Millis): void {
-    const { onEnded } = this.#options;
+    const { transport, mayChooseCluster, current, onEnded } = this.#options;
     this.#running = null;
+    if (this.#lastCheck?.store?.isReplaced === true) this.#doubtCount = 0;
+    this.#lastCheck = { ...check, store: current() };
     this.#endedAt = now;
-    this.#hasAskedAll = check.nodes === null;
     if (check.reason === "doubt") this.#doubtCount += 1;
-    const reports = this.#reportsOf(check, now);
-    const real = this.#findRealStore(reports);
-    const { conflict, target } = this.#choose(check, reports);
-    const used = target ?? findStores(reports).find((store) => this.#isOwn(store));
-    const isOwnReal = conflict?.real != null && this.#isOwn(conflict.real) && conflict.real.isLive;
-    this.split =
-      conflict !== null && blocks(conflict, check, isOwnReal)
-        ? { explanation: explainConflict(conflict), advice: adviseOnConflict(conflict) }
-        : null;
-    this.#mustStay = isOwnReal;
-    if (conflict !== null && this.split === null && used !== undefined) this.#warn(conflict, used);
-    const nodes = [...check.reports].flatMap(([node, report]) =>
-      report?.cluster === target?.cluster ? node : [],
-    );
-    const wrong = conflict?.real == null ? null : otherThan(conflict.real, conflict).id;
-    onEnded({ real, wrong, move: target && { store: target, nodes } });
-  }
-
-  /**
-   * Returns the conflict of the client's cluster, and the store of another cluster that the client
-   * should move to, if any. That store can have lost to a third one, so it is judged as well.
-   */
-  #choose(
-    check: RunningCheck,
-    reports: readonly StoreReport[],
-  ): { readonly conflict: Conflict | null; readonly target: StoreFacts | null } {
-    const { transport, mayChooseCluster } = this.#options;
-    const given = [...check.reports].flatMap(([node, report]) =>
-      node.isGiven && report !== null ? report.cluster : [],
-    );
-    const visited = [transport.cluster];
-    if (check.reason === "unknown-key") {
-      const isUsable = ({ cluster, isLive }: StoreFacts) => isLive && given.includes(cluster);
-      const target = findStores(reports).find(isUsable);
-      if (target === undefined || target.cluster === transport.cluster)
-        return { conflict: null, target: null };
-      this.onWarning(formatUnknownKeyWarning(target));
-      return { conflict: null, target };
-    }
-    let chosen: { conflict: Conflict | null; target: StoreFacts | null } | null = null;
-    for (;;) {
-      const own = visited.at(-1);
-      const remaining = reports.filter(
-        ({ cluster = 0 }) => !visited.slice(0, -1).includes(cluster),
-      );
-      const verdict = judgeStores(remaining, ({ cluster }) => cluster === own);
-      if (verdict.kind === "single") return chosen ?? { conflict: null, target: null };
-      const target = preferredStore(verdict, check);
-      const mayMove = mayChooseCluster && target !== null && target.cluster !== own;
-      if (!mayMove || !given.includes(target.cluster))
-        return chosen ?? { conflict: verdict, target: null };
-      chosen = { conflict: verdict, target };
-      visited.push(target.cluster);
-    }
-  }
-
-  /** Judges the reports together with the last one from the client's store, if that store is gone. */
-  #findRealStore(reports: readonly StoreReport[]): StoreId | null {
-    const own = reports.find((report) => this.#isOwnReport(report));
-    const earlier = own === undefined && this.#ownReport !== null ? [this.#ownReport] : [];
-    this.#ownReport = own ?? this.#ownReport;
-    const verdict = judgeStores([...reports, ...earlier]);
-    return verdict.kind !== "single" && verdict.real === verdict.earlier ? verdict.real.id : null;
+    const stores = findStores([...check.reports.values()].filter((report) => report !== null));
+    const nodesOf = ({ cluster }: StoreFacts): readonly Node[] =>
+      [...check.reports].flatMap(([node, report]) => (report?.cluster === cluster ? node : []));
+    const isGiven = (store: StoreFacts): boolean => nodesOf(store).some((node) => node.isGiven);
+    const choice = chooseStore({
+      stores,
+      given: mayChooseCluster ? stores.filter(isGiven) : [],
+      cluster: transport.cluster,
+      own: stores.find((store) => this.#isOwn(store)),
+      lastUsed: this.#lastUsed,
+      isNew: check.isFirst,
+      reason: check.reason,
+    });
+    const { action, store, conflict } = choice;
+    this.#lastUsed = store ?? this.#lastUsed;
+    this.#mustStay = action === "stay";
+    this.split = null;
+    if (conflict && action === "wait")
+      this.split = { explanation: explainConflict(conflict), advice: adviseOnConflict(conflict) };
+    else if (store && conflict) this.#warn(conflict, store);
+    else if (store && action === "move") this.onWarning(formatUnknownKeyWarning(store));
+    onEnded(choice, store ? nodesOf(store) : []);
   }
 
   #warn(conflict: Conflict, used: StoreFacts): void {
     const { kind, earlier, later } = conflict;
     // An application that has selected its cluster has no choice to make between unrelated ones.
     if (kind === "unrelated" && !this.#options.mayChooseCluster) return;
-    const key = `${used.id} ${Math.min(earlier.id, later.id)} ${Math.max(earlier.id, later.id)}`;
+    const key = `${used.id} ${earlier.id} ${later.id}`;
     if (key === this.#lastWarning) return;
     this.#lastWarning = key;
     this.onWarning(formatClientWarning(conflict, used));
@@ -405,32 +334,4 @@ export class SplitCheck {
   }
 }
 
-const otherThan = (store: StoreFacts, { earlier, later }: Conflict): StoreFacts =>
-  store === earlier ? later : earlier;
-
 const switchCheck = { reason: "switch", isFirst: false, nodes: null } as const;
-
-/**
- * Returns the store that a client should move to, or null if it should stay. A client that is at
- * work moves only to a store that is live and certain to be the real one. A new client has nothing
- * to lose, and all new clients must choose alike, so it also goes by the likelier answer.
- */
-function preferredStore(conflict: Conflict, { isFirst }: RunningCheck): StoreFacts | null {
-  const { kind, real, earlier, later, isOrdered } = conflict;
-  if (real !== null) return real.isLive || isFirst ? real : null;
-  if (!isFirst) return null;
-  if (kind === "contested") return isOrdered ? earlier : null;
-  return kind === "superseded" && !earlier.isLive ? later : null;
-}
-
-/**
- * Returns true if the conflict keeps the client from using either store. The nodes of two stores
- * with the same cluster ID accept the same requests, so a client cannot choose between them. A
- * client that is already working with the real store is not stopped because of a mere doubt.
- */
-function blocks(conflict: Conflict, { reason }: RunningCheck, isOwnReal: boolean): boolean {
-  const { kind, earlier, later, real } = conflict;
-  if (earlier.cluster !== later.cluster) return false;
-  if (kind === "split" && reason !== "doubt") return true;
-  return real?.isLive === true && !isOwnReal && otherThan(real, conflict).leader !== null;
-}

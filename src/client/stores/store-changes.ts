@@ -4,7 +4,7 @@
  * switches to that store. It does not acquire fencing tokens from the new store if they could be
  * lower than the tokens that an earlier store issued.
  */
-import { addMs, distantPast, type Millis, noStore, type StoreId } from "../../base/ids.ts";
+import { addMs, distantPast, type Millis, noStore } from "../../base/ids.ts";
 import type { Reply } from "../../store/operations/command.ts";
 import type { StoreTag } from "../../store/operations/identity.ts";
 import type { Node, Nodes } from "../nodes.ts";
@@ -21,11 +21,12 @@ import { clientTiming } from "../timing.ts";
 import { type ClientTransport, type ServerMessage, storeTagIn } from "../transport.ts";
 import type { Watches } from "../watches/watches.ts";
 import { type NodeStore, refersToStore, type StoreTracker } from "./known-store.ts";
-import type { CheckResult, SplitCheck } from "./split-check.ts";
+import type { SplitCheck } from "./split-check.ts";
+import type { Choice, Rival } from "./store-choice.ts";
 
 type StoreChangesOptions = {
   readonly stores: StoreTracker;
-  readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing" | "onStoreReplaced">;
+  readonly splitCheck: Pick<SplitCheck, "delaysSwitch" | "isChoosing">;
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly watches: Watches;
@@ -68,8 +69,8 @@ export class StoreChanges {
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
   /** The nodes whose watch messages are held back until a new client has chosen its cluster. */
   readonly #awaitingChoice = new Map<Node, NodeStore>();
-  /** The store that the last verdict has spoken against. */
-  #wrongStore: StoreId | null = null;
+  /** The stores that the last verdict has spoken against. */
+  #rivals: readonly Rival[] = [];
   /** True once the application has seen a reply or a watch message. */
   #hasUsedStore = false;
   /**
@@ -109,15 +110,19 @@ export class StoreChanges {
     }
     this.#otherClusterSince ??= now;
     const isSuccessor = parent !== noStore && parent === this.#stores.current?.id;
-    const isWrong = storeTagIn(original)?.id === this.#wrongStore;
-    const usualMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
-    const waitMs = isWrong ? clientTiming.wrongStoreMs : usualMs;
-    if (now < addMs(this.#otherClusterSince, waitMs)) return;
-    watches.endAll({ kind: "other-cluster", cluster });
     const kinds = nodes.reports(now).map(({ reachability }) => reachability.kind);
     const gone = kinds.filter((kind) => kind === "other-cluster" || kind === "refused");
-    const hasTakenOver = isSuccessor || 2 * gone.length > kinds.length;
-    if (!hasTakenOver || mayFollow?.(cluster) !== true) return;
+    const isGone = 2 * gone.length > kinds.length;
+    // A node that does not name its store may hold any of the rivals.
+    const id = storeTagIn(original)?.id ?? noStore;
+    const rival = this.#rivals.find((one) => one.id === id || id === noStore)?.kind;
+    // If the predecessor runs at all of the store's addresses, an operator has undone the recovery.
+    if (rival === "predecessor" && kinds.some((kind) => kind !== "other-cluster")) return;
+    const isWrong = rival === "wrong" || (rival === "copy" && !isGone);
+    const usualMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
+    if (now < addMs(this.#otherClusterSince, isWrong ? clientTiming.wrongStoreMs : usualMs)) return;
+    watches.endAll({ kind: "other-cluster", cluster });
+    if (!(isSuccessor || isGone) || mayFollow?.(cluster) !== true) return;
     this.#otherClusterSince = null;
     transport.changeCluster(cluster);
     this.#replace(storeOfOtherCluster(storeTagIn(original)));
@@ -125,27 +130,26 @@ export class StoreChanges {
   }
 
   /** Acts on the result of a search for other stores (split-check.ts). */
-  onChecked({ real, wrong, move }: CheckResult): void {
-    this.#wrongStore = wrong ?? this.#wrongStore;
-    if (real !== null) this.#stores.trust(real);
-    if (move === null) return;
+  onChecked({ action, store, trusted, rivals }: Choice, responders: readonly Node[]): void {
+    if (rivals.length > 0) this.#rivals = rivals;
+    if (trusted !== undefined) this.#stores.trust(trusted);
+    if (action !== "move" || store === undefined) return;
     const { nodes, transport, core } = this.#options;
     for (const node of nodes.all) {
       const hasResponded = node.lastResponseAt !== distantPast;
-      if (move.nodes.includes(node)) node.otherCluster = null;
+      if (responders.includes(node)) node.otherCluster = null;
       else if (hasResponded) node.otherCluster ??= transport.cluster;
     }
-    transport.changeCluster(move.store.cluster);
+    transport.changeCluster(store.cluster);
     this.#otherClusterSince = null;
     this.#awaitingChoice.clear();
-    if (this.#hasUsedStore)
-      this.#replace(storeOfOtherCluster(move.store.reports[0]?.status.identity));
+    if (this.#hasUsedStore) this.#replace(storeOfOtherCluster(store.newest.identity));
     else {
       this.#stores.forget();
       core.endSessions();
     }
-    core.moveTo(move.nodes[0]!);
-    for (const node of move.nodes) transport.requestMembers(node);
+    core.moveTo(responders[0]!);
+    for (const node of responders) transport.requestMembers(node);
   }
 
   /** Delivers the watch messages that have waited for a new client to choose its cluster. */
@@ -311,7 +315,6 @@ export class StoreChanges {
     const { nodes, watches, core } = this.#options;
     const wasUnnamed = this.#stores.current?.id === noStore;
     this.#stores.replace(by);
-    this.#options.splitCheck.onStoreReplaced();
     this.#reportedAt = distantPast;
     nodes.levelMax = Number.POSITIVE_INFINITY;
     watches.onStoreReplaced();

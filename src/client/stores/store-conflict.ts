@@ -27,30 +27,33 @@ function describeStore(store: StoreFacts): string {
   return `node ${leader} leads ${nameOf(store)} ${members}, ${position}`;
 }
 
-function compareAge({ earlier, later, isOrdered }: Conflict): string {
-  if (isOrdered) return `${nameOf(earlier)} is older`;
+function compareAge({ kind, earlier, later, real }: Conflict): string {
+  if (real !== null || kind === "superseded") return `${nameOf(earlier)} is older`;
   if (earlier.beganAt === null || later.beganAt === null) return "their ages were not recorded";
   return `${nameOf(earlier.beganAt <= later.beganAt ? earlier : later)} is older`;
 }
 
 function compareSize({ earlier, later }: Conflict): string {
-  if (earlier.usedBytes === null || later.usedBytes === null) return "their sizes are unknown";
-  const unapplied = [earlier, later].find(({ isApplied }) => !isApplied);
-  if (unapplied !== undefined)
-    return `${nameOf(unapplied)} shows its size only once it has a leader`;
-  if (earlier.usedBytes === later.usedBytes) return "both have the same amount of data";
-  const [more, less] = earlier.usedBytes > later.usedBytes ? [earlier, later] : [later, earlier];
-  const sizes = `${formatBytes(more.usedBytes ?? 0)} against ${formatBytes(less.usedBytes ?? 0)}`;
-  return `${nameOf(more)} has more data (${sizes})`;
+  const [one, other] = [earlier, later].map(({ newest }) => newest.space?.usedBytes);
+  if (one === undefined || other === undefined) return "their sizes are unknown";
+  // The size may be too low, because the log cannot be applied without a leader.
+  for (const store of [earlier, later])
+    if (store.newest.leader === null && store.newest.applied < store.newest.last)
+      return `${nameOf(store)} shows its size only once it has a leader`;
+  if (one === other) return "both have the same amount of data";
+  const sizes = `${formatBytes(Math.max(one, other))} against ${formatBytes(Math.min(one, other))}`;
+  return `${nameOf(one > other ? earlier : later)} has more data (${sizes})`;
 }
 
 function summarize({ kind, earlier, later, claim }: Conflict): string {
   if (kind === "split" || kind === "unrelated")
     return "the nodes have split into separate clusters that each accept writes";
+  const origin = later.origin === "unknown" ? "restored or recovered" : later.origin;
   if (kind === "superseded")
-    return `${nameOf(later)} was ${later.origin} after ${nameOf(earlier)}, and may lack its last writes`;
+    return `${nameOf(later)} was ${origin} after ${nameOf(earlier)}, and may lack its last writes`;
   const tense = claim?.kind === "member" ? "has" : "once had";
-  return `node ${claim?.node} holds a second store, at an address where ${nameOf(earlier)} ${tense} a member`;
+  const place = claim?.kind === "id" ? "with an id under which" : "at an address where";
+  return `node ${claim?.node} holds a second store, ${place} ${nameOf(earlier)} ${tense} a member`;
 }
 
 /** Says what the conflict is, which store is older, and which has more data. */
@@ -74,7 +77,8 @@ export function adviseOnConflict({ kind, earlier, later, real }: Conflict): stri
     return `stop ${locate(earlier)}, and keep the data folders until you are sure`;
   if (real === earlier) {
     const stop = `stop ${locate(later)}, and keep the data folder, which has the writes that ${nameOf(later)} has accepted`;
-    return later.origin === "restored" ? `${stop}; then, ${raiseTokensAdvice}` : stop;
+    if (later.origin === "founded") return stop;
+    return `${stop}; then, ${raiseTokensAdvice}; but if you restored ${nameOf(later)} on purpose, stop ${locate(earlier)} instead`;
   }
   if (kind === "contested" || kind === "superseded")
     return `to keep ${nameOf(earlier)}, stop ${locate(later)}${earlier.isLive ? "" : ` and start the other members of ${nameOf(earlier)}`}; to keep ${nameOf(later)}, stop ${locate(earlier)}; in both cases, keep the data folders`;
@@ -107,7 +111,7 @@ export const conflictJson = ({ kind, earlier, later, real }: Conflict): object =
     nodes: store.nodes.map(({ id }) => id),
     leader: store.leader,
     revision: store.revision,
-    usedBytes: store.usedBytes,
+    usedBytes: store.newest.space?.usedBytes ?? null,
     isReal: real === null ? null : real === store,
   })),
 });

@@ -1,6 +1,6 @@
 /**
  * Turns the statuses of nodes into facts about the stores that these nodes hold. Releases before
- * feature level 7 record fewer facts, and the guesses that stand in for them are marked as such.
+ * feature level 7 record fewer facts.
  */
 import { type Address, formatAddress } from "../../base/address.ts";
 import { type NodeId, noRevision, noStore, type StoreId } from "../../base/ids.ts";
@@ -16,8 +16,6 @@ export type StoreReport = {
   readonly addresses?: readonly Address[];
   /** True for the report of the node that is asking, which knows that it runs alone. */
   readonly isSelf?: boolean;
-  /** True if the observer has just had a reply from this node's store that required a quorum. */
-  readonly isServing?: boolean;
 };
 
 export type StoreNode = { readonly id: NodeId; readonly addresses: readonly string[] };
@@ -27,7 +25,8 @@ export type StoreFacts = {
   /** `noStore` below feature level 3, and before a new cluster's first election. */
   readonly id: StoreId;
   readonly parent: StoreId;
-  readonly origin: Origin["kind"];
+  /** "unknown" if the store was either restored or recovered below feature level 7. */
+  readonly origin: Origin["kind"] | "unknown";
   /** When the store began, or null if that was not recorded. */
   readonly beganAt: number | null;
   /** True if the store began on one node, and has never had another member. */
@@ -35,7 +34,6 @@ export type StoreFacts = {
   /** The nodes that responded. */
   readonly nodes: readonly StoreNode[];
   readonly members: readonly number[];
-  readonly formerMembers: readonly number[];
   /** Every address at which a present or former member is known to have run. */
   readonly memberAddresses: readonly MemberAddress[];
   readonly voters: readonly number[];
@@ -44,9 +42,8 @@ export type StoreFacts = {
   /** True if the store has a quorum, or enough running voters to elect a leader. */
   readonly isLive: boolean;
   readonly revision: number | null;
-  readonly usedBytes: number | null;
-  /** False if the revision and size may be too low, because the log cannot be applied without a leader. */
-  readonly isApplied: boolean;
+  /** The status of the node that knows the most. */
+  readonly newest: NodeStatus;
   readonly reports: readonly StoreReport[];
 };
 
@@ -55,12 +52,13 @@ export const clusterOf = ({ status, cluster }: StoreReport): number =>
 
 /** Groups the reports by store. Nodes that were removed from their cluster are left out. */
 export function findStores(given: readonly StoreReport[]): readonly StoreFacts[] {
+  // Earlier releases do not report their cluster ID, and an observer of one cluster does not pass it.
+  const isOneCluster = given.some(
+    ({ cluster, status }) => (cluster ?? status.cluster) === undefined,
+  );
   const reports = given
     .filter(({ status }) => status.role !== "removed")
-    .map((report) => ({
-      ...report,
-      cluster: report.cluster ?? report.status.cluster ?? guessCluster(report, given),
-    }));
+    .map((report) => (isOneCluster ? { ...report, cluster: 0 } : report));
   const groups = new Map<string, StoreReport[]>();
   for (const report of reports) {
     const store = report.status.identity?.id ?? noStore;
@@ -69,13 +67,6 @@ export function findStores(given: readonly StoreReport[]): readonly StoreFacts[]
   }
   const stores = [...groups.values()].map((group) => factsOf(group, reports));
   return stores.filter((store) => !stores.some((other) => lagsBehind(store, other)));
-}
-
-/** A guess for observers of one cluster, to which earlier releases do not report the cluster ID. */
-function guessCluster({ status }: StoreReport, reports: readonly StoreReport[]): number {
-  const known = reports.filter((report) => clusterOf(report) !== 0);
-  const peer = known.find((report) => report.status.identity?.id === status.identity?.id);
-  return known.length === 0 ? 0 : clusterOf(peer ?? known[0]!);
 }
 
 /** Returns the stores that each have a leader with a quorum if there are several, or else none. */
@@ -94,7 +85,17 @@ function lagsBehind(store: StoreFacts, other: StoreFacts): boolean {
   if (store === other || store.cluster !== other.cluster || store.leader !== null) return false;
   const lists = ({ members }: StoreFacts, { nodes }: StoreFacts): boolean =>
     nodes.some(({ id }) => members.includes(id));
-  return store.members.length === 0 || (lists(store, other) && lists(other, store));
+  // A new leader can be the last one to apply an entry.
+  const isSameLog = mayBecome(store, other) || (other.leader !== null && mayBecome(other, store));
+  return store.members.length === 0 || (isSameLog && lists(store, other) && lists(other, store));
+}
+
+/** A log changes its store's ID only when it names the store, restores it or recovers it. */
+function mayBecome(store: StoreFacts, next: StoreFacts): boolean {
+  if (store.id === noStore) return true;
+  const isRejected = store.reports.some(({ status }) => status.rejectedBy.length > 0);
+  if (isRejected || next.origin === "founded") return false;
+  return store.origin === "founded" || (store.revision ?? 0) < (next.revision ?? 0);
 }
 
 function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): StoreFacts {
@@ -110,11 +111,12 @@ function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): 
   const listed = statuses.flatMap(({ addresses }) =>
     addresses.map(({ id, address }) => ({ id: id!, address: formatAddress(address) })),
   );
+  const isSuccessor = newest.identity?.unnamedUntil === noRevision;
   return {
     cluster,
     id: newest.identity?.id ?? noStore,
     parent: newest.identity?.parent ?? noStore,
-    origin: newest.lineage?.origin?.kind ?? guessOrigin(newest),
+    origin: newest.lineage?.origin?.kind ?? (isSuccessor ? "unknown" : "founded"),
     beganAt: newest.lineage?.origin?.unixMs ?? null,
     isAlone: members.length === 1 && newest.hasGrown !== true,
     nodes: [...new Set(statuses.map(({ id }) => id))]
@@ -124,16 +126,12 @@ function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): 
         addresses: reports.filter(({ status }) => status.id === id).flatMap(addressesOf),
       })),
     members,
-    formerMembers: newest.formerMembers ?? [],
     memberAddresses: [...listed, ...(newest.lineage?.members ?? [])],
     voters,
     leader: leader?.id ?? null,
-    isLive:
-      2 * running.length > voters.length ||
-      reports.some(({ status, isServing }) => status.leader !== null || isServing === true),
+    isLive: 2 * running.length > voters.length || statuses.some(({ leader }) => leader !== null),
     revision: newest.revision,
-    usedBytes: newest.space?.usedBytes ?? null,
-    isApplied: newest.leader !== null || newest.applied >= newest.last,
+    newest,
     reports,
   };
 }
@@ -142,16 +140,6 @@ function addressesOf({ status, addresses = [] }: StoreReport): readonly string[]
   const reported = status.addresses.filter(({ id }) => id === status.id);
   const all = [...addresses, ...reported.map(({ address }) => address)].map(formatAddress);
   return status.advertised === undefined ? all : [...all, status.advertised];
-}
-
-/**
- * A guess for stores that began below feature level 7, which do not record whether they were
- * restored or recovered. A current node gets the benefit of the doubt, so that an upgrade never
- * disables a recovered node. A node of an earlier release stops itself in both cases.
- */
-function guessOrigin({ identity, cluster }: NodeStatus): Origin["kind"] {
-  if (identity == null || identity.unnamedUntil !== noRevision) return "founded";
-  return cluster === undefined ? "restored" : "recovered";
 }
 
 /**

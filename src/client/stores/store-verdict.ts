@@ -1,8 +1,9 @@
 /**
  * Decides which store is the real one if the nodes hold several. Nodes, clients, gateways, `status`
- * and `doctor` all use `judgeStores`. The table in docs/internals/architecture.md lists what each
+ * and `doctor` all use these verdicts. The table in docs/internals/architecture.md lists what each
  * of them does with a verdict.
  */
+import { formatAddress } from "../../base/address.ts";
 import { type NodeId, noStore } from "../../base/ids.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 import { findStores, type StoreFacts, type StoreReport } from "./store-facts.ts";
@@ -11,14 +12,15 @@ import { findStores, type StoreFacts, type StoreReport } from "./store-facts.ts"
 export type Claim = {
   /**
    * "member" and "former-member" mean that both the node's ID and its address are listed.
-   * "address" means that a member with another ID had the address.
+   * "address" means that a member with another ID had the address. "id" is only a guess, because
+   * a member with the node's ID was removed below feature level 7, and its address was not kept.
    */
   readonly kind: (typeof claimKinds)[number];
   readonly node: NodeId;
 };
 
 /** From the strongest evidence to the weakest. */
-const claimKinds = ["member", "former-member", "address"] as const;
+const claimKinds = ["member", "former-member", "address", "id"] as const;
 
 /** From the most serious verdict to the least. */
 const conflictKinds = [
@@ -26,11 +28,11 @@ const conflictKinds = [
   "split",
   /** `later` began by accident where a member of `earlier` belongs, and `earlier` is live. */
   "stray",
-  /** `earlier` lists a node of `later`, but is not live, or the facts contradict each other. */
+  /** `earlier` lists a node of `later`, but is not live, or the evidence is weak or contradictory. */
   "contested",
   /** `later` was recovered or restored to replace `earlier`. */
   "superseded",
-  /** Both stores have a quorum, and neither knows of the other. */
+  /** Both stores are live, and neither knows of the other. */
   "unrelated",
 ] as const;
 
@@ -38,47 +40,51 @@ export type Conflict = {
   readonly kind: (typeof conflictKinds)[number];
   readonly earlier: StoreFacts;
   readonly later: StoreFacts;
-  /** False if nothing shows which store began first. The order is then arbitrary. */
-  readonly isOrdered: boolean;
   /** What `earlier` has on record about a node of `later`. */
   readonly claim: Claim | null;
   /** The store to use, or null if that is not certain. */
   readonly real: StoreFacts | null;
+  /** The store that new clients use. It is the real one if that is known. */
+  readonly likely: StoreFacts;
 };
 
 export type Verdict = { readonly kind: "single" } | Conflict;
 
-/**
- * Returns the most serious conflict between two of the stores. With `isOwn`, only the conflicts of
- * the observer's own store count, and a conflict that this store wins is the least serious.
- */
+export const otherThan = (store: StoreFacts, { earlier, later }: Conflict): StoreFacts =>
+  store === earlier ? later : earlier;
+
+/** Returns the conflicts, beginning with the most serious. The order of `stores` has no effect. */
+export function findConflicts(stores: readonly StoreFacts[]): readonly Conflict[] {
+  const byAge = [...stores].sort(
+    (a, b) => (a.beganAt ?? 0) - (b.beganAt ?? 0) || a.id - b.id || a.cluster - b.cluster,
+  );
+  return byAge
+    .flatMap((one, at) => byAge.slice(at + 1).flatMap((other) => judgePair(one, other) ?? []))
+    .sort((a, b) => conflictKinds.indexOf(a.kind) - conflictKinds.indexOf(b.kind));
+}
+
+/** Returns the most serious conflict. With `isOwn`, only those of the observer's stores count. */
 export function judgeStores(
   reports: readonly StoreReport[],
   isOwn: (store: StoreFacts) => boolean = () => true,
 ): Verdict {
-  const stores = findStores(reports);
-  const conflicts = stores.flatMap((one, at) =>
-    stores
-      .slice(at + 1)
-      .filter((other) => isOwn(one) || isOwn(other))
-      .flatMap((other) => judgePair(one, other) ?? []),
+  const conflicts = findConflicts(findStores(reports));
+  return (
+    conflicts.find(({ earlier, later }) => isOwn(earlier) || isOwn(later)) ?? { kind: "single" }
   );
-  const isWon = ({ kind, earlier, later, real }: Conflict): boolean => {
-    if (kind === "split" || real === null || !isOwn(real)) return false;
-    const loser = real === earlier ? later : earlier;
-    return !isOwn(loser) || loser.leader === null;
-  };
-  const rankOf = (conflict: Conflict): number =>
-    conflictKinds.indexOf(conflict.kind) + (isWon(conflict) ? conflictKinds.length : 0);
-  return conflicts.sort((a, b) => rankOf(a) - rankOf(b))[0] ?? { kind: "single" };
 }
 
-function judgePair(one: StoreFacts, other: StoreFacts): Conflict | null {
-  const conflict = relate(one, other);
-  if (one.leader === null || other.leader === null) return conflict;
-  const pair = conflict ?? { ...byAge(one, other), claim: null, real: null };
-  if (one.cluster === other.cluster) return { ...pair, kind: "split" };
-  return conflict ?? { ...pair, kind: "unrelated" };
+function judgePair(earlier: StoreFacts, later: StoreFacts): Conflict | null {
+  const conflict = relate(earlier, later);
+  const pair = conflict ?? undecided({ earlier, later, claim: null }, "unrelated");
+  const areLive = [earlier, later].every((store) => store.isLive && hasBegun(store));
+  if (earlier.cluster !== later.cluster) return areLive ? pair : conflict;
+  return earlier.leader !== null && later.leader !== null ? { ...pair, kind: "split" } : conflict;
+}
+
+function undecided(direction: Direction, kind: Conflict["kind"]): Conflict {
+  const likely = direction.earlier.isLive ? direction.earlier : direction.later;
+  return { ...direction, kind, real: null, likely };
 }
 
 /** Returns how the two stores are related, or null if neither has a record of the other. */
@@ -93,25 +99,35 @@ function relate(one: StoreFacts, other: StoreFacts): Conflict | null {
   const plausible = claims.filter(isPlausible);
   if (plausible.length === 1) return judgeOrdered(plausible[0]!);
   const listing = claims.find(({ claim }) => claim?.kind === "member") ?? plausible[0];
-  return listing === undefined
-    ? null
-    : { ...listing, kind: "contested", isOrdered: false, real: null };
+  return listing === undefined ? null : undecided(listing, "contested");
 }
 
 type Direction = Pick<Conflict, "earlier" | "later" | "claim">;
 
 function judgeOrdered(direction: Direction): Conflict {
   const { earlier, later, claim } = direction;
-  const ordered = { ...direction, isOrdered: true };
+  const ordered = { ...direction, real: null, likely: earlier };
+  const isProven = claim !== null && claim.kind !== "id";
   // A first node that has lost its disk can restore the backup by itself (`restoreIfEmpty`), so a
-  // restore on that node alone does not replace a store that is still live.
-  const isLoneRestore = later.origin === "restored" && later.isAlone && claim !== null;
-  if (later.origin === "founded" || (isLoneRestore && earlier.isLive))
-    return earlier.isLive
-      ? { ...ordered, kind: "stray", real: earlier }
-      : { ...ordered, kind: "contested", real: null };
-  // A restored store may be only a copy, and its predecessor may have writes that the backup lacks.
-  return { ...ordered, kind: "superseded", real: later.origin === "recovered" ? later : null };
+  // restore on that node alone does not replace a store that is still live. A lone node of 0.5.0,
+  // which reports no cluster ID, stops next to its old members even if it was recovered.
+  const willStop = claim?.kind === "member" && later.newest.cluster === undefined;
+  const givesWay = later.origin === "restored" || (later.origin === "unknown" && willStop);
+  if (earlier.isLive && isProven && (later.origin === "founded" || (later.isAlone && givesWay)))
+    return { ...ordered, kind: "stray", real: earlier };
+  if (later.origin === "founded") return { ...ordered, kind: "contested" };
+  if (later.origin === "recovered" && (isProven || isSuccessor(later, earlier)))
+    return { ...ordered, kind: "superseded", real: later, likely: later };
+  // A restored store may be only a trial, but a trial would not take the place of a member.
+  const isTrial = earlier.isLive && !displaces(later, earlier);
+  return { ...ordered, kind: "superseded", likely: isTrial ? earlier : later };
+}
+
+/** Returns true if a node of `store` runs at the present address of another store's member. */
+export function displaces(store: StoreFacts, { newest, nodes }: StoreFacts): boolean {
+  const taken = store.nodes.flatMap(({ addresses }) => addresses);
+  const missing = newest.addresses.filter(({ id }) => !nodes.some((node) => node.id === id));
+  return missing.some(({ address }) => taken.includes(formatAddress(address)));
 }
 
 /** A cluster that has not elected its first leader has not applied the entry that names its store. */
@@ -142,32 +158,27 @@ function claimOn(store: StoreFacts, claimant: StoreFacts): Claim | null {
     // With the same cluster ID, the node's ID is enough, because the node may have moved.
     if (isMissing && (isListed || store.cluster === claimant.cluster))
       return [{ kind: "member", node }];
-    // A guess for members that were removed below feature level 7, whose addresses were not kept.
     const isUnrecorded =
-      claimant.formerMembers.includes(node) &&
+      store.isAlone &&
+      claimant.newest.formerMembers?.includes(node) === true &&
       !claimant.memberAddresses.some(({ id }) => id === node);
-    if (isListed || (isUnrecorded && store.isAlone)) return [{ kind: "former-member", node }];
-    return atAddress.length > 0 ? [{ kind: "address", node }] : [];
+    if (isListed || (isUnrecorded && store.cluster === claimant.cluster))
+      return [{ kind: "former-member", node }];
+    if (atAddress.length > 0) return [{ kind: "address", node }];
+    return isUnrecorded ? [{ kind: "id", node }] : [];
   });
   const rankOf = ({ kind }: Claim): number => claimKinds.indexOf(kind);
   return claims.sort((a, b) => rankOf(a) - rankOf(b))[0] ?? null;
 }
 
-function byAge(
-  one: StoreFacts,
-  other: StoreFacts,
-): Pick<Conflict, "earlier" | "later" | "isOrdered"> {
-  if (one.beganAt === null || other.beganAt === null)
-    return { earlier: one, later: other, isOrdered: false };
-  const [earlier, later] = one.beganAt <= other.beganAt ? [one, other] : [other, one];
-  return { earlier, later, isOrdered: true };
-}
-
 /**
- * Returns true if the cluster that `leader` leads is not healthy, because another store lists one of
- * its nodes by ID and address. The predecessor of a recovered or restored store does not count.
+ * Returns true if the cluster that `leader` leads is not healthy, because another store runs in the
+ * place of one of its members, or lists one of its nodes without being its predecessor.
  */
-export function isDisputed({ kind, claim, later }: Conflict, leader: NodeStatus): boolean {
+export function isDisputed(conflict: Conflict, leader: NodeStatus): boolean {
+  const { kind, claim, earlier, later } = conflict;
+  const own = (leader.identity?.id ?? noStore) === later.id ? later : earlier;
+  if (displaces(otherThan(own, conflict), own)) return true;
   if (kind === "superseded" || claim === null || claim.kind === "address") return false;
-  return claim.kind === "member" || (leader.identity?.id ?? noStore) === later.id;
+  return claim.kind === "member" || own === later;
 }

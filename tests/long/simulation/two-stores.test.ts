@@ -1,7 +1,8 @@
-/** Runs the scenario with several stores (I33), and shows that it finds the faults of 0.5.0. */
+/** Runs the scenario with several stores (I33), and shows that it finds the faults of earlier releases. */
 import { expect, spyOn, test } from "bun:test";
 import { StoreTracker } from "../../../src/client/stores/known-store.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
+import { StoreChanges } from "../../../src/client/stores/store-changes.ts";
 import { Replica } from "../../../src/replica/replica.ts";
 import { checkStores } from "../../support/simulator/stores/scenario.ts";
 
@@ -25,7 +26,29 @@ function forgetRecoveries() {
   ];
 }
 
+/** Returns a fault that changes a client's choice before the client acts on it. */
+const alterChoice = (changesOf) => () => {
+  const { onChecked } = StoreChanges.prototype;
+  return [
+    spyOn(StoreChanges.prototype, "onChecked").mockImplementation(function (choice, nodes) {
+      onChecked.call(this, { ...choice, ...changesOf(choice) }, nodes);
+    }),
+  ];
+};
+
+const forgetRivals = alterChoice(() => ({ rivals: [] }));
+const stayUnlessCertain = alterChoice(
+  ({ conflict }) => conflict?.real === null && { action: null },
+);
+
 test.each([
+  [
+    "new clients choose by chance after a restore",
+    stayUnlessCertain,
+    /instead of|another new client/,
+  ],
+  ["a stall sends clients to a trial restore", forgetRivals, /left the original for a trial/],
+  ["a timeout sends clients to the predecessor", forgetRivals, /went back to the predecessor/],
   ["clients ignore nodes of another cluster", ignoreOtherClusters, /used store \d instead of/],
   ["a client never trusts a store again", neverTrustAgain, /cannot take a lock/],
   ["a recovered node looks like a restored one", forgetRecoveries, /rejected, .* the recovered/],

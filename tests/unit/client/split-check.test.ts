@@ -57,7 +57,7 @@ function bareCheck() {
   const check = new SplitCheck({
     nodes: { all },
     transport: { sendNodeQuery() {}, requestMembers() {}, isSameNode: Object.is, cluster: 1 },
-    current: () => ({ id: 1, confirmedAt: distantPast }),
+    current: () => ({ id: 1 }),
     onEnded() {},
   });
   return { all, check, read: { spec: { kind: "read" }, deadline: 60_000 } };

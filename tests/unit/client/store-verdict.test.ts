@@ -5,7 +5,9 @@ import { noColors } from "../../../src/cli/output/output.ts";
 import { statusResult } from "../../../src/cli/output/status-table.ts";
 import { diagnoseCluster, loneNodeLines } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { chooseStore } from "../../../src/client/stores/store-choice.ts";
 import { formatConflict } from "../../../src/client/stores/store-conflict.ts";
+import { findStores } from "../../../src/client/stores/store-facts.ts";
 import { judgeStores } from "../../../src/client/stores/store-verdict.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
@@ -86,7 +88,47 @@ test.each([
   ],
   ["a store that had the address first", replaced, { ...newer, beganAt: 1 }, "unrelated", null],
   ["a store of unknown age", { ...replaced, beganAt: null }, newer, "stray", "older"],
-  ["a member that 0.5.0 removed", { ...replaced, isReleased: true }, newer, "stray", "older"],
+  ["a member that 0.5.0 removed", { ...replaced, isReleased: true }, newer, "contested", null],
+  [
+    "the same, with the cluster's ID",
+    { ...replaced, isReleased: true },
+    { ...newer, cluster: 1 },
+    "split",
+    "older",
+  ],
+  [
+    "the ID of such a member on a trial restore",
+    { ...replaced, isReleased: true },
+    { ...restored, ...elsewhere },
+    "superseded",
+    null,
+  ],
+  [
+    "the ID of such a member on another store's successor",
+    { ...replaced, isReleased: true },
+    { ...recovered, parent: "100000000009" },
+    "superseded",
+    null,
+  ],
+  [
+    "a member with the disk of another installation",
+    listing,
+    { ...newer, cluster: 1, voters: [1, 2, 3], running: [1], leader: null },
+    "stray",
+    "older",
+  ],
+  [
+    "a member that has not applied its log",
+    listing,
+    { ...listing, id: null, running: [1], leader: null },
+    "single",
+  ],
+  [
+    "a new leader that lags behind a restore",
+    listing,
+    { ...restored, cluster: 1, voters: [1, 2, 3], running: [1], leader: 2 },
+    "single",
+  ],
   [
     "a former member's ID at another address",
     replaced,
@@ -148,13 +190,7 @@ test.each([
   ],
   ["a restored copy", listing, { ...restored, ...elsewhere }, "superseded", null],
   ["a successor that runs 0.5.0", listing, { ...recovered, isReleased: true }, "stray", "older"],
-  [
-    "a successor that 0.5.0 created",
-    listing,
-    { ...recovered, beganAt: null },
-    "superseded",
-    "newer",
-  ],
+  ["a successor that 0.5.0 created", listing, { ...recovered, beganAt: null }, "superseded", null],
   [
     "followers that lag behind a restore",
     { ...listing, leader: 1 },
@@ -183,7 +219,9 @@ test("nodes that do not report their cluster ID count as members of their store'
     { ...listing, running: [3], leader: 2, isReleased: true },
   ];
   const reports = reportsOf(newer, ...mixed).map(({ status }) => ({ status }));
-  expect(judgeStores(reports)).toMatchObject({ kind: "stray", earlier: { leader: 2 } });
+  expect(judgeStores(reports)).toMatchObject({
+    real: { leader: 2, nodes: [{ id: 2 }, { id: 3 }] },
+  });
 });
 
 test("a description says only what is known about the stores' ages and sizes", () => {
@@ -203,14 +241,118 @@ test("without a leader, the member that has committed the most knows the members
   expect(judgeStores(reports).claim.kind).toBe("former-member");
 });
 
-test("a conflict that the observer's store loses comes before one that it wins", () => {
-  const stray = { ...newer, id: "100000000003", cluster: 3, voters: [4] };
-  const reports = reportsOf({ ...listing, former: [4] }, recovered, stray);
-  expect(judgeStores(reports, ({ cluster }) => cluster === 1).kind).toBe("superseded");
-  expect(judgeStores(reports).kind).toBe("stray");
-  const leftover = { ...stray, cluster: 1, voters: [4, 5], running: [4], leader: null };
-  const inOneCluster = reportsOf({ ...listing, former: [4] }, recovered, leftover);
-  expect(judgeStores(inOneCluster, ({ cluster }) => cluster === 1).kind).toBe("superseded");
+test("a successor of unknown origin is called neither restored nor recovered", () => {
+  const text = formatConflict(judgeStores(reportsOf(listing, { ...restored, beganAt: null })));
+  expect(text).toMatch(/was restored or recovered .* To keep .* to keep /);
+});
+
+test.each([
+  ["has no store ID yet", { id: null }, {}, 1],
+  ["has applied a restore", { id: newId, origin: "restored" }, {}, 1],
+  [
+    "has applied a restore, and rejects the other",
+    { id: newId, origin: "restored" },
+    { rejectedBy: [3] },
+    2,
+  ],
+  ["is from another installation", { id: newId }, {}, 2],
+])("two members without a leader do not hide each other if one %s", (_, changes, first, count) => {
+  const reports = reportsOf(leftover, { ...leftover, running: [3], ...changes });
+  Object.assign(reports[0].status, first);
+  expect(findStores(reports)).toHaveLength(count);
+  const stray = reportsOf({ ...newer, id: "100000000003" });
+  expect(judgeStores([...reports, ...stray], ({ cluster }) => cluster === 2).kind).toBe(
+    "contested",
+  );
+});
+
+describe("a client's choice", () => {
+  /** Returns the choices of clients that have begun on each of the stores. */
+  function choicesOf(described, { isNew = true, isGiven = true } = {}) {
+    const stores = findStores(reportsOf(...described));
+    return stores.map((own) => {
+      const given = isGiven ? stores : [own];
+      return chooseStore({ stores, given, own, cluster: own.cluster, isNew, reason: "doubt" });
+    });
+  }
+  const clustersOf = (...args) => choicesOf(...args).map(({ store }) => store.cluster);
+  const inPlace = { ...restored, voters: [1, 4] };
+  const unknown = { ...restored, beganAt: null };
+  const third = { ...newer, id: "100000000003", cluster: 3, voters: [4], beganAt: 1500 };
+
+  const uncertain = [
+    ["a restore in a member's place", [listing, inPlace], 2],
+    [
+      "the same, under another node ID",
+      [listing, { ...restored, voters: [4, 5], machines: { 5: 1 } }],
+      2,
+    ],
+    ["a trial restore", [listing, { ...restored, ...elsewhere }], 1],
+    ["a trial on a former member's machine", [replaced, inPlace], 1],
+    ["a restore next to a minority", [leftover, { ...restored, ...elsewhere }], 2],
+    ["a successor of unknown origin elsewhere", [listing, { ...unknown, ...elsewhere }], 1],
+    ["a successor of unknown origin in a member's place", [listing, unknown], 2],
+    ["the ID of a member that 0.5.0 removed", [{ ...replaced, isReleased: true }, newer], 1],
+    ["an unrelated store", [listing, { ...newer, ...elsewhere }], 1],
+    [
+      "one follower of an unrelated store",
+      [listing, { ...newer, voters: [7, 8], running: [7], leader: 8 }],
+      1,
+    ],
+    [
+      "unrelated stores of unknown age",
+      [
+        { ...listing, beganAt: null },
+        { ...newer, ...elsewhere, beganAt: null },
+      ],
+      1,
+    ],
+    [
+      "a minority that lists an older store",
+      [leftover, { ...newer, voters: [1, 4], beganAt: 1 }],
+      2,
+    ],
+  ];
+
+  test.each([
+    ...uncertain,
+    ["a recovered store and a stray one", [{ ...listing, former: [4] }, recovered, third], 2],
+    ["three stores that each beat another", [listing, recovered, third], 3],
+  ])("is the same for all new clients that see %s", (_, stores, cluster) => {
+    for (const order of [stores, stores.toReversed()]) {
+      expect(clustersOf(order)).toEqual(order.map(() => cluster));
+      expect(clustersOf(order, { isGiven: false })).toEqual(order.map((store) => store.cluster));
+      for (const { conflict } of choicesOf(order)) expect(conflict).toBeDefined();
+    }
+  });
+
+  test.each(uncertain)("does not change for a running client that sees %s", (_, stores) => {
+    expect(clustersOf(stores, { isNew: false })).toEqual([1, 2]);
+  });
+
+  test("is the successor for a running client, even if its store wins against a third", () => {
+    const stray = { ...third, cluster: 1, voters: [4, 5], running: [4], leader: null };
+    for (const other of [third, stray])
+      expect(clustersOf([{ ...listing, former: [4] }, recovered, other], { isNew: false })[0]).toBe(
+        2,
+      );
+  });
+
+  test("is to wait if the better store has the same cluster ID", () => {
+    const stores = [listing, { ...inPlace, cluster: 1, running: [1] }];
+    expect(choicesOf(stores).map(({ action }) => action)).toEqual(["wait", "stay"]);
+  });
+
+  test.each([
+    ["recovered", recovered, ["predecessor"]],
+    ["recovered twice", { ...recovered, parent: "100000000009" }, ["predecessor"]],
+    ["restored or recovered", unknown, ["wrong"]],
+    ["restored", inPlace, []],
+  ])("says how to treat the old members of a store that was %s", (_, later, kinds) => {
+    const { rivals } = choicesOf([listing, later])[1];
+    const old = rivals.filter(({ id }) => id === Number.parseInt(oldId, 16));
+    expect([...new Set(old.map(({ kind }) => kind))]).toEqual(kinds);
+  });
 });
 
 describe("status and doctor", () => {
@@ -284,6 +426,7 @@ describe("status and doctor", () => {
       const { error } = await examine([listing, stray]);
       expect(error.suggestions).toEqual([expect.stringMatching(/^stop node 1 /)]);
       expect(error.suggestions[0].includes("client import -")).toBe(jumps);
+      expect(error.suggestions[0].includes("on purpose, stop nodes 2 and 3")).toBe(jumps);
     },
   );
 
@@ -337,6 +480,16 @@ describe("status and doctor", () => {
     },
   );
 
+  test.each([0, 2])(
+    "name the predecessor in the place of a member, with the cluster ID %d",
+    async (clusterId) => {
+      const successor = { ...restored, voters: [1, 2, 3], running: [1, 3] };
+      const { state, text, nodes } = await examine([leftover, successor], { clusterId });
+      expect([state, nodes.length]).toEqual(["degraded", 3]);
+      expect(text).toContain("in conflict with another store");
+    },
+  );
+
   test("point out a node that is alone among addresses that do not respond", async () => {
     const { nodes } = await examine([newer], { given: [1, 2, 3] });
     expect(loneNodeLines(nodes)).toEqual([expect.stringContaining("10.0.0.2:7101, 10.0.0.3:7101")]);
@@ -353,7 +506,7 @@ describe("status and doctor", () => {
       loneNodeLines((await examine([store], { given: [1, 2, 3] })).nodes);
     expect(await linesOf(recovered)).toEqual([]);
     // A node that has lost its disk may have restored the backup by itself.
-    expect(await linesOf(restored)).toEqual([expect.stringContaining("stop it")]);
+    expect(await linesOf(restored)).toEqual([expect.stringMatching(/stop it.* on purpose/)]);
   });
 
   test("say nothing about an unrelated cluster if a cluster ID is given", async () => {

@@ -3,10 +3,11 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { explainNewStore } from "../../../src/client/stores/known-store.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { founderId, Site } from "../../support/simulator/stores/site.ts";
+import { founderId, Site, trialId } from "../../support/simulator/stores/site.ts";
 
 /** A cluster that grew from node 1 to three nodes. */
 class Grown {
@@ -55,7 +56,8 @@ class Grown {
     this.site.loseDisk(this.nodes[0]);
     const stray = this.site.prepareFounder();
     this.site.start(this.nodes[0]);
-    this.wait(1000);
+    this.site.cluster.runUntil(() => this.site.leaderOf(stray) !== undefined, 5000);
+    this.wait(100);
     return stray;
   }
 
@@ -64,6 +66,18 @@ class Grown {
   start(...ids) {
     for (const id of ids) this.site.start(this.nodes[id - 1]);
     this.wait(3000);
+  }
+
+  /** Restores a backup on node 1 alone, after the loss of its disk. */
+  restore() {
+    const parent = storeOf(this.nodes[1].replica).identity.id;
+    this.stop(2, 3);
+    this.loseFounder();
+    const client = this.client([1]);
+    const successor = { id: 2 ** 45, parent, revision: 2 ** 40 };
+    client.submit({ kind: "restore-begin", mark: "m", successor });
+    this.wait(100);
+    client.submit({ kind: "restore-end", mark: "m" });
   }
 
   recover() {
@@ -173,11 +187,60 @@ test("a client that has seen a successor takes no lock in the predecessor", () =
   grown.put(client);
   expect(grown.put(client)).toBe("recovered");
   expect(explainNewStore(client.store)).toContain("after a restore or a recovery");
-  grown.stop(1);
+  grown.site.loseDisk(grown.nodes[0]);
   grown.start(2, 3);
+  // The operator undoes the recovery, so that the predecessor runs at all addresses again.
+  grown.nodes[0].changeCluster({
+    cluster: grown.original.cluster,
+    configuration: emptyConfiguration,
+  });
+  grown.start(1);
   grown.put(client);
   expect([grown.put(client), grown.lock(client)]).toEqual(["original", "store-replaced"]);
   expect(explainNewStore(client.store)).toContain("from which another one was restored");
+});
+
+test.each([[[1, 2, 3]], [[1]]])("a client of the nodes %j waits for its recovered store", (ids) => {
+  const grown = new Grown();
+  grown.site.cluster.network.reportsClosedPorts = true;
+  const client = grown.client(ids);
+  grown.put(client);
+  grown.wait(1500);
+  grown.put(client);
+  grown.recover();
+  grown.put(client);
+  expect(grown.put(client)).toBe("recovered");
+  grown.stop(1);
+  grown.start(2, 3);
+  grown.put(client);
+  grown.wait(60_000);
+  expect(times(2, () => grown.put(client))).not.toContain("original");
+  grown.start(1);
+  expect(grown.put(client)).toBe("recovered");
+});
+
+test("a client follows a trial restore if the original has stopped, but not if it stalls", () => {
+  const grown = new Grown();
+  const { site, nodes } = grown;
+  site.cluster.network.reportsClosedPorts = true;
+  site.prepareTrial();
+  site.start(site.cluster.server(trialId));
+  const operator = grown.client([trialId]);
+  const successor = {
+    id: 2 ** 45,
+    parent: storeOf(nodes[1].replica).identity.id,
+    revision: 2 ** 40,
+  };
+  operator.submit({ kind: "restore-begin", mark: "m", successor });
+  grown.wait(1000);
+  operator.submit({ kind: "restore-end", mark: "m" });
+  grown.wait(100);
+  const client = grown.client([1, 2, 3, trialId]);
+  expect([grown.put(client), client.warnings.length]).toEqual(["original", 1]);
+  for (const node of nodes) node.pause();
+  expect(times(2, () => grown.put(client))).not.toContain("trial");
+  grown.stop(1, 2, 3);
+  expect(times(2, () => grown.put(client))).toContain("trial");
 });
 
 test("clients use a recovered node next to the old members, unless they were not given its address", () => {
@@ -226,16 +289,23 @@ test("while only a minority of the older store runs, new clients wait for it, an
 
 test("new clients use a restored store next to a minority of its predecessor", () => {
   const grown = new Grown();
-  const parent = storeOf(grown.nodes[1].replica).identity.id;
-  grown.stop(2, 3);
-  grown.loseFounder();
-  const client = grown.client([1]);
-  const successor = { id: 2 ** 45, parent, revision: 2 ** 40 };
-  client.submit({ kind: "restore-begin", mark: "m", successor });
-  grown.wait(100);
-  client.submit({ kind: "restore-end", mark: "m" });
+  grown.restore();
   grown.start(2);
   expect(times(6, () => grown.put(grown.client()))).toEqual(times(6, () => "accidental"));
+});
+
+test("a node that was restored on purpose and then rejected runs again after the suggested steps", () => {
+  const grown = new Grown();
+  grown.restore();
+  grown.start(2, 3);
+  const advice = "on purpose, do not replace it: stop the old members, delete node1.rejected";
+  expect(grown.nodes[0].failure.details.suggestions).toContainEqual(
+    expect.stringContaining(advice),
+  );
+  grown.stop(2, 3);
+  grown.nodes[0].disk.remove("node1.rejected");
+  grown.start(1);
+  expect(grown.put(grown.client())).toBe("accidental");
 });
 
 test("a client does not switch to a store with the same cluster ID while its own elects a leader", () => {

@@ -18,7 +18,7 @@ import {
 } from "../../../../src/store/operations/command.ts";
 import { chooseSuccessor } from "../../../../src/store/operations/revision-jump.ts";
 import { Violation } from "../checkers/invariants.ts";
-import { founderId, Site, type TrueStore } from "./site.ts";
+import { founderId, Site, spareId, type TrueStore, trialId } from "./site.ts";
 
 type Application = {
   readonly name: string;
@@ -34,19 +34,24 @@ type Application = {
 const accidentCount = 3;
 /** Enough time for an election, and for a node's search to find the members. */
 const settleMs = 3000;
+/** Enough time for a running client's next check of its addresses to become due. */
+const noticeMs = 10_000;
 
 export class StoreScenario {
   readonly site: Site;
   readonly #random: Random;
   readonly #applications: Application[] = [];
+  readonly #hasTrial: boolean;
   #machineCount = 0;
   #clientCount = 0;
   #keyCount = 0;
   #hasSuccessor = false;
+  #recoveredFrom: TrueStore | undefined;
 
   constructor(seed: number) {
     this.site = new Site(seed);
     this.#random = this.site.cluster.random;
+    this.#hasTrial = this.#chance(4);
   }
 
   run(): void {
@@ -58,10 +63,12 @@ export class StoreScenario {
     if (this.#chance(3)) this.#replaceFounder(original);
     this.#applications.push(this.#connect(), this.#connect());
     this.#probe();
+    if (this.#hasTrial) this.#tryRestore(original);
     for (let count = 0; count < accidentCount; count++) {
       this.#causeAccident();
       site.cluster.clock.advance(settleMs);
       this.#probe();
+      this.#interruptRecovered();
     }
   }
 
@@ -86,6 +93,40 @@ export class StoreScenario {
     site.change(store, { kind: "remove", id: founderId });
     site.cluster.clock.advance(1000);
     site.loseDisk(this.#founder);
+  }
+
+  /** Restores a copy on another machine, lets the original stall next to it, and removes the copy. */
+  #tryRestore(original: TrueStore): void {
+    const { site } = this;
+    const server = site.cluster.server(trialId);
+    const replica = must(site.servers(original)[0]?.replica, "the original is running");
+    const trial = site.prepareTrial();
+    site.start(server);
+    this.#restore(trial, storeOf(replica).identity.id, server);
+    site.cluster.clock.advance(noticeMs);
+    this.#probe();
+    site.note(`${original.name} stalls`);
+    for (const member of site.servers(original)) member.pause();
+    for (const application of this.#applications)
+      if ((this.#write(application, 7000) ?? this.#write(application)) === trial)
+        throw new Violation("I33", `${application.name} left the original for a trial`);
+    for (const member of site.servers(original)) member.resume();
+    site.loseDisk(server);
+    site.cluster.clock.advance(settleMs);
+  }
+
+  /** Stops a recovered node for longer than any of a client's timeouts. */
+  #interruptRecovered(): void {
+    const { site } = this;
+    const store = site.storeOn(founderId);
+    const application = this.#applications.find(({ last }) => last?.store === store);
+    if (store?.kind !== "recovered" || application === undefined || !this.#chance(3)) return;
+    site.stop(this.#founder);
+    const used = this.#write(application, 65_000) ?? this.#write(application);
+    if (used !== undefined && used === this.#recoveredFrom)
+      throw new Violation("I33", `${application.name} went back to the predecessor ${used.name}`);
+    site.start(this.#founder);
+    site.cluster.clock.advance(settleMs);
   }
 
   #causeAccident(): void {
@@ -115,25 +156,27 @@ export class StoreScenario {
     site.start(this.#founder);
     if (restores && parent !== null) this.#restore(store, parent);
     if (second !== undefined) site.join(second, store);
+    else if (restores && site.storeOn(spareId) === undefined && this.#chance(2))
+      site.join(site.cluster.server(spareId), store);
     // Running applications may now see only the new store.
     if (this.#chance(2))
       for (const application of this.#applications) this.#write(application, 7000);
   }
 
-  #restore(store: TrueStore, parent: number): void {
+  #restore(store: TrueStore, parent: number, server = this.#founder): void {
     const { clock } = this.site.cluster;
     const source = { random: this.#random, parent, unixMs: clock.unixMs(), knownRevision: 1000 };
     const steps: readonly Operation[] = [
       { kind: "restore-begin", mark: "backup", successor: chooseSuccessor(source) },
       { kind: "restore-end", mark: "backup" },
     ];
-    const client = this.#openClient([founderId], store.cluster);
+    const client = this.#openClient([server.id], store.cluster);
     for (const step of steps) this.#await(client.submit(step, { timeoutMs: 2000 }));
     client.close();
-    const { replica } = this.#founder;
+    const { replica } = server;
     if (replica === null || storeOf(replica).identity.parent !== parent) return;
     this.site.note(`${store.name} is restored`);
-    store.kind = "restored";
+    if (store.kind !== "trial") store.kind = "restored";
     this.#hasSuccessor = true;
   }
 
@@ -141,6 +184,7 @@ export class StoreScenario {
     const { site } = this;
     const [source] = this.#shuffled(site.servers());
     for (const server of site.servers()) site.stop(server);
+    this.#recoveredFrom = source && site.storeOn(source.id);
     site.recover(must(source, "some machine has a data folder"));
     site.start(this.#founder);
     this.#hasSuccessor = true;
@@ -162,7 +206,7 @@ export class StoreScenario {
 
   #connect(): Application {
     const ids = Array.from({ length: this.#machineCount }, (_, at) => at + 1);
-    const client = this.#openClient(ids, 0);
+    const client = this.#openClient(this.#hasTrial ? [...ids, trialId] : ids, 0);
     const name = `client ${this.#clientCount}`;
     const fields = {
       hasWarning: false,
@@ -224,10 +268,12 @@ export class StoreScenario {
     const real = this.#realStore(live);
     for (const [at, { name, hasWarning }] of fresh.entries()) {
       const store = used[at];
-      if (store === undefined || store === real || live.length < 2) continue;
-      if (real !== null)
+      if (store === undefined || live.length < 2) continue;
+      if (real !== null && store !== real)
         throw new Violation("I33", `${name} used ${store.name} instead of ${real.name}`);
-      if (!hasWarning && used.some((other) => other !== undefined && other !== store))
+      if (used.some((other) => other !== undefined && other !== store))
+        throw new Violation("I33", `${name} used ${store.name}, but another new client did not`);
+      if (!hasWarning)
         throw new Violation("I33", `${name} used one of two stores without a warning`);
     }
     const [one, other] = live;
@@ -240,11 +286,15 @@ export class StoreScenario {
 
   /** Returns the store that clients must use if exactly two are live, or null if either will do. */
   #realStore(live: readonly TrueStore[]): TrueStore | null {
+    if (live.some(({ kind }) => kind === "trial"))
+      return live.find(({ kind }) => kind !== "trial") ?? null;
     const later = live.find((store) => store === this.site.storeOn(founderId));
     const earlier = live.find((store) => store !== later);
     if (live.length !== 2 || later === undefined || earlier === undefined) return null;
     if (later.kind === "recovered") return later;
-    return later.kind === "accidental" || later.machines.size === 1 ? earlier : null;
+    if (later.kind === "accidental" || later.machines.size === 1) return earlier;
+    const voters = this.site.leaderOf(earlier)?.replica?.state.membership.current.voters;
+    return voters?.includes(founderId) === true ? later : null;
   }
 }
 

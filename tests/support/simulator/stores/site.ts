@@ -1,5 +1,5 @@
 /**
- * Five simulated machines, on which clusters are founded, grown, lost, restored and recovered. The
+ * Seven simulated machines, on which clusters are founded, grown, lost, restored and recovered. The
  * site knows which store each machine really holds, and the nodes and clients have to find out.
  */
 import { must } from "../../../../src/base/assert.ts";
@@ -21,12 +21,15 @@ import { Violation } from "../checkers/invariants.ts";
 export type TrueStore = {
   readonly name: string;
   readonly cluster: number;
-  kind: "original" | "accidental" | "restored" | "recovered";
+  kind: "original" | "accidental" | "restored" | "recovered" | "trial";
   /** The machines on which the store has had a member. */
   readonly machines: Set<NodeId>;
 };
 
 export const founderId = nodeId(1);
+/** Machines that the original cluster never uses: one for a restored cluster, and one for a trial. */
+export const spareId = nodeId(6);
+export const trialId = nodeId(7);
 
 export class Site {
   readonly cluster: SimCluster;
@@ -39,7 +42,7 @@ export class Site {
     this.cluster = new SimCluster({
       seed,
       servers: 1,
-      spares: 4,
+      spares: 6,
       settings: { datagramBytesMax: 1200, idles: true },
     });
     const { random, network } = this.cluster;
@@ -126,22 +129,27 @@ export class Site {
     return this.#addStore(kind, this.#isEmbedded ? this.#randomId() : this.cluster.clusterId);
   }
 
+  /** Prepares an empty folder for a trial restore, on a machine of its own. */
+  prepareTrial(): TrueStore {
+    return this.#addStore("trial", this.#randomId(), trialId);
+  }
+
   #randomId(): number {
     return 1000 + this.cluster.random.below(2 ** 32);
   }
 
-  #addStore(kind: TrueStore["kind"], cluster: number): TrueStore {
+  #addStore(kind: TrueStore["kind"], cluster: number, id = founderId): TrueStore {
     this.#storeCount += 1;
     const store = {
       name: `store ${this.#storeCount}`,
       kind,
       cluster,
-      machines: new Set([founderId]),
+      machines: new Set([id]),
     };
-    const configuration = { ...emptyConfiguration, voters: [founderId] };
-    this.cluster.server(founderId).changeCluster({ cluster, configuration });
-    this.#stores.set(founderId, store);
-    this.note(`n1 gets the ${kind} ${store.name}`);
+    const configuration = { ...emptyConfiguration, voters: [id] };
+    this.cluster.server(id).changeCluster({ cluster, configuration });
+    this.#stores.set(id, store);
+    this.note(`n${id} gets the ${kind} ${store.name}`);
     return store;
   }
 
