@@ -18,7 +18,7 @@ import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/confi
 import type { FolderClaim } from "../node/data-folder.ts";
 import { describeExit } from "../platform/child-process.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { type ClusterNode, writeClusterFile } from "./cluster-file.ts";
+import { type ClusterNode, readClusterFile, writeClusterFile } from "./cluster-file.ts";
 import { addressAt, assertPortFree, type ClusterPlan, initialAddresses } from "./cluster-plan.ts";
 import {
   type ClusterReady,
@@ -132,10 +132,26 @@ export class LocalCluster {
 
   /**
    * Resolves with "down" when the user runs `cluster down`. Resolves with an error if so many nodes
-   * fail during startup that no leader can be elected.
+   * fail during startup that no leader can be elected, or if the data folder is lost.
    */
   get stopRequested(): Promise<"down" | OperatorError> {
     return this.#stopRequested.promise;
+  }
+
+  /**
+   * True if the data folder has been deleted, moved or replaced. No command can find this supervisor
+   * any more, and the path may already belong to another cluster. The cluster survives the loss of
+   * the lock file alone, which a program that cleans up old files can cause.
+   */
+  get isFolderLost(): boolean {
+    const { claim, plan } = this.#options;
+    if (claim.hasSupervisorLock) return false;
+    try {
+      return readClusterFile(plan.dataFolder)?.supervisor?.token !== this.#token;
+    } catch (error) {
+      if (error instanceof OperatorError) return true;
+      throw error;
+    }
   }
 
   get nodes(): readonly SupervisedNode[] {
@@ -319,6 +335,8 @@ export class LocalCluster {
 
   async #monitorCluster(): Promise<void> {
     while (this.#phase === "running") {
+      if (this.isFolderLost)
+        return this.#stopRequested.resolve(clusterFolderLostError(this.#options.plan));
       const started = this.#gateways.filter(({ isStarting }) => !isStarting);
       this.#supervisor.setGatewayProblems(started.flatMap(({ problem }) => problem ?? []));
       this.#status = await this.#queryNodes();
@@ -423,6 +441,7 @@ export class LocalCluster {
 
   #writeFile(): void {
     const { plan, claim } = this.#options;
+    if (this.isFolderLost) throw clusterFolderLostError(plan);
     const control = this.#phase === "running" ? this.#control : null;
     writeClusterFile(claim.folder, {
       ...plan.file,
@@ -432,3 +451,16 @@ export class LocalCluster {
     });
   }
 }
+
+const clusterFolderLostError = ({ dataFolder }: ClusterPlan): OperatorError =>
+  new OperatorError({
+    code: "folder-lost",
+    message: `the cluster's files have disappeared from ${dataFolder}`,
+    reason: "they were deleted, moved or replaced while the cluster was running",
+    suggestions: [
+      { purpose: "start a new cluster", command: "cluster up" },
+      "if the files were moved, start the cluster there: --data FOLDER",
+    ],
+    exitCode: exitCodes.environment,
+    effect: "all nodes were stopped",
+  });

@@ -14,9 +14,9 @@
  * with the same name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
-import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import { closeSync, existsSync, openSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
-import { exitCodes, OperatorError } from "../../base/error.ts";
+import { errorCode, exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { folderError } from "../disk.ts";
 import { inheritOwner } from "../file-owner.ts";
@@ -35,6 +35,7 @@ import {
   findHolder,
   isOnSharedFileSystem,
   type LockResult,
+  type RemovableLock,
 } from "./socket-lock.ts";
 
 /**
@@ -105,7 +106,7 @@ async function lockSocket(
  * Takes the supervisor lock for a data folder. Without it, two supervisors would each start some of
  * the nodes.
  */
-export const lockSupervisor = (folder: string): FileLock =>
+export const lockSupervisor = (folder: string): RemovableLock =>
   acquireLock(folder, "cluster", (holder) => clusterLockedError(folder, holder));
 
 const exclusiveWithoutWaiting = 2 | 4;
@@ -154,19 +155,39 @@ function acquireLock(
   folder: string,
   name: string,
   createError: (holder: number | null) => OperatorError,
-): FileLock {
+): RemovableLock {
   const released = join(folder, `${name}.lock`);
   const database = lockDatabase(`${released}.sqlite`);
   const path = existsSync(released) ? released : join(folder, `.${name}.pid`);
   if (database === null) throw createError(readHolder(path));
   heldDatabases.add(database);
   writeHolder(path, `${process.pid}\n`);
+  const isInPlace = trackFile(`${released}.sqlite`);
   return {
+    isInPlace,
     release() {
-      writeHolder(path, "");
+      // If the folder has been replaced, the PID file belongs to another process.
+      if (isInPlace()) writeHolder(path, "");
       heldDatabases.delete(database);
       database.close();
     },
+  };
+}
+
+/**
+ * Returns a function that checks whether `path` still names the same file. The file must stay open,
+ * so that its inode cannot be reused.
+ */
+function trackFile(path: string): () => boolean {
+  const original = statSync(path, { bigint: true, throwIfNoEntry: false });
+  return () => {
+    try {
+      const { dev, ino } = statSync(path, { bigint: true });
+      return dev === original?.dev && ino === original.ino;
+    } catch (error) {
+      // Other errors do not prove that the file is gone.
+      return !["ENOENT", "ENOTDIR"].includes(errorCode(error) ?? "");
+    }
   };
 }
 

@@ -52,6 +52,9 @@ import { ownIdentity, stateOfProcess } from "../process-identity.ts";
 
 export type FileLock = { readonly release: () => void };
 
+/** A lock that can tell whether its file has been deleted, moved or replaced. */
+export type RemovableLock = FileLock & { readonly isInPlace: () => boolean };
+
 export type LockHolder =
   | { readonly kind: "running"; readonly pid: number | null }
   /**

@@ -258,6 +258,8 @@ async function supervise(
   try {
     await cluster.start();
     const reason = await Promise.race([signals.next(), cluster.stopRequested, view.closed]);
+    // Without their folder, the nodes are killed. A graceful shutdown could write to the path.
+    if (reason instanceof OperatorError && cluster.isFolderLost) throw reason;
     view.show({ kind: "stopping" });
     const killed = await stopCluster(cluster, signals);
     if (killed !== null) return signalExitCode(killed);
