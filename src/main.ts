@@ -13,8 +13,10 @@ import { noColors } from "./cli/output/output.ts";
 import { runCommandLine } from "./cli/run.ts";
 import { receiveKeptInputs } from "./platform/child-process.ts";
 import { garbageCollector } from "./platform/garbage-collector.ts";
+import { recordInheritedDescriptors } from "./platform/inherited-descriptors.ts";
 import { restartWithJitOptions } from "./platform/jit-tiers.ts";
 
+recordInheritedDescriptors();
 if (process.argv[2] === "node") restartWithJitOptions();
 
 const stderr = 2;

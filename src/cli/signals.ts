@@ -1,6 +1,6 @@
 /**
  * Turns SIGINT, SIGTERM and SIGHUP into values that can be awaited. These signals do not terminate
- * the process while a `Signals` instance is open.
+ * the process while a `Signals` instance is open. Under `nohup`, SIGHUP stays ignored.
  */
 
 /**
@@ -11,6 +11,7 @@
  */
 export const duplicateSignalMs = 300;
 
+import { signalsToHandle } from "../platform/hangup.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 
 const signalNames = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
@@ -24,7 +25,7 @@ export class Signals {
 
   constructor(now: () => number = () => performance.now()) {
     this.#now = now;
-    for (const name of signalNames) process.on(name, this.raise);
+    for (const name of signalsToHandle(signalNames)) process.on(name, this.raise);
   }
 
   /**

@@ -3,10 +3,10 @@
  * `startChildProcess` runs a command that inherits our standard streams. If our own process is
  * killed, an orphan reaper stops the command.
  *
- * If stdin is a terminal, the command needs to share our process group in order to use the
- * terminal. The terminal then sends Ctrl-C to both processes. To stop such a command, we look up
- * its descendants in the process table. If stdin is not a terminal, the command runs in its own
- * session and we signal the command's process group.
+ * A command must share our process group in order to use the terminal. The terminal then sends
+ * Ctrl-C to both processes. To stop such a command, we look up its descendants in the process table.
+ * Any other command runs in its own session, and we signal its process group. That also reaches the
+ * processes whose parent has exited, which the process table no longer shows as descendants.
  *
  * A shell exits immediately on SIGTERM, but its children may take longer. A command that was
  * terminated by a signal therefore counts as running until the command's descendants have exited
@@ -16,6 +16,7 @@ import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { inheritOwner } from "./file-owner.ts";
+import { commandInheritingHangup } from "./hangup.ts";
 import { exportKeptInputs, importKeptInputs, readPipe } from "./input-file.ts";
 import { jitEnvironment } from "./jit-tiers.ts";
 import { type OrphanReaper, startOrphanReaper } from "./orphan-reaper.ts";
@@ -47,9 +48,21 @@ type ChildProcessOptions = {
   readonly gracePeriodMs: number;
   readonly group: ProcessGroup;
   readonly stdin: "inherit" | "ignore";
+  /** Descriptors above 2 that the command receives under the same numbers. */
+  readonly descriptors?: readonly number[];
 };
 
 export type ProcessGroup = "own-group" | "shared-group";
+
+/** Returns whether this process has a controlling terminal, whatever its standard streams are. */
+export function hasControllingTerminal(): boolean {
+  try {
+    closeSync(openSync("/dev/tty", "r"));
+    return true;
+  } catch {
+    return false;
+  }
+}
 
 /** The terminal sends these signals to its whole foreground process group. */
 const terminalSignals: readonly string[] = ["SIGINT", "SIGQUIT"];
@@ -139,11 +152,13 @@ function send(target: number, name: ChildProcessSignal): void {
 }
 
 function spawn(options: ChildProcessOptions, isDetached: boolean, reaper: OrphanReaper | null) {
+  const { descriptors = [] } = options;
+  const byNumber = Array.from({ length: Math.max(0, ...descriptors) + 1 }, (_, descriptor) =>
+    descriptors.includes(descriptor) ? descriptor : ("ignore" as const),
+  );
   try {
-    return Bun.spawn([...options.argv], {
-      stdin: options.stdin,
-      stdout: "inherit",
-      stderr: "inherit",
+    return Bun.spawn(commandInheritingHangup(options.argv), {
+      stdio: [options.stdin, "inherit", "inherit", ...byNumber.slice(3)],
       env: { ...process.env, ...options.environment, ...reaper?.environment },
       detached: isDetached,
     });
@@ -321,7 +336,7 @@ export function spawnProgram(
   );
   if (hasInputs) variables.push([keptInputsVariable, "1"]);
   try {
-    return Bun.spawn([...ownCommandLine(), ...args], {
+    return Bun.spawn(commandInheritingHangup([...ownCommandLine(), ...args]), {
       detached: true,
       stdin: hasInputs ? Buffer.from(JSON.stringify(inputs)) : "ignore",
       stdout: log,

@@ -4,8 +4,9 @@
  * while the top tier pays off only under sustained load (see docs/performance.md). Bun reads the
  * JIT options only at startup, and only from environment variables.
  */
-import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { type Ffi, loadFfi } from "./bun-modules.ts";
+import { inheritedDescriptors } from "./inherited-descriptors.ts";
 import { linuxExec } from "./libc.ts";
 
 type Variables = Readonly<Record<string, string>>;
@@ -67,8 +68,7 @@ export function restartWithJitOptions(): void {
     const argv = toArgv(ffi, commandLine);
     // Clear close-on-exec and call `execv` directly. `process.execve` would close inherited
     // descriptors, such as the one in `--secret-file /dev/fd/9`.
-    for (const descriptor of readdirSync("/proc/self/fd").filter(isInherited))
-      libc.fcntl(Number(descriptor), setDescriptorFlags, 0);
+    for (const descriptor of inheritedDescriptors()) libc.fcntl(descriptor, setDescriptorFlags, 0);
     if (missing.every(([name, value]) => libc.setenv(cString(name), cString(value), 1) === 0))
       libc.execv(cString(path), argv);
   } catch {
@@ -108,13 +108,4 @@ function toArgv(ffi: Ffi, words: Buffer): Buffer {
   for (const [index, start] of starts.entries())
     argv.writeBigUInt64LE(BigInt(ffi.ptr(argv, tableBytes + start)), pointerBytes * index);
   return argv;
-}
-
-function isInherited(descriptor: string): boolean {
-  try {
-    return !readlinkSync(`/proc/self/fd/${descriptor}`).startsWith("anon_inode:");
-  } catch {
-    // The descriptor is already closed. It is the one that was opened to list /proc/self/fd.
-    return false;
-  }
 }

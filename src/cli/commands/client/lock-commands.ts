@@ -57,6 +57,9 @@ const lockArgs = {
     "Name of this process in --show (default: HOST/PID)",
     textOfBytes(0, ownerBytesMax, "web-3"),
   ),
+  tty: flag(
+    "Let the command use the terminal, such as for a password, even if stdin is redirected",
+  ),
   show: flag("Print the lock holder and the waiting processes instead of running a command"),
   ...clientArgs,
 } as const;
@@ -84,6 +87,7 @@ export const lockCommand = command({
       "exit 1 if the lock is still busy after 30 s",
     "rusty-boat client lock deploy --wait 0 -- make": "exit 1 if the lock is busy",
     "rusty-boat client lock build --limit 3 -- make": "run up to three at a time",
+    "rusty-boat client lock db --tty -- psql < up.sql": "let psql ask for a password",
     "rusty-boat client lock deploy --show": "show the holder and the waiting processes",
   },
   run: (call) =>
@@ -116,7 +120,8 @@ function runLockCommand(
   const action = pickExclusive(selection, ["--show", "--observe", "COMMAND"]);
   if (action === null && kind !== "elect") throw missingCommandError(name);
   const owner = encodeUtf8(args.as ?? processName());
-  const options = { lock: { kind, name }, limit, commandLine, owner, ttlMs, waitMs };
+  const wantsTerminal = args.tty === true;
+  const options = { lock: { kind, name }, limit, commandLine, owner, ttlMs, waitMs, wantsTerminal };
   const call = { args, context };
   if (action === "--show") return withConnection(call, (scope) => printLockQueue(scope, options));
   if (action === "--observe")

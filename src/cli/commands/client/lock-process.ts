@@ -8,6 +8,7 @@ import type { RequestResult } from "../../../client/request.ts";
 import { LockRunner, lockServicesOf } from "../../../connection/lock-runner.ts";
 import type { ChildProcess, ProcessGroup } from "../../../platform/child-process.ts";
 import { forwardedSignals } from "../../../platform/child-process.ts";
+import { signalsToHandle } from "../../../platform/hangup.ts";
 import { systemClock } from "../../../platform/system.ts";
 import type { KeyVersion } from "../../../store/operations/command.ts";
 import type { ClusterClient, CommandConnection } from "./connection.ts";
@@ -87,7 +88,8 @@ export function runWithLock(
   );
   const { holder: command, step } = runner;
 
-  const listeners: (readonly [NodeJS.Signals, () => void])[] = forwardedSignals.map((name) => [
+  const signals = signalsToHandle(forwardedSignals);
+  const listeners: (readonly [NodeJS.Signals, () => void])[] = signals.map((name) => [
     name,
     () => {
       command.onSignal(name, systemClock.now());

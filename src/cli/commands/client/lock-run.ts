@@ -19,10 +19,12 @@ import {
   cannotStartError,
   describeExit,
   forwardedSignals,
+  hasControllingTerminal,
   type ProcessExit,
   shellExitCode,
   startChildProcess,
 } from "../../../platform/child-process.ts";
+import { inheritedDescriptors } from "../../../platform/inherited-descriptors.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { isValidUtf8 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
@@ -46,6 +48,8 @@ type LockOptions = {
   readonly owner: Uint8Array;
   readonly ttlMs: number;
   readonly waitMs: number;
+  /** Whether the command may use the terminal even if stdin is redirected. */
+  readonly wantsTerminal: boolean;
 };
 
 /** The signals that make `elect` give up its leadership when it has no child command. */
@@ -65,7 +69,10 @@ export async function runUnderLock(
   // The interactive prompt already warns when the store is replaced, so the warning is set up here
   // only outside the prompt.
   if (context.client === undefined) warnOfNewStores(connection, context.messages);
-  const group = context.isStdinTerminal ? "shared-group" : "own-group";
+  const usesTerminal =
+    context.isStdinTerminal || (options.wantsTerminal && hasControllingTerminal());
+  const descriptors = inheritedDescriptors(context.line.flags.get("secret-file"));
+  const group = usesTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
   // If the interactive prompt is reading commands from a pipe or a file, the child process must not
   // inherit that stream. Otherwise, the child would consume the prompt's commands.
@@ -93,6 +100,7 @@ export async function runUnderLock(
             gracePeriodMs: gracePeriodMs(ttlMs),
             group,
             stdin: childStdin,
+            descriptors,
           }),
     onWaiting: (predecessor) => {
       if (!context.messages.isTerminal) return;
