@@ -3,7 +3,7 @@
  * supervisor has been killed.
  */
 import { beforeAll, expect, test } from "bun:test";
-import { rmSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -48,6 +48,19 @@ test("if the supervisor is killed, all nodes exit, even paused ones, and a new s
   expect((await runExecutable(["cluster", "down", "--data", folder])).exit).toBe(0);
   expect(readClusterFile(folder)!.supervisor).toBeNull();
   rmSync(folder, { recursive: true });
+});
+
+test("if its folder is moved away, the supervisor exits with its nodes, even paused ones", async () => {
+  const parent = temporaryFolder();
+  const [folder, moved] = [join(parent, "data"), join(parent, "moved")];
+  await runExecutable(["cluster", "up", "1", ...inFolder(folder, basePort), "--detach"]);
+  const { supervisor, nodes } = readClusterFile(folder)!;
+  await runExecutable(["cluster", "pause", "1", "--data", folder]);
+  renameSync(folder, moved);
+  for (const { pid } of [supervisor!, ...nodes]) await waitForExit(pid!);
+  expect(readFileSync(join(moved, "cluster.txt"), "utf8")).toContain("error[folder-lost]");
+  expect(readdirSync(parent)).toEqual(["moved"]);
+  rmSync(parent, { recursive: true });
 });
 
 test("with --detach, a node that fails to start is reported with the reason and its exit code", async () => {
@@ -103,6 +116,24 @@ test("on a terminal, keystrokes pause and kill nodes and partition the network, 
   press("\u0003");
   expect(await supervisor.exited).toBe(0);
   await shows("all nodes have stopped");
+  rmSync(folder, { recursive: true });
+});
+
+test("a cluster whose terminal has closed still stops with code 0", async () => {
+  const folder = temporaryFolder();
+  let screen = "";
+  const up = [executable, "cluster", "up", "1", ...inFolder(folder, basePort + 10), "--http=off"];
+  await using supervisor = Bun.spawn(["sh", "-c", 'trap "" HUP; exec "$@"', "sh", ...up], {
+    terminal: {
+      data: (_, bytes) => {
+        screen += Buffer.from(bytes).toString();
+      },
+    },
+  });
+  await eventually("the cluster is ready", () => screen.includes("ready") || null);
+  supervisor.terminal!.close();
+  await runExecutable(["cluster", "down", "--data", folder]);
+  expect(await supervisor.exited).toBe(0);
   rmSync(folder, { recursive: true });
 });
 

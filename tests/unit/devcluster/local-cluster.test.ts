@@ -2,8 +2,8 @@
  * Tests how a running local cluster tracks its leader and handles membership changes. The nodes are
  * fakes.
  */
-import { afterEach, expect, test } from "bun:test";
-import { writeFileSync } from "node:fs";
+import { afterEach, expect, onTestFinished, test } from "bun:test";
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import * as nodeClients from "../../../src/connection/node-client.ts";
@@ -12,6 +12,9 @@ import * as plans from "../../../src/devcluster/cluster-plan.ts";
 import * as controls from "../../../src/devcluster/control.ts";
 import { LocalCluster } from "../../../src/devcluster/local-cluster.ts";
 import * as processes from "../../../src/devcluster/node-process.ts";
+import { FolderClaim } from "../../../src/node/data-folder.ts";
+import { executableLocks } from "../../../src/node/executable-claim.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
@@ -32,9 +35,15 @@ async function startCluster() {
   const nodes = [1, 2, 3].map((id) => ({ id, address: plans.addressAt(7100, id), joinedAs: null }));
   const file = { clusterId: 7, basePort: 7100, nodes, initialNodeCount: 3, highestNodeId: 3 };
   const events = [];
+  const claim = await FolderClaim.take(folder, {
+    purpose: "supervise",
+    nodes: [],
+    locks: executableLocks,
+  });
+  onTestFinished(() => claim.release());
   const cluster = new LocalCluster({
     plan: { dataFolder: folder, isFresh: false, file: { ...file, secretFile: null } },
-    claim: { folder, beginSupervising() {} },
+    claim,
     argumentsFor: ({ id }) => [id],
     http: null,
     etcd: null,
@@ -43,6 +52,8 @@ async function startCluster() {
   await cluster.start();
   return {
     cluster,
+    claim,
+    folder,
     time,
     status,
     events,
@@ -96,6 +107,36 @@ test("two nodes that are added concurrently get different IDs", async () => {
     [1, 2, 3, 4, 5],
   ]);
 });
+
+for (const names of [[], ["cluster.json", "cluster.lock.sqlite"]]) {
+  posixTest(
+    `if its folder is replaced by one with ${names.length} files, the cluster stops and writes nothing there`,
+    async () => {
+      const { cluster, claim, folder, time } = await startCluster();
+      const stop = track(cluster.stopRequested);
+      rmSync(folder, { recursive: true });
+      mkdirSync(folder);
+      for (const name of names) writeFileSync(join(folder, name), "");
+      await cluster.execute({ kind: "kill", node: 1 });
+      await time.advance(400);
+      claim.release();
+      expect([stop.value?.details.code, readdirSync(folder).sort()]).toEqual([
+        "folder-lost",
+        names,
+      ]);
+    },
+  );
+}
+
+for (const name of ["cluster.json", "cluster.lock.sqlite"]) {
+  posixTest(`the cluster keeps running if only ${name} is deleted`, async () => {
+    const { cluster, folder, time } = await startCluster();
+    const stop = track(cluster.stopRequested);
+    rmSync(join(folder, name));
+    await time.advance(400);
+    expect(stop.isSettled).toBe(false);
+  });
+}
 
 test("the journals in a folder are listed in numeric order of node ID", () => {
   const folder = temporaryFolder();

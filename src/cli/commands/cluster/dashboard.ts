@@ -57,6 +57,8 @@ export class Dashboard implements EventView {
     process.stdin.setRawMode(true);
     process.stdin.setEncoding("utf8");
     process.stdin.on("data", this.#onInput);
+    // Once the terminal has closed, it can be neither read nor restored. That is not a failure.
+    process.stdin.on("error", () => undefined);
     this.#redraw = setInterval(() => this.#draw([]), redrawMs);
   }
 
