@@ -79,3 +79,52 @@ export function fieldText(object: string, name: string): string {
   }
   return found;
 }
+
+const scalar = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y;
+const escapeSequence = /\\(?:["\\/bfnrt]|u[\da-fA-F]{4})/y;
+const whitespace = /[ \t\r\n]*/y;
+
+/**
+ * Returns the offset of the first syntax error in JSON text, or null if the text is valid. If the
+ * text ends too early, the offset is its length. Bun's `JSON.parse` does not report a position.
+ */
+export function findJsonError(text: string): number | null {
+  let at = 0;
+  const skip = (pattern: RegExp): boolean => {
+    pattern.lastIndex = at;
+    if (!pattern.test(text)) return false;
+    at = pattern.lastIndex;
+    return true;
+  };
+  const take = (character: string): boolean => {
+    skip(whitespace);
+    if (text[at] !== character) return false;
+    at += 1;
+    return true;
+  };
+  const finishString = (): boolean => {
+    while (text[at] !== '"') {
+      if (text.charAt(at) >= " " && text[at] !== "\\") at += 1;
+      else if (!skip(escapeSequence)) return false;
+    }
+    return take('"');
+  };
+  /** The closing brackets of the open objects and arrays. */
+  const closers: string[] = [];
+  for (;;) {
+    if (closers.at(-1) === "}" && !(take('"') && finishString() && take(":"))) return at;
+    const closer = take("{") ? "}" : take("[") ? "]" : null;
+    if (closer === null) {
+      const isValue = take('"') ? finishString() : skip(scalar);
+      if (!isValue) return at;
+    } else if (!take(closer)) {
+      closers.push(closer);
+      continue;
+    }
+    while (closers.length > 0 && take(closers.at(-1)!)) closers.pop();
+    if (closers.length === 0) break;
+    if (!take(",")) return at;
+  }
+  skip(whitespace);
+  return at === text.length ? null : at;
+}

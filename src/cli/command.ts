@@ -28,6 +28,8 @@ type VariadicArgument = {
    */
   readonly isCommandLine?: true;
   readonly isPath?: true;
+  /** Set if the arguments are alternating keys and values. */
+  readonly isPairs?: true;
 };
 
 type CommandHelp = {

@@ -11,6 +11,7 @@
 import { randomBytes } from "node:crypto";
 import { accessSync, constants, existsSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { shellQuote } from "../base/command-line.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { hideKeys } from "../base/safe-message.ts";
 import { decodeTextFile, EncodingError } from "../base/text-file.ts";
@@ -124,17 +125,19 @@ export const createSecretAdvice =
     ? `create a secret: node -e "fs.writeFileSync('secret', 'peer:' + require('crypto').randomBytes(32).toString('hex'), { flag: 'wx' })"`
     : "create a secret: (umask 077; set -C; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
 
+const contentRule = `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits, or a named key`;
+
 export function readSecrets(path: string): readonly Secret[] {
   const text = readSmallFile(path);
   const secrets = parseSecrets(text);
   if (secrets !== null) return secrets;
   if (isFinalInput(path) && text.trim() === "")
     throw badSecretError(path, "the pipe is empty", "check the command that writes to the pipe");
+  if (text.trim() === "") throw emptyFileError(path);
   const invalid = text
     .split(/\r\n?|\n/)
     .findIndex((line) => line.trim() !== "" && parseSecret(line) === null);
-  const rule = `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits, or a named key`;
-  const reason = invalid < 0 ? rule : `line ${invalid + 1} is invalid; ${rule}`;
+  const reason = invalid < 0 ? contentRule : `line ${invalid + 1} is invalid; ${contentRule}`;
   throw badSecretError(path, reason, createSecretAdvice);
 }
 
@@ -147,14 +150,22 @@ export function exportSecretFile(path: string): string {
   return exportedName(path);
 }
 
-const badSecretError = (path: string, reason: string, suggestion: string): OperatorError =>
+const badSecretError = (path: string, reason: string, ...suggestions: string[]): OperatorError =>
   new OperatorError({
     code: "bad-secret",
     message: `${path} is not a secret file`,
     reason,
-    suggestions: [suggestion],
+    suggestions,
     exitCode: exitCodes.usage,
   });
+
+const emptyFileError = (path: string): OperatorError =>
+  badSecretError(
+    path,
+    "the file is empty",
+    "check the command that wrote the file, or copy the file again",
+    `for a new cluster, delete the file and ${createSecretAdvice}`,
+  );
 
 /**
  * Returns the keys from a secret file and reloads them whenever the file changes. If the changed
@@ -205,8 +216,12 @@ function readSmallFile(path: string): string {
   if (isForeignPipe(path)) throw foreignPipeError();
   try {
     const { size = 0, mode = 0 } = statInputFile(path) ?? {};
-    if (process.platform !== "win32" && (mode & 0o007) !== 0) throw exposedError(path);
-    return size > fileBytesMax ? "" : decodeTextFile(readInputFile(path));
+    if (process.platform !== "win32" && (mode & 0o007) !== 0) {
+      const isEmptyFile = size === 0 && (mode & constants.S_IFMT) === constants.S_IFREG;
+      throw isEmptyFile ? emptyFileError(path) : exposedError(path);
+    }
+    if (size > fileBytesMax) throw badSecretError(path, contentRule, createSecretAdvice);
+    return decodeTextFile(readInputFile(path));
   } catch (error) {
     if (error instanceof OperatorError) throw error;
     if (error instanceof EncodingError) throw badSecretError(path, error.message, error.suggestion);
@@ -262,7 +277,7 @@ const exposedError = (path: string): OperatorError =>
     reason: "any of them could use the cluster with this secret's permissions",
     suggestions: [
       ...(canChangeMode(path)
-        ? [`chmod 600 ${path}`]
+        ? [`chmod 600 ${shellQuote(path)}`]
         : [
             "run chmod 600 on it, as its owner or at the source of the mount, and chown it to this process's user",
           ]),

@@ -8,10 +8,10 @@ import { exitCodes } from "../../base/error.ts";
 import { formatSexp, type Sexp } from "../../base/sexpr.ts";
 import type { Operation } from "../../store/operations/command.ts";
 import { parseOperation } from "../../store/operations/sexpr.ts";
-import { argument } from "../args/flag-values.ts";
-import { environmentVariable } from "../args/parse-args.ts";
+import { argument, hasValueType, keyType, rangeEndType } from "../args/flag-values.ts";
+import { environmentVariable, parseCommandLine } from "../args/parse-args.ts";
 import { usageError } from "../args/usage-errors.ts";
-import type { Environment } from "../command.ts";
+import type { CommandLine, Environment } from "../command.ts";
 import {
   type CommandContext,
   type CommandExit,
@@ -27,7 +27,7 @@ import { runOperation } from "../commands/client/run-operation.ts";
 import { shorten } from "../output/format-values.ts";
 import { BrokenPipe, type OutputSink } from "../output/output.ts";
 import { runCommandLine } from "../run.ts";
-import { endsWithBracket, invalidLineError, parseLine } from "./parse-line.ts";
+import { endsWithBracket, invalidLineError, type PromptLine, parseLine } from "./parse-line.ts";
 
 type LineResult =
   | { readonly kind: "completed"; readonly exit: CommandExit }
@@ -61,12 +61,13 @@ export class LineRunner {
     };
   }
 
-  async run(text: string): Promise<LineResult> {
-    const result = await this.#execute(text);
+  /** Runs a line. `lineNumber` is given if the line comes from a script. */
+  async run(text: string, lineNumber?: number): Promise<LineResult> {
+    const result = await this.#execute(text, lineNumber);
     return this.#isStdoutClosed ? { kind: "exit" } : result;
   }
 
-  async #execute(text: string): Promise<LineResult> {
+  async #execute(text: string, lineNumber?: number): Promise<LineResult> {
     const line = parseLine(text);
     const { isStdinTerminal } = this.#context;
     if (isStdinTerminal && endsWithBracket(text)) return { kind: "unfinished" };
@@ -78,6 +79,7 @@ export class LineRunner {
       case "open-quote":
         return { kind: "unfinished" };
       case "words":
+        if (lineNumber !== undefined) await this.#warnOfHashKey(line, lineNumber);
         return { kind: "completed", exit: await this.#runCommand(promptCommands, line.words) };
       case "builtin":
         if (line.builtin === "exit") return { kind: "exit" };
@@ -89,6 +91,21 @@ export class LineRunner {
         return unreachable(line);
     }
     return { kind: "completed", exit: await this.#runCommand(expressionCommand, ["--", text]) };
+  }
+
+  /** Warns if text that looks like a trailing comment is used as a key. */
+  async #warnOfHashKey(
+    { words, hashWords }: Extract<PromptLine, { kind: "words" }>,
+    lineNumber: number,
+  ): Promise<void> {
+    if (hashWords === undefined) return;
+    const { aliases, messages } = this.#context;
+    const line = await parseCommandLine(promptCommands, words, this.#environment, aliases);
+    const key = keysOf(line).find((word) => hashWords.includes(word));
+    if (key === undefined) return;
+    await messages.printLine(
+      `warning: line ${lineNumber}: ${JSON.stringify(shorten(key, shownCharactersMax))} is used as a key; put a comment on its own line, or quote the key`,
+    );
   }
 
   #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
@@ -121,6 +138,18 @@ export class LineRunner {
       throw error;
     }
   }
+}
+
+/** Returns the arguments and flag values of a command line that are keys or prefixes. */
+function keysOf({ command: { args, rest }, parsed, positionals }: CommandLine): readonly string[] {
+  if (rest?.isPairs === true) return positionals.filter((_, at) => at % 2 === 0);
+  return Object.entries(args).flatMap(([name, definition]) => {
+    const value = parsed[name];
+    const isKey =
+      hasValueType(definition) &&
+      [keyType.parse, rangeEndType.parse].some((parse) => parse === definition.parse);
+    return isKey && typeof value === "string" ? [value] : [];
+  });
 }
 
 const promptCommands = named(

@@ -14,9 +14,14 @@ import { jsonAt, parseJson } from "../../base/json-text.ts";
 import { parseSexp, type Sexp, SexpError } from "../../base/sexpr.ts";
 import { usageError } from "../args/usage-errors.ts";
 
-type PromptLine =
+export type PromptLine =
   | { readonly kind: "empty" }
-  | { readonly kind: "words"; readonly words: readonly string[] }
+  | {
+      readonly kind: "words";
+      readonly words: readonly string[];
+      /** The words that begin with an unquoted `#`, if any. In a shell, they would start a comment. */
+      readonly hashWords?: readonly string[];
+    }
   | { readonly kind: "expression"; readonly value: Sexp }
   /**
    * The command or s-expression is incomplete. The caller should append the next line and parse it
@@ -86,6 +91,7 @@ type SearchBudget = { characters: number };
 function splitWords(line: string): PromptLine {
   const budget: SearchBudget = { characters: 100_000 + 4 * line.length };
   const words: string[] = [];
+  const hashWords: string[] = [];
   for (let at = 0; at < line.length; ) {
     if (/\s/.test(line.charAt(at))) {
       at++;
@@ -95,9 +101,15 @@ function splitWords(line: string): PromptLine {
     const word = isAlone ? { text: line.charAt(at), end: at + 1 } : readWord(line, at, budget);
     if ("kind" in word) return word;
     if (word.text !== null) words.push(word.text);
+    if (word.text !== null && line[at] === "#" && !line.startsWith('#x"', at))
+      hashWords.push(word.text);
     at = word.end;
   }
-  return { kind: "words", words: withoutProgramName(words) };
+  return {
+    kind: "words",
+    words: withoutProgramName(words),
+    ...(hashWords.length > 0 && { hashWords }),
+  };
 }
 
 /**

@@ -20,7 +20,7 @@ export async function runScript(
   let lineNumber = 1;
   for await (const line of joinBrackets(lines)) {
     const text = unfinished + line;
-    const result = await commands.run(text);
+    const result = await commands.run(text, lineNumber);
     // The output is flushed after every command, because the process that feeds the commands may
     // wait for each result before sending the next line.
     await output.flush();

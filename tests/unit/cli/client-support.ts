@@ -135,7 +135,7 @@ export class FakeCluster implements ClusterClient {
 export type ClientTestOptions = {
   readonly cluster?: FakeCluster;
   /** The command that precedes the arguments. Defaults to "client". */
-  readonly parent?: "client" | "cluster";
+  readonly parent?: "client" | "cluster" | "inspect";
   readonly aliases?: readonly Alias[];
   readonly stdin?: string | Uint8Array;
   readonly stdout?: "terminal" | "pipe";

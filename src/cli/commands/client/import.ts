@@ -8,7 +8,7 @@ import { Batches, BatchWriter } from "../../../backup/batch-writer.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
-import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
+import { describeSyntaxError, type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
 import { type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
 import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { Spool } from "../../../backup/spool.ts";
@@ -20,6 +20,7 @@ import { validateOperation } from "../../../store/operations/validation.ts";
 import { argument, filePath, flag, option } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
+import { withClusterFlags } from "../../output/format-error.ts";
 import { pluralize, roundMs } from "../../output/format-values.ts";
 import { createProgress } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
@@ -133,7 +134,7 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   reading.checksum = checked?.reading.checksum ?? "missing";
   const batches = readBatches(open(), reading, skippedLines);
   const warnings = await withConnection(call, async (scope) => {
-    const written = await importAll(scope, batches, file);
+    const written = await importAll(scope, batches, args);
     const isOpened = reading.hasAuth && !(await sourceOf(scope).hasEtcdAuth());
     return isOpened ? [...written, lostAuthWarning] : written;
   });
@@ -144,8 +145,12 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
 const lostAuthWarning =
   "the exported cluster used etcd authentication, but an export contains no users; until you add them and run `etcdctl auth enable`, every client of the etcd API can read the keys";
 
-async function warn({ messages }: CommandContext, warnings: readonly string[]): Promise<void> {
-  for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
+async function warn(
+  { messages, line }: CommandContext,
+  warnings: readonly string[],
+): Promise<void> {
+  for (const warning of warnings)
+    await messages.printLine(`warning: ${withClusterFlags(warning, line.parsed)}`);
 }
 
 function formatRemarks(remarks: ImportRemarks): readonly string[] {
@@ -199,9 +204,13 @@ async function checkInput(
   let keys = 0;
   let lines = 0;
   const reading = new ImportPass(args.format);
-  for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
-    keys += puts.length;
-    lines = line;
+  try {
+    for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
+      keys += puts.length;
+      lines = line;
+    }
+  } catch (error) {
+    throw withNothingWritten(error);
   }
   if (args["require-checksum"] === true && reading.checksum !== "matches")
     throw checksumError(reading.checksum);
@@ -235,7 +244,7 @@ async function* readInput(context: CommandContext, file: string): AsyncGenerator
 async function importAll(
   scope: OperationScope,
   batches: AsyncIterable<ImportBatch>,
-  file: string,
+  { file, format }: ImportCall["args"],
 ): Promise<readonly string[]> {
   const { connection } = scope;
   const { messages, output } = scope.context;
@@ -246,9 +255,11 @@ async function importAll(
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   const showProgress = createProgress(messages, () => connection.cluster.client.now);
+  let hasSentKeys = false;
   try {
     for await (const { puts, knownRevision, ...batch } of untilInterrupted(connection, batches)) {
       await writer.jumpOver(knownRevision);
+      hasSentKeys ||= puts.length > 0;
       await writer.write(puts, batch);
       showProgress(progress);
     }
@@ -258,7 +269,8 @@ async function importAll(
     if (error instanceof Interrupted) await messages.printLine(progress());
     if (!(error instanceof OperatorError)) throw error;
     const { details } = error;
-    if (done.keys === 0 && appliedState(details) === "no") throw error;
+    if (done.keys === 0 && appliedState(details) === "no")
+      throw hasSentKeys ? error : withNothingWritten(error);
     throw new OperatorError({
       ...details,
       message: `the import is incomplete: ${details.message}`,
@@ -266,7 +278,11 @@ async function importAll(
       // The path of a pipe, such as `/dev/fd/63`, is valid only in this process. If the input is a
       // pipe, the suggested command therefore reads standard input (`-`) instead.
       suggestions: [
-        { command: "client import", args: [isRegularFile(file) ? file : "-"] },
+        {
+          command: "client import",
+          args: [isRegularFile(file) ? file : "-"],
+          options: format === undefined ? {} : { format },
+        },
         ...details.suggestions,
       ],
       applied: done.keys > 0 ? "yes" : appliedState(details),
@@ -294,7 +310,7 @@ const unreadableFileError = (file: string, error: unknown): OperatorError =>
     reason: errorMessage(error),
     suggestions: ["check the path and its permissions"],
     exitCode: exitCodes.environment,
-    effect: "nothing after this point was written",
+    effect: "nothing was written",
   });
 
 type ImportBatch = {
@@ -410,21 +426,32 @@ const invalidFileError = (details: {
     effect: "nothing after this line was written",
   });
 
-const invalidRecordError = (
-  { line, list }: JsonRecord,
+const recordFormats =
+  "each record must be in the format produced by `export`, `etcdctl get -w json` or `consul kv export`";
+
+function invalidRecordError(
+  record: JsonRecord,
   problem: string,
   isNotBase64 = false,
-): OperatorError =>
-  invalidFileError({
+): OperatorError {
+  const { line, list } = record;
+  const syntaxError = describeSyntaxError(record);
+  return invalidFileError({
     code: "bad-import",
     message: `line ${line}${list === null ? "" : ` (item ${list.item})`} ${problem}`,
-    reason:
-      "each record must be in the format produced by `export`, `etcdctl get -w json` or `consul kv export`",
+    reason: syntaxError === null ? recordFormats : `${syntaxError}; ${recordFormats}`,
     suggestions: [
       'write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}',
       ...(isNotBase64 ? ["if keys and values are plain text: --format rusty-boat"] : []),
     ],
   });
+}
+
+/** Corrects the effect of an error that occurred before any key was sent to the cluster. */
+const withNothingWritten = (error: unknown): unknown =>
+  error instanceof OperatorError
+    ? new OperatorError({ ...error.details, effect: "nothing was written" })
+    : error;
 
 const checksumError = (checksum: "missing" | "differs"): OperatorError =>
   new OperatorError({

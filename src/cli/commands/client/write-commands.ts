@@ -266,7 +266,7 @@ export const incrCommand = command({
 export const mputCommand = command({
   description: "Write several keys atomically.",
   args: writeArgs,
-  rest: { name: "key value", description: "Alternating keys and values", min: 1 },
+  rest: { name: "key value", description: "Alternating keys and values", min: 1, isPairs: true },
   examples: { "rusty-boat client mput color blue size large": "write two keys" },
   async run(call) {
     const { rest } = call;

@@ -22,7 +22,7 @@ import type { ByteSource } from "../../../storage/record-reader.ts";
 import { type KeyVersion, noLease } from "../../../store/operations/command.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
-import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
+import { formatKey, formatValue, pluralize, shellQuote } from "../../output/format-values.ts";
 import { PinnedFiles } from "./pinned-files.ts";
 import type { InspectPlan } from "./plan.ts";
 
@@ -67,6 +67,8 @@ export async function inspectBackups(
   const { key = null, ...others } = plan.kind === "list" ? plan.options : {};
   const hasOtherFilter = Object.values(others).some((value) => value !== null);
   if (!["list", "summary", "verify"].includes(plan.kind) || hasOtherFilter) throw flagError();
+  const guard = paths.find((path) => basename(path) === guardFileName);
+  if (guard !== undefined && isRegularFile(guard)) throw guardFileError(guard);
   // A running backup removes files when it merges them, and when they exceed its retention period.
   using pinned = new PinnedFiles();
   pinned.pin(paths.filter(isRegularFile));
@@ -150,6 +152,20 @@ function formatVersion({ key, value, lease, expiresAt }: KeyVersion): string {
   const suffix = lease === noLease ? "" : `  (lease ${lease}${expiry})`;
   return `put ${formatKey(key)} ${formatValue(value)}${suffix}`;
 }
+
+/**
+ * Creates the error for a guard file that was passed without any backup file. It is an error because
+ * `inspect TARGET/*.full --verify` must not succeed without having verified anything.
+ */
+const guardFileError = (path: string): OperatorError =>
+  new OperatorError({
+    code: "not-a-journal",
+    message: `${path} is the guard file of an encrypted backup`,
+    reason: "it contains no keys; it only keeps older releases from using the folder",
+    suggestions: [`rusty-boat inspect ${shellQuote(dirname(path))}/*.age --backup-key-file FILE`],
+    exitCode: exitCodes.dataDamaged,
+    effect: "nothing was inspected",
+  });
 
 const flagError = (): OperatorError =>
   usageError({
