@@ -175,7 +175,7 @@ async function listBackup(target: BackupTarget): Promise<Catalog> {
     code: "no-backup",
     message: `there is no backup in ${target.location}`,
     reason: catalog.files.length === 0 ? "it contains no backup files" : "it contains no full copy",
-    suggestions: ["check the path", "for the output of `client export`, use `client import`"],
+    suggestions: ["check the path", "for the output of `client export`, use `client import FILE`"],
     exitCode: catalog.files.length === 0 ? exitCodes.negative : exitCodes.dataDamaged,
   });
 }

@@ -77,6 +77,18 @@ export type Advice = readonly (
   | Required<Pick<SuggestedCommand, "command" | "args" | "options">>
 )[];
 
+/**
+ * Returns the `node` options for starting a new member, with placeholders for the user to fill in.
+ */
+export const joinOptions = (replaces: number | null): CommandOptions => ({
+  id: "NEW_ID",
+  data: "EMPTY_FOLDER",
+  listen: "HOST:PORT",
+  "secret-file": "FILE",
+  join: "MEMBER:PORT",
+  ...(replaces !== null && { replaces: `${replaces}` }),
+});
+
 /** Formats options as quoted flags. */
 export const formatOptions = (options: CommandOptions): readonly string[] =>
   Object.entries(options).map(([name, value]) =>

@@ -58,7 +58,7 @@ export const storeDivergedError = (
       "possible causes: different logs, bad memory, or different versions of the program",
     suggestions: [
       {
-        purpose: "compare the two logs",
+        purpose: `compare the two logs (if node ${peer} is on another machine, copy its files here first)`,
         command: "inspect --diff",
         dataFiles: [activeSegmentName(peer), activeSegmentName(me)],
       },

@@ -2,6 +2,7 @@
  * Commands from earlier releases, and variants of current commands that accept the flags from those
  * releases. See table.ts.
  */
+import { joinOptions } from "../../base/command-line.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { hasResponse, queryCluster, queryPatiently } from "../../connection/node-client.ts";
 import { countIn, duration, flag, option } from "../args/flag-values.ts";
@@ -110,7 +111,11 @@ async function checkIsLocalCluster(
     reason: "a node can only be started for the cluster in the data folder",
     suggestions: [
       "omit --nodes, --cluster-id and --secret-file",
-      "for another cluster, run on the new machine: rusty-boat node --join HOST:PORT",
+      {
+        purpose: "for another cluster, run on the new machine",
+        command: "node",
+        options: joinOptions(null),
+      },
     ],
     exitCode: exitCodes.unreachable,
     effect: "nothing was done",

@@ -6,10 +6,10 @@ import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
 import {
   type Advice,
-  type CommandOptions,
   formatAdvice,
   formatCommand,
   formatOptions,
+  joinOptions,
 } from "../../base/command-line.ts";
 import {
   appliedState,
@@ -22,6 +22,8 @@ import {
 import { formatReferences } from "../../base/references.ts";
 import { hideKeys } from "../../base/safe-message.ts";
 import { release } from "../../node/release.ts";
+import { isPipedInput } from "../../platform/input-file.ts";
+import { findSecretFile } from "../../platform/secret-file.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { escapeControl, shellQuote } from "./format-values.ts";
 import { unlimited, wrapLine, wrapText } from "./layout.ts";
@@ -129,31 +131,20 @@ const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
   exitCode === exitCodes.outcomeUnknown;
 
 /**
- * Expands a suggestion to run `cluster replace` into two alternatives, because that command works
- * only for clusters started with `cluster up`. The first alternative is the equivalent `node`
- * command, for all other clusters. The second is the original suggestion.
+ * Expands a suggestion to run `cluster replace` or `cluster restart` into two alternatives, because
+ * those commands work only for clusters started with `cluster up`. The first alternative is the
+ * equivalent for all other clusters. The second is the original suggestion.
  */
 function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
   if (typeof suggestion === "string" || "commandLine" in suggestion) return [suggestion];
+  const supervised = { ...suggestion, purpose: "the same under `cluster up`" };
+  // Without a purpose, the suggestion comes from a command that has already found a supervisor.
+  if (suggestion.command.startsWith("cluster restart ") && suggestion.purpose !== undefined)
+    return [`${suggestion.purpose}: start the node again`, supervised];
   const node = /^cluster replace (\d+)$/.exec(suggestion.command)?.[1];
   if (node === undefined) return [suggestion];
-  return [
-    { ...suggestion, command: "node", options: joinOptions(Number(node)) },
-    { ...suggestion, purpose: "the same under `cluster up`" },
-  ];
+  return [{ ...suggestion, command: "node", options: joinOptions(Number(node)) }, supervised];
 }
-
-/**
- * Returns the `node` options for starting a new member, with placeholders for the user to fill in.
- */
-export const joinOptions = (replaces: number | null): CommandOptions => ({
-  id: "NEW_ID",
-  data: "EMPTY_FOLDER",
-  listen: "HOST:PORT",
-  "secret-file": "FILE",
-  join: "MEMBER:PORT",
-  ...(replaces !== null && { replaces: `${replaces}` }),
-});
 
 /**
  * Formats a suggestion, adding the flags with which the failed command selected its cluster.
@@ -163,7 +154,7 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
   if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
   const { purpose, command, args = [], dataFiles = [], options = {} } = suggestion;
-  const inherited = "data" in options ? [] : clusterFlags(command, target);
+  const inherited = "data" in options ? [] : clusterFlags(command, target, options);
   const flags = [...inherited, ...formatOptions(options)];
   const words = [...dataFiles.map((name) => join(target.data, name)), ...args];
   const line = formatCommand(command, { args: words, flags });
@@ -186,21 +177,52 @@ export const formatAdviceFor = (advice: Advice, target: TargetFlags): string =>
  * row applies.
  */
 const inheritedFlags = [
-  [/^client\b|^cluster (restore|status|doctor)\b/, ["data", ...targetFlagNames]],
-  // These commands need an operator's key, so they do not inherit `--secret-file`.
-  [/^cluster (key|upgrade)\b/, ["data", "nodes", "cluster-id"]],
+  [/^cluster (backup|restore)( |$)/, ["data", ...targetFlagNames, "backup-key-file"]],
+  [/^cluster client-secret\b/, ["data", "secret-file"]],
+  [
+    /^client\b|^cluster (status|doctor|show|key|upgrade|rotate-secret|remove|promote|transfer|gateway|etcd)\b/,
+    ["data", ...targetFlagNames],
+  ],
   [/^cluster\b/, ["data"]],
 ] as const;
 
+/** The commands that may need a stronger key than the failed command had, and its placeholder. */
+const strongerKeys = [
+  [/^cluster (key|upgrade)\b/, "OPERATOR_KEY_FILE"],
+  [/^cluster client-secret\b/, "CLUSTER_SECRET_FILE"],
+] as const;
+
+type InheritedFlag = (typeof inheritedFlags)[number][1][number];
+type FailedFlags = TargetFlags & { readonly [Name in "backup-key-file" | "listen"]?: unknown };
+
 /**
  * Returns the flags that a suggested command needs to select the same cluster as the failed
- * command. `--data` is omitted if it has its default value.
+ * command, except those that it already has in `options`.
  */
-function clusterFlags(command: string, target: TargetFlags): readonly string[] {
+function clusterFlags(
+  command: string,
+  target: FailedFlags,
+  options: object = {},
+): readonly string[] {
   const names = inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
   return names.flatMap((name) => {
-    const value = target[name];
-    const isDefault = name === "data" && resolve(target.data) === resolve(defaultTarget.data);
-    return value === undefined || isDefault ? [] : [`--${name}`, shellQuote(value)];
+    const value = name in options ? null : inheritedValue(name, command, target);
+    return value === null ? [] : [`--${name}`, shellQuote(value)];
   });
+}
+
+/** Returns the value or the placeholder for a flag, or null if the command works without it. */
+function inheritedValue(name: InheritedFlag, command: string, target: FailedFlags): string | null {
+  const value = target[name];
+  // The `node` command has `--listen` instead of `--nodes`. Its own node has just stopped.
+  if (name === "nodes" && target.listen !== undefined) return "MEMBER:PORT";
+  if (typeof value !== "string") return null;
+  if (name === "data") return resolve(value) === resolve(defaultTarget.data) ? null : value;
+  const strongerKey = strongerKeys.find(([pattern]) => pattern.test(command))?.[1];
+  if (name === "secret-file" && strongerKey !== undefined) {
+    const findsSecret = target.nodes === undefined && findSecretFile(target.data) !== null;
+    return findsSecret ? null : strongerKey;
+  }
+  // A path such as /dev/fd/63 is valid only in this process.
+  return name.endsWith("-file") && isPipedInput(value) ? "FILE" : value;
 }

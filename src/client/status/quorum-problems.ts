@@ -3,6 +3,7 @@
  * their disk is full. Such voters look healthy, but they reduce the number of failures that the
  * cluster can tolerate.
  */
+import { formatAdvice, joinOptions } from "../../base/command-line.ts";
 import type { NodeStatus } from "./node-status.ts";
 
 export type QuorumProblem = { readonly node: number; readonly reason: string };
@@ -25,7 +26,7 @@ export const findQuorumProblems = (
 function findReason(status: NodeStatus, leader: NodeStatus | null): string | null {
   const { id, rejectedBy, unconfirmedBy } = status;
   if (rejectedBy.length > 0)
-    return `node ${rejectedBy[0]} knows this id by a different data folder. Start the node on its original folder, or replace it with a node that has a new id (\`node --join HOST:PORT --replaces ${id}\`)`;
+    return `node ${rejectedBy[0]} knows this id by a different data folder. Start the node on its original folder, or replace it with a node that has a new id (${formatAdvice([{ command: "node", args: [], options: joinOptions(id) }])})`;
   if (unconfirmedBy.length > 0)
     return `it is waiting for node ${unconfirmedBy[0]} to confirm its identity`;
   if (status.role === "repairing") return "it is repairing its journal";

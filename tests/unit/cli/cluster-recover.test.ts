@@ -97,13 +97,15 @@ describe("the recovered cluster", () => {
       const flagsOf = (out: Folder) =>
         `--data ${out.path} --cluster-id ${formatClusterId(clusterFileOf(out).clusterId)}`;
       expect(first.stdout).toContain(`first copy its file to ${lone.file("secret")}`);
-      expect(first.stdout).toContain(`rusty-boat node --id 1 ${flagsOf(lone)}\n`);
+      expect(first.stdout).toContain(
+        `rusty-boat node --id 1 --listen HOST:PORT ${flagsOf(lone)} --secret-file FILE\n`,
+      );
       expect(first.stdout).toContain(`open({ data: "${lone.path}" })`);
       writeOldClusterFile(old);
       const { stdout } = await recover(old, "--from", "1", "--out", pair.path);
       expect(stdout).not.toContain("first copy");
       expect(stdout).toContain(
-        `--peers 1=127.0.0.1:28600,2=127.0.0.1:28601 ${flagsOf(pair)} --secret-file secrets/production`,
+        `--peers 1=HOST1:PORT,2=HOST2:PORT ${flagsOf(pair)} --secret-file secrets/production`,
       );
     },
   );

@@ -6,6 +6,7 @@ import { AssertionError } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
 import { command, group, named } from "../../../src/cli/command.ts";
+import { clusterCommand } from "../../../src/cli/commands/cluster/cluster.ts";
 import { formatError, toOperatorError } from "../../../src/cli/output/format-error.ts";
 import { escapeControl, jsonToSexp } from "../../../src/cli/output/format-values.ts";
 import {
@@ -16,7 +17,7 @@ import {
   Output,
   type OutputSink,
 } from "../../../src/cli/output/output.ts";
-import { posixTest } from "../../support/harness/skip.ts";
+import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const noQuorum = new OperatorError({
@@ -71,7 +72,7 @@ test("every suggested command targets the same cluster as the failed command", (
     formatError(error, { format: "json", colors: noColors, target }),
   );
   expect(json.suggestions).toEqual([
-    "delete keys (`rusty-boat client du --data state --nodes db:1 --secret-file app.key`), or run `rusty-boat cluster key quota NAME SIZE --data state --nodes db:1`",
+    "delete keys (`rusty-boat client du --data state --nodes db:1 --secret-file app.key`), or run `rusty-boat cluster key quota NAME SIZE --data state --nodes db:1 --secret-file OPERATOR_KEY_FILE`",
     "rusty-boat cluster doctor --data state --nodes db:1 --secret-file app.key",
     "rusty-boat cluster restart 2 --data state",
   ]);
@@ -274,4 +275,45 @@ test("--color and --no-color apply to all streams", async () => {
     stderr: "terminal",
   });
   expect(never.stderr).not.toContain("\u001b");
+});
+
+/** Returns the lines that are printed for a suggestion if the failed command had these flags. */
+function suggested(suggestion: object, flags: object): string {
+  const error = new OperatorError({ ...noQuorum.details, suggestions: [suggestion] });
+  const options = { format: "json", colors: noColors, target: { data: "data", ...flags } } as const;
+  return JSON.parse(formatError(error, options)).error.suggestions.join("\n");
+}
+
+test("a suggested command gets the addresses and a key exactly if it connects to the nodes", async () => {
+  for (const [name, load] of Object.entries(clusterCommand.commands)) {
+    const { args, commands } = await load();
+    const line = suggested({ command: `cluster ${name}` }, { nodes: "db:1", "secret-file": "key" });
+    expect([name, line.includes("--nodes db:1 --secret-file ")]).toEqual([
+      name,
+      "nodes" in args || commands !== null,
+    ]);
+  }
+});
+
+test.skipIf(lacksPosix()).each([
+  [{ command: "client ls" }, { "secret-file": "/dev/fd/63" }, "ls --secret-file FILE"],
+  [{ command: "cluster status" }, { listen: "db:1" }, "status --nodes MEMBER:PORT"],
+  [
+    { command: "cluster client-secret" },
+    { nodes: "db:1", "secret-file": "key" },
+    "client-secret --secret-file CLUSTER_SECRET_FILE",
+  ],
+  [{ command: "cluster restore" }, { "backup-key-file": "a" }, "restore --backup-key-file a"],
+  [
+    { command: "cluster restore", options: { "backup-key-file": "b" } },
+    { "backup-key-file": "a" },
+    "restore --backup-key-file b",
+  ],
+  [
+    { command: "cluster restart 2", purpose: "rebuild" },
+    {},
+    "start the node again\nthe same under `cluster up`: rusty-boat cluster restart 2",
+  ],
+])("%j, after a command with %j, can be pasted or has a placeholder", (suggestion, flags, end) => {
+  expect(suggested(suggestion, flags)).toEndWith(end);
 });

@@ -6,6 +6,7 @@
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
+import { joinOptions } from "../../../base/command-line.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
@@ -30,7 +31,6 @@ import { majority } from "../../../raft/quorum.ts";
 import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
-import { joinOptions } from "../../output/format-error.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 import { nodeArg, requestControl } from "./control-commands.ts";

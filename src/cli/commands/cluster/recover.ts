@@ -5,7 +5,6 @@
  * which log entries are affected.
  */
 
-import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-file.ts";
@@ -13,6 +12,7 @@ import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.
 import { nodeLimits } from "../../../node/config.ts";
 import { withClaimedDisk } from "../../../node/executable-claim.ts";
 import { listFolder } from "../../../platform/disk.ts";
+import { isExportedPipe } from "../../../platform/input-file.ts";
 import { secretPath } from "../../../platform/secret-file.ts";
 import { randomId, systemRandom } from "../../../platform/system.ts";
 import { isLessUpToDate } from "../../../raft/log.ts";
@@ -265,9 +265,9 @@ function formatReport({
     candidates.length === 1 && memberIds(source.configuration).join() === `${source.node}`;
   if (isRejected)
     lines.push(`node${source.node} was rejected: this log does not contain its cluster's writes`);
-  else lines.push(...formatLoss(loss, { last: best.last.index, isOutdated, isAlone }));
+  else lines.push(...formatLoss(loss, { folder, last: best.last.index, isOutdated, isAlone }));
   if (created === null) {
-    const flags = `--data ${folder} --from ${source.node} --out recovered`;
+    const flags = `--data ${shellQuote(folder)} --from ${source.node} --out recovered`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
     return lines;
   }
@@ -291,21 +291,26 @@ function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
   const { nodes, secretFile } = file;
   const data = `--data ${shellQuote(dataFolder)}`;
   const cluster = formatClusterId(file.clusterId);
-  const secret = secretFile === null ? "" : ` --secret-file ${shellQuote(secretFile)}`;
-  const node = `${data} --cluster-id ${cluster}${secret}`;
+  const isPiped = secretFile !== null && isExportedPipe(secretFile);
+  const secret = secretFile === null || isPiped ? "FILE" : shellQuote(secretFile);
+  const node = `${data} --cluster-id ${cluster} --secret-file ${secret}`;
   const open = `data: ${JSON.stringify(dataFolder)}`;
-  const peers = nodes.map(({ id, address }) => `${id}=${formatAddress(address)}`).join(",");
+  const peers = nodes.map(({ id }) => `${id}=HOST${id}:PORT`).join(",");
   return [
     secretFile === null
       ? `to keep the old secret, first copy its file to ${secretPath(dataFolder)}; otherwise \`cluster up\` creates a new secret and rejects clients that use the old one`
       : `the secret is still the one in ${secretFile}`,
-    `next: rusty-boat cluster up ${data}`,
+    `next: rusty-boat cluster up ${data}${isPiped ? " --secret-file FILE" : ""}`,
     ...(nodes.length === 1
-      ? [`  or: rusty-boat node --id 1 ${node}`, `  or, in an application: open({ ${open} })`]
+      ? [
+          `  or: rusty-boat node --id 1 --listen HOST:PORT ${node}`,
+          `  or, in an application: open({ ${open} })`,
+        ]
       : [
           `  or, for each node: rusty-boat node --id ID --listen HOST:PORT --peers ${peers} ${node}`,
           `  or, in each application: open({ ${open}, clusterId: "${cluster}", id, peers, secretFile })`,
         ]),
+    `to move a node to another machine, copy its files nodeID.* there, and run once: rusty-boat node --id ID ${data} --accept-copied-data`,
   ];
 }
 
@@ -327,10 +332,16 @@ function formatCandidate(candidate: JournalCandidate): string {
 function formatLoss(
   { hasMajority, committed, lost, uncertain }: DataLoss,
   {
+    folder,
     last,
     isOutdated,
     isAlone,
-  }: { readonly last: number; readonly isOutdated: boolean; readonly isAlone: boolean },
+  }: {
+    readonly folder: string;
+    readonly last: number;
+    readonly isOutdated: boolean;
+    readonly isAlone: boolean;
+  },
 ): readonly string[] {
   const lines: string[] = [];
   if (lost !== null)
@@ -338,7 +349,9 @@ function formatLoss(
   if (hasMajority) {
     if (!isOutdated)
       lines.push("a majority of the logs is readable, so no acknowledged write is lost");
-    lines.push("recovery is not necessary: `rusty-boat cluster up` can start these nodes");
+    lines.push(
+      `recovery is not necessary: start these nodes as before, with \`node\`, \`open\` or \`rusty-boat cluster up --data ${shellQuote(folder)}\``,
+    );
   } else if (isAlone) {
     lines.push(
       `lost: all writes after entry ${last}; the log lists no other node that could have them`,

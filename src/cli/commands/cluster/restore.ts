@@ -22,6 +22,7 @@ import { argument, flag, keyType, option, text } from "../../args/flag-values.ts
 import { pickExclusive } from "../../args/parse-args.ts";
 import { invalidValue } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
+import { withClusterFlags } from "../../output/format-error.ts";
 import { formatKey, pluralize, roundMs, shellQuote } from "../../output/format-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
 import { destinationOf } from "../client/backup-source.ts";
@@ -152,7 +153,8 @@ async function restore(
     prefix: args.prefix,
     overwrites: args.overwrite,
     dryRun: isDryRun ? printDifference : undefined,
-    onWarning: (warning) => messages.printLine(`warning: ${warning}`),
+    onWarning: (warning) =>
+      messages.printLine(`warning: ${withClusterFlags(warning, scope.context.line.parsed)}`),
     onProgress: ({ stage, bytes, totalBytes }) => {
       const what = stage === "read" ? "of the backup read" : stage;
       if (stage === "read" || !isDryRun)

@@ -40,6 +40,7 @@ import {
 } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { canAsk, confirm } from "../../confirm.ts";
+import { withClusterFlags } from "../../output/format-error.ts";
 import { withConnection } from "../client/context.ts";
 import { execute } from "../client/run-operation.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
@@ -101,7 +102,13 @@ export const rotateSecretCommand = command({
       await waitForNodes(rotation, {
         goal: "to accept the new secret",
         isDone: (ids) => ids.includes(id),
-        next: [{ purpose: "then continue", command: "cluster rotate-secret" }],
+        next: [
+          {
+            purpose: "then continue",
+            command: "cluster rotate-secret",
+            options: args["keep-old"] === true ? { "keep-old": true } : {},
+          },
+        ],
       });
     const keys = await findKeysOfOldSecret(rotation, id);
     const printOutcome = (outcome: string): Promise<void> =>
@@ -110,7 +117,8 @@ export const rotateSecretCommand = command({
         json: () => ({ ok: true, secret: id, outcome, keysToReissue: keys }),
       });
     const isAtRisk = keys?.length !== 0;
-    if (isAtRisk) await context.messages.printLine(describeInvalidatedKeys(keys));
+    if (isAtRisk)
+      await context.messages.printLine(withClusterFlags(describeInvalidatedKeys(keys), args));
     if (old !== undefined) {
       if (args["keep-old"] === true)
         return printOutcome("all nodes accept both the new and the old secret");
@@ -193,7 +201,7 @@ const describeInvalidatedKeys = (names: readonly string[] | null): string =>
     names === null
       ? "warning: removing the old secret invalidates named keys, and the cluster did not report which ones it has"
       : `warning: removing the old secret invalidates ${pluralize(names.length, "named key")}: ${names.join(", ")}`,
-    "  reissue each key and give it to its application: rusty-boat cluster key reissue NAME",
+    "  reissue each key and give it to its application: `rusty-boat cluster key reissue NAME`",
   ].join("\n");
 
 const keptError = (): OperatorError =>

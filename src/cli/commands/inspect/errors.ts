@@ -1,4 +1,5 @@
 /** The errors reported by `inspect`. */
+import { shellQuote } from "../../../base/command-line.ts";
 import { exitCodes, OperatorError, type OperatorErrorDetails } from "../../../base/error.ts";
 import type { DiskError } from "../../../storage/disk.ts";
 import { describeSnapshotProblem, diskSuggestions } from "../../../storage/errors.ts";
@@ -73,7 +74,7 @@ export const truncatedTailError = (
     message: `${path} is only the tail of a log file`,
     reason: `a node removed these bytes from ${origin.log}, from byte ${origin.offset}`,
     suggestions: [
-      `head -c ${origin.offset} ${origin.log} | cat - ${path} > whole.log; rusty-boat inspect whole.log`,
+      `head -c ${origin.offset} ${shellQuote(origin.log)} | cat - ${shellQuote(path)} > whole.log; rusty-boat inspect whole.log`,
     ],
     exitCode: exitCodes.dataDamaged,
   });

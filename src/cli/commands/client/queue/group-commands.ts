@@ -2,6 +2,7 @@
  * `client queue groups` lists a queue's job groups, and `client queue limits` shows or changes its
  * limits.
  */
+
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { parseDuration } from "../../../../base/duration.ts";
 import { listGroups } from "../../../../library/queue/queue-groups.ts";
@@ -16,6 +17,7 @@ import {
   type ValueType,
 } from "../../../args/flag-values.ts";
 import { command } from "../../../command.ts";
+import { withClusterFlags } from "../../../output/format-error.ts";
 import { clientArgs } from "../context.ts";
 import { countNames, formatCountsLine, groupJson, labelGroup } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
@@ -44,7 +46,9 @@ const groupsCommand = command({
       const limits = await readLimits(calls, keys, {});
       if (groups.length === 0 && output.format === "text")
         return await messages.printLine(
-          limits.bytesPerGroup === undefined ? noListedGroups : "no groups",
+          limits.bytesPerGroup === undefined
+            ? withClusterFlags(noListedGroups, call.args)
+            : "no groups",
         );
       const rows = groups.map((one) =>
         formatCountsLine(

@@ -109,7 +109,7 @@ export async function explainUnchanged(
   return found !== undefined && states.includes(found)
     ? movingJobError(
         `job ${JSON.stringify(id)} is ${found} now, but was in a different state a moment ago`,
-        "run `client queue pause`, then this command again, then `client queue resume`",
+        "run `client queue pause QUEUE`, then this command again, then `client queue resume QUEUE`",
       )
     : noSuchJob(keys.name, { id, found });
 }
