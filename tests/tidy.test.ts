@@ -86,6 +86,7 @@ const pureModules: Record<string, string> = {
  */
 const modulesWithVariables: Record<string, string> = {
   "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
+  "platform/inherited-descriptors.ts": "the descriptors with which the process was started",
   "platform/libc.ts": "the C library, which is loaded once",
   "store/operations/queues/queue-keys.ts":
     "the cached result of a pure function, which is read-only",

@@ -56,9 +56,9 @@ export class Dashboard implements EventView {
     this.#selected = must(options.cluster.nodes[0], "a cluster has at least one node").id;
     process.stdin.setRawMode(true);
     process.stdin.setEncoding("utf8");
-    process.stdin.on("data", this.#onInput);
     // Once the terminal has closed, it can be neither read nor restored. That is not a failure.
     process.stdin.on("error", () => undefined);
+    process.stdin.on("data", this.#onInput);
     this.#redraw = setInterval(() => this.#draw([]), redrawMs);
   }
 
