@@ -3,9 +3,11 @@
  * runs more seeds.
  */
 import { expect, test } from "bun:test";
+import { sweep } from "../support/harness/sweep.ts";
 import { runAccess } from "./access-world.ts";
 
-const [first, last] = (process.env["ACCESS_SEEDS"] ?? "9..20").split("..").map(Number);
+const seeds = process.env["ACCESS_SEEDS"] ?? sweep({ sample: "9..10", whole: "9..20" });
+const [first, last] = seeds.split("..").map(Number);
 
 test(`access rights are enforced while keys are created and revoked under faults, for seeds ${first} to ${last}`, () => {
   const totals: Record<string, number> = {};

@@ -4,9 +4,11 @@
  */
 import { expect, spyOn, test } from "bun:test";
 import { Counter } from "../support/harness/counter.ts";
+import { sweep } from "../support/harness/sweep.ts";
 import { runCounter } from "./counter-world.ts";
 
-const [first, last] = (process.env["COUNTER_SEEDS"] ?? "1..25").split("..").map(Number);
+const range = process.env["COUNTER_SEEDS"] ?? sweep({ sample: "1..3", whole: "1..25" });
+const [first, last] = range.split("..").map(Number);
 
 test(`the counter passes seeds ${first} to ${last}, with snapshots and membership changes`, () => {
   const counts = {
@@ -15,7 +17,9 @@ test(`the counter passes seeds ${first} to ${last}, with snapshots and membershi
     "snapshots-log-discarded": 0,
     "changes-committed": 0,
   };
-  for (let seed = first; seed <= last; seed++) {
+  // Any code change alters the runs, so keep adding seeds until every case has occurred.
+  const lacksCase = () => Object.values(counts).includes(0);
+  for (let seed = first; seed <= last || (lacksCase() && seed <= 25); seed++) {
     const { failure, coverage } = runCounter(seed);
     expect(failure?.description, `seed ${seed}`).toBeUndefined();
     for (const name of Object.keys(counts)) counts[name] += coverage.get(name);

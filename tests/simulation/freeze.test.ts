@@ -4,14 +4,20 @@
  */
 import { expect, test } from "bun:test";
 import { clusterBehindLink, durationOf } from "../support/harness/linked-cluster.ts";
+import { sampled, sweep } from "../support/harness/sweep.ts";
 
 // Keys change every 120 s. A freeze that starts at 100 s misses no key, one key, or several.
-test.each([
-  ["follower", 30],
-  ["follower", 170],
-  ["follower", 260],
-  ["leader", 170],
-])("a %s that was frozen for %d s takes part again at once", async (role, seconds) => {
+test.each(
+  sampled(
+    [
+      ["follower", 30],
+      ["follower", 170],
+      ["follower", 260],
+      ["leader", 170],
+    ],
+    3,
+  ),
+)("a %s that was frozen for %d s takes part again at once", async (role, seconds) => {
   await using cluster = await clusterBehindLink(2);
   const boat = await cluster.connect();
   await cluster.advance("100s");
@@ -45,7 +51,9 @@ async function mirrored(roundTripMs: number) {
 
 test.each(
   [2, 180].flatMap((roundTripMs) =>
-    [2, 8, 20].flatMap((seconds) => [1, 1000].map((size) => [seconds, size, roundTripMs])),
+    sweep({ sample: [8], whole: [2, 8, 20] }).flatMap((seconds) =>
+      [1, 1000].map((size) => [seconds, size, roundTripMs]),
+    ),
   ),
 )(
   "after a freeze of %d s, a mirror is current only with the latest value (socket of %d, round trip of %d ms)",

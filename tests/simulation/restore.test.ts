@@ -19,6 +19,7 @@ import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.t
 import { listAllKeys, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
 import { createSite as createRestoreSite, memoryTarget } from "../support/harness/restore-site.ts";
+import { sweepTest } from "../support/harness/sweep.ts";
 import { jobs, putOf } from "../unit/store/job-keys.ts";
 
 const cleanups: (() => unknown)[] = [];
@@ -493,20 +494,23 @@ const doesNotFit = "the restore does not fit into the quota";
 const inOwnQueue = (at, _, group, rank) => jobs.grouped(at, `q${at}`, group, rank);
 const undroppable = [jobs.grouped, jobs.groupedDelayed, jobs.failed, jobs.paused, jobs.ranked];
 
-test("at level 6, the quota check counts the queues' index to the byte, also for a prefix next to other queues", async () => {
-  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
-  for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
-  await old.backUp(target);
-  const bytes = usedBytes(old.store());
-  expect(bytes - storedBytes(old.store())).toBeGreaterThan(1 << 20);
-  const within = (memoryBytes, options?) => restoreWithin(site, target, { memoryBytes }, options);
-  expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
-  await site.send({ kind: "delete-range", prefix: "queue/b/:failed/", from: "", to: "" });
-  const prefix = { prefix: "queue/b/" };
-  expect(await within(bytes - 1, prefix)).toBe(doesNotFit);
-  expect(await within(bytes, { overwrites: true })).toBe("restored");
-  expect(usedBytes(site.store())).toBe(bytes);
-});
+sweepTest(
+  "at level 6, the quota check counts the queues' index to the byte, also for a prefix next to other queues",
+  async () => {
+    const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
+    for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
+    await old.backUp(target);
+    const bytes = usedBytes(old.store());
+    expect(bytes - storedBytes(old.store())).toBeGreaterThan(1 << 20);
+    const within = (memoryBytes, options?) => restoreWithin(site, target, { memoryBytes }, options);
+    expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
+    await site.send({ kind: "delete-range", prefix: "queue/b/:failed/", from: "", to: "" });
+    const prefix = { prefix: "queue/b/" };
+    expect(await within(bytes - 1, prefix)).toBe(doesNotFit);
+    expect(await within(bytes, { overwrites: true })).toBe("restored");
+    expect(usedBytes(site.store())).toBe(bytes);
+  },
+);
 
 test("the quota check does not count an index that fits in the memory beyond a disk quota", async () => {
   const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];

@@ -15,11 +15,13 @@ test.each([41, 42, 43, 44, 45, 46, 47, 48])(
 );
 
 test("the same seed produces the same events", () => {
+  const hashes = new Set();
   for (const seed of [3, 8]) {
     const [one, other] = [runSeed(seed, { steps }), runSeed(seed, { steps })];
+    hashes.add(one.hash);
     expect(other.hash).toBe(one.hash);
     expect(other.steps).toBe(one.steps);
     expect([...other.coverage.entries()]).toEqual([...one.coverage.entries()]);
   }
-  expect(runSeed(3, { steps }).hash).not.toBe(runSeed(8, { steps }).hash);
+  expect(hashes.size).toBe(2);
 });

@@ -13,6 +13,7 @@ import { chooseJump } from "../../../src/store/operations/revision-jump.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { posixTest } from "../../support/harness/skip.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-export-"));
@@ -87,8 +88,7 @@ describe("client export", () => {
 
   test("reads a single revision despite concurrent writes, and --at reproduces it until it is compacted", async () => {
     const cluster = new FakeCluster();
-    const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");
-    await client([], { cluster, stdin: script });
+    for (let at = 0; at < 1500; at++) cluster.write(`key${at}`, "v");
     const expected = (await client(["export"], { cluster })).stdout;
     const { submit } = cluster;
     cluster.submit = (request, done) =>
@@ -111,8 +111,7 @@ describe("client export", () => {
 
   test("fails and omits the last line if its revision is compacted during the export", async () => {
     const cluster = new FakeCluster();
-    const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");
-    await client([], { cluster, stdin: script });
+    for (let at = 0; at < 1500; at++) cluster.write(`key${at}`, "v");
     const { submit } = cluster;
     cluster.submit = (request, done) =>
       submit.call(cluster, request, (result) => {
@@ -154,8 +153,12 @@ test("import accepts everything that export writes, including the largest and mo
     ...[0, 0x22, 0x7f, 0xff].map((byte) => new Uint8Array(100_000).fill(byte)),
   ];
   const keys = [...values.filter(({ length }) => length > 0 && length <= keyBytesMax)];
-  // JSON escapes this byte as six characters, so this is the longest possible line.
-  from.writeBytes("\x01".repeat(keyBytesMax), new Uint8Array(valueBytesMax).fill(1));
+  // JSON escapes this byte as six characters, so the whole sweep has the longest possible line.
+  const share = sweep({ sample: 1 / 16, whole: 1 });
+  from.writeBytes(
+    "\x01".repeat(share * keyBytesMax),
+    new Uint8Array(share * valueBytesMax).fill(1),
+  );
   for (const [at, value] of values.entries()) from.writeBytes(`value${at}`, value);
   for (const key of keys) from.writeBytes(toBinaryString(key), encodeUtf8("v"));
   const exported = (await client(["export"], { cluster: from })).stdout;

@@ -230,8 +230,7 @@ describe("ls", () => {
 
   test("reads all pages for both text and JSON output", async () => {
     const cluster = new FakeCluster();
-    const script = Array.from({ length: 2345 }, (_, at) => `put key${at} v`).join("\n");
-    await client([], { cluster, stdin: script });
+    for (let at = 0; at < 2345; at++) cluster.write(`key${at}`, "v");
     const text = await client(["ls"], { cluster });
     expect(text.stdout.trim().split("\n")).toHaveLength(2345);
     const json = await client(["ls", "--json"], { cluster });
@@ -253,8 +252,7 @@ describe("ls", () => {
 
   test("lists a single revision even if there are writes between pages", async () => {
     const cluster = new FakeCluster();
-    const script = Array.from({ length: 2500 }, (_, at) => `put key${at} v`).join("\n");
-    await client([], { cluster, stdin: script });
+    for (let at = 0; at < 2500; at++) cluster.write(`key${at}`, "v");
     const expected = (await client(["ls"], { cluster })).stdout;
     const { submit } = cluster;
     let pages = 0;
@@ -279,8 +277,7 @@ describe("ls", () => {
       cluster.store.keys.compact(cluster.store.keys.revision);
     };
     const cluster = new FakeCluster();
-    const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");
-    await client([], { cluster, stdin: script });
+    for (let at = 0; at < 1500; at++) cluster.write(`key${at}`, "v");
     const { submit } = cluster;
     let pages = 0;
     cluster.submit = (request, done) =>

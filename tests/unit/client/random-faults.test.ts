@@ -12,6 +12,7 @@ import {
   putOperation,
   storeLimits,
 } from "../../../src/store/operations/command.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { FakeCluster, type NetworkFaults } from "./fake-cluster.ts";
 
 const put = (value: string): Operation => {
@@ -102,7 +103,7 @@ const networks: readonly (readonly [name: string, network: NetworkFaults, window
   ["heavy loss and reordering", { lost: 50, delayMsMax: 100 }, 1_024],
 ];
 
-for (const [name, network, window] of networks) {
+for (const [name, network, window] of sweep({ sample: networks.slice(2), whole: networks })) {
   test(`${name}: committed writes are applied once, rejected writes never, and unknown writes at most once`, () => {
     const total: Tally = { committed: 0, rejected: 0, unknown: 0 };
     for (let seed = 1; seed <= 30; seed++) {

@@ -16,6 +16,7 @@ import { type Recording, recordings } from "../../support/harness/application-da
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
@@ -32,7 +33,9 @@ async function oldFolder(name: string, recording: Recording) {
   return { options: { data, log, shared: true, timeoutMs: 60_000 }, warnings, raised };
 }
 
-test.each(recordings.filter(({ level }) => level < latestLevel))(
+const older = recordings.filter(({ level }) => level < latestLevel);
+
+test.each(sweep({ sample: older.slice(0, 1), whole: older }))(
   "a folder at level $level is upgraded once, before `open` returns to any caller",
   async (recording) => {
     const { options, warnings, raised } = await oldFolder(`level-${recording.level}`, recording);

@@ -23,6 +23,7 @@ import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
+import { sweepTest } from "../../support/harness/sweep.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
@@ -62,7 +63,7 @@ test("across two takeovers, each write is applied once, a lock stays held, and a
   expect(readdirSync(options.data).filter((name) => name.startsWith("."))).toEqual([]);
 });
 
-test("only one of four clients starts a thread to take over the node", async () => {
+sweepTest("only one of four clients starts a thread to take over the node", async () => {
   const options = { ...common, data: at("turn") };
   const holder = await open(options);
   const guests = await Promise.all([1, 2, 3, 4].map(() => open(options)));
@@ -121,7 +122,7 @@ posixTest(
   },
 );
 
-test("a client without network options keeps the node's port when it takes over", async () => {
+sweepTest("a client without network options keeps the node's port when it takes over", async () => {
   const data = at("port");
   const holder = await open({
     ...common,
@@ -146,26 +147,29 @@ const mib = 2 ** 20;
 const capacityOf = async (boat: Boat): Promise<number> =>
   Number(/^rusty_boat_capacity_bytes\S* (\d+)$/m.exec(await boat.metrics())![1]);
 
-test("one caller's `memoryBytes` applies even if another caller opened the folder first, and stays in effect after it closes", async () => {
-  const options = { ...common, data: at("memory") };
-  await using first = await open(options);
-  await using second = await open(options);
-  const lock = await first.lock("job", { ttlMs: 600_000 });
-  const watch = first.watch({ key: "count" });
-  expect(await first.increment("count")).toBe(1);
-  const small = { ...options, memoryBytes: 128 * mib };
-  await using alone = await open({ ...small, data: at("memory alone") });
-  expect(await capacityOf(first)).toBeGreaterThan(await capacityOf(alone));
-  const application = await open(small);
-  expect(await capacityOf(application)).toBe(await capacityOf(alone));
-  expect(await second.increment("count")).toBe(2);
-  for (const sum of ["1", "2"]) expect((await watch.next()).value.text()).toBe(sum);
-  expect(lock.signal.aborted).toBe(false);
-  await application.dispose();
-  await first.dispose();
-  expect(await second.increment("count")).toBe(3);
-  expect(await capacityOf(second)).toBe(await capacityOf(alone));
-});
+sweepTest(
+  "one caller's `memoryBytes` applies even if another caller opened the folder first, and stays in effect after it closes",
+  async () => {
+    const options = { ...common, data: at("memory") };
+    await using first = await open(options);
+    await using second = await open(options);
+    const lock = await first.lock("job", { ttlMs: 600_000 });
+    const watch = first.watch({ key: "count" });
+    expect(await first.increment("count")).toBe(1);
+    const small = { ...options, memoryBytes: 128 * mib };
+    await using alone = await open({ ...small, data: at("memory alone") });
+    expect(await capacityOf(first)).toBeGreaterThan(await capacityOf(alone));
+    const application = await open(small);
+    expect(await capacityOf(application)).toBe(await capacityOf(alone));
+    expect(await second.increment("count")).toBe(2);
+    for (const sum of ["1", "2"]) expect((await watch.next()).value.text()).toBe(sum);
+    expect(lock.signal.aborted).toBe(false);
+    await application.dispose();
+    await first.dispose();
+    expect(await second.increment("count")).toBe(3);
+    expect(await capacityOf(second)).toBe(await capacityOf(alone));
+  },
+);
 
 test("merging options picks the larger memory limit and the slower timing, and keeps heartbeatMs and electionMs together", () => {
   const one = { memoryBytes: 200, heartbeatMs: 20, electionMs: 300 };
@@ -180,30 +184,33 @@ test("merging options picks the larger memory limit and the slower timing, and k
   expect(inheritTuning({ memoryBytes: 100 }, { last: one })).toEqual({ ...one, memoryBytes: 100 });
 });
 
-test("a node that a script started adopts the port and secret of an application that opens the folder later", async () => {
-  const data = at("later port");
-  const secretFile = at("secret");
-  writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
-  const withPort = { ...common, data, listen: `127.0.0.1:${basePort + 2}`, secretFile };
-  await using script = await open({ ...common, data });
-  const otherOptions = {
-    code: "folder-locked",
-    message: expect.stringContaining("different options"),
-  };
-  // The options are rejected while a second client is connected without a port, because that client
-  // would lose access to the node.
-  const guest = await open({ ...common, data });
-  await expect(open(withPort)).rejects.toMatchObject(otherOptions);
-  await guest.dispose();
-  const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: basePort + 2 });
-  await expect(open(withPort)).rejects.toMatchObject(otherOptions);
-  taken.close();
-  expect(await script.increment("calls")).toBe(1);
-  await using application = await open(withPort);
-  await using remote = await connect({ nodes: withPort.listen, secretFile, timeoutMs: 60_000 });
-  for (const [index, boat] of [script, application, remote].entries())
-    expect(await boat.increment("calls")).toBe(index + 2);
-});
+sweepTest(
+  "a node that a script started adopts the port and secret of an application that opens the folder later",
+  async () => {
+    const data = at("later port");
+    const secretFile = at("secret");
+    writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
+    const withPort = { ...common, data, listen: `127.0.0.1:${basePort + 2}`, secretFile };
+    await using script = await open({ ...common, data });
+    const otherOptions = {
+      code: "folder-locked",
+      message: expect.stringContaining("different options"),
+    };
+    // The options are rejected while a second client is connected without a port, because that client
+    // would lose access to the node.
+    const guest = await open({ ...common, data });
+    await expect(open(withPort)).rejects.toMatchObject(otherOptions);
+    await guest.dispose();
+    const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: basePort + 2 });
+    await expect(open(withPort)).rejects.toMatchObject(otherOptions);
+    taken.close();
+    expect(await script.increment("calls")).toBe(1);
+    await using application = await open(withPort);
+    await using remote = await connect({ nodes: withPort.listen, secretFile, timeoutMs: 60_000 });
+    for (const [index, boat] of [script, application, remote].entries())
+      expect(await boat.increment("calls")).toBe(index + 2);
+  },
+);
 
 /**
  * Creates a folder and locks it, with `serve` handling connections to the lock. Returns the
@@ -270,24 +277,27 @@ posixTest(
   },
 );
 
-test("each backup target is handled by one process: the owner, or one client if the owner has a different target", async () => {
-  const settings = { data: at("backup") };
-  const start = async (backup: string | null) => {
-    const node = new SharedNode({ settings, backup }, common, {
-      network: new ClientNetwork(),
-      direct: new DirectClients(),
-    });
-    await node.start();
-    return node;
-  };
-  const holder = await start("target");
-  const maker = await start("other target");
-  const guests = await Promise.all([start("target"), start("other target")]);
-  const makers = (): boolean[] => [holder, ...guests].map((node) => node.makesBackup());
-  expect([maker.makesBackup(), ...makers()]).toEqual([true, true, false, false]);
-  await maker.stop();
-  await eventually("another guest makes it", () => guests[1].makesBackup() || null);
-  expect(makers()).toEqual([true, false, true]);
-  await Promise.all(guests.map((node) => node.stop()));
-  await holder.stop();
-});
+sweepTest(
+  "each backup target is handled by one process: the owner, or one client if the owner has a different target",
+  async () => {
+    const settings = { data: at("backup") };
+    const start = async (backup: string | null) => {
+      const node = new SharedNode({ settings, backup }, common, {
+        network: new ClientNetwork(),
+        direct: new DirectClients(),
+      });
+      await node.start();
+      return node;
+    };
+    const holder = await start("target");
+    const maker = await start("other target");
+    const guests = await Promise.all([start("target"), start("other target")]);
+    const makers = (): boolean[] => [holder, ...guests].map((node) => node.makesBackup());
+    expect([maker.makesBackup(), ...makers()]).toEqual([true, true, false, false]);
+    await maker.stop();
+    await eventually("another guest makes it", () => guests[1].makesBackup() || null);
+    expect(makers()).toEqual([true, false, true]);
+    await Promise.all(guests.map((node) => node.stop()));
+    await holder.stop();
+  },
+);

@@ -14,6 +14,7 @@ import { EtcdSession } from "../../../scripts/verify/etcd/session.ts";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Message } from "../../../src/gateway/etcd/grpc/protobuf.ts";
 import * as m from "../../../src/gateway/etcd/messages.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { servedEtcd, until } from "./served-etcd.ts";
 
 let served: Awaited<ReturnType<typeof servedEtcd>>;
@@ -39,7 +40,11 @@ const below = (folder: string) => ({ key: base64(`${folder}/`), range_end: base6
 test("random requests get the same responses as recorded from etcd (`bun run verify etcd-random` shows any difference)", async () => {
   const session = new EtcdSession(served.grpc, recordedSeed);
   await session.restart();
-  for (const [at, hash] of readRecording().entries()) {
+  const hashes = readRecording();
+  for (const [at, hash] of sweep({
+    sample: hashes.slice(0, hashes.length / 3),
+    whole: hashes,
+  }).entries()) {
     const step = await session.step(at + 1);
     expect({ ...step, number: at + 1, hash: hashResponse(step.response) }).toMatchObject({ hash });
   }

@@ -8,6 +8,7 @@ import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { put } from "./samples.ts";
 
 const library = new Packr({ useRecords: false, moreTypes: false });
@@ -63,7 +64,7 @@ test("decoding random bytes never throws", () => {
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 12 }), (tail) => {
       if (unpackValue(new Uint8Array([0x91, ...tail])) !== undefined) accepted += 1;
     }),
-    { numRuns: 20_000 },
+    { numRuns: sweep({ sample: 5000, whole: 20_000 }) },
   );
   expect(accepted).toBeGreaterThan(300);
 });
@@ -93,7 +94,7 @@ test("every kind of value encodes to the same bytes as in msgpackr and decodes b
       expect(packed).toEqual(new Uint8Array(library.pack(some)));
       expect(unpackValue(packed)).toEqual(some);
     }),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });
 
@@ -132,7 +133,7 @@ test("the packer produces the same bytes as packValue, and the unpacker reads th
       expect(unpacker.value()).toEqual(packValue(binary));
       expect(unpacker.isAtEnd()).toBe(true);
     }),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });
 

@@ -18,6 +18,7 @@ import {
   transferLimits,
 } from "../../../src/protocol/reliable-transfer.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { Link, reliableLink } from "./link.ts";
 
 const random = seededRandom(7);
@@ -65,7 +66,7 @@ test("with up to 33% loss, every message is delivered exactly once and intact", 
         expect(link.delivered[side].map(({ body }) => body)).toEqual(bodies[side]);
       }
     }),
-    { numRuns: 60 },
+    { numRuns: sweep({ sample: 20, whole: 60 }) },
   );
 });
 
@@ -81,7 +82,7 @@ test("with up to 99% loss, a message is either delivered once and intact or time
       for (const message of arrived) expect(message.body).toEqual(body);
       expect(link.endpoints.left.pendingTo("right")).toBe(0);
     }),
-    { numRuns: 40 },
+    { numRuns: sweep({ sample: 10, whole: 40 }) },
   );
 });
 

@@ -32,6 +32,7 @@ import { packRequests, storeCodec } from "../../../src/store/operations/messages
 import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../support/harness/batches.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import {
   anyAdminCommand,
   anyAdminOutcome,
@@ -87,7 +88,7 @@ test("a Raft message survives an encode/decode round trip", () => {
       const endpoints = { from: message.from, to: message.to };
       expectRoundTrip(message, encodeMessage, (body) => decodeMessage(kind, body, endpoints));
     }),
-    { numRuns: 2000 },
+    { numRuns: sweep({ sample: 500, whole: 2000 }) },
   );
 });
 
@@ -104,14 +105,14 @@ test("entriesBytesMax never overestimates how many bytes of entries fit in an ap
 test("a command survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(anyCommand, (command) => expectRoundTrip(command, encodeCommand, decodeCommand)),
-    { numRuns: 2000 },
+    { numRuns: sweep({ sample: 500, whole: 2000 }) },
   );
 });
 
 test("a reply survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(anyReply, (reply) => expectSchema(replySchema, reply)),
-    { numRuns: 2000 },
+    { numRuns: sweep({ sample: 500, whole: 2000 }) },
   );
 });
 
@@ -127,7 +128,7 @@ test("a request batch survives an encode/decode round trip", () => {
         decodeRequestBatch,
       ),
     ),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });
 
@@ -140,7 +141,7 @@ test("a response batch survives an encode/decode round trip", () => {
         decodeResponseBatch,
       ),
     ),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });
 
@@ -177,7 +178,7 @@ test("requests and responses are packed into batches that respect the size limit
         );
       },
     ),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });
 

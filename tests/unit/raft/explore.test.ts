@@ -5,10 +5,11 @@
 import { expect, test } from "bun:test";
 import type { ExplorationCounts } from "../../support/harness/explore.ts";
 import { explore } from "../../support/harness/explore.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const steps = 1200;
 const only = process.env["SEED"];
-const count = Number(process.env["SEEDS"] ?? 200);
+const count = Number(process.env["SEEDS"] ?? sweep({ sample: 80, whole: 200 }));
 const seeds =
   only === undefined ? Array.from({ length: count }, (_, at) => at + 1) : [Number(only)];
 

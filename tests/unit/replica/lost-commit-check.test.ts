@@ -14,6 +14,7 @@ import type { SimServer } from "../../../src/simulator/server.ts";
 import { readCandidate } from "../../../src/storage/disaster-recovery.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const statusOf = ({ replica }: SimServer) => parseNodeStatus(replica!.describe())!;
 const warningsOf = ({ events }: SimServer) => events.filter(({ code }) => code === "commits-lost");
@@ -99,7 +100,7 @@ const beforeReturn: [string, Parameters<typeof loseWrites>[0], (scene: Scene) =>
 ];
 
 describe.each(beforeReturn)("if the cluster's log %s", (_, options, prepare) => {
-  test.each([1, 2, 3])(
+  test.each(sweep({ sample: [1], whole: [1, 2, 3] }))(
     "the returning node reports the lost writes and keeps them (seed %i)",
     (seed) => {
       const scene = loseWrites({ ...options, seed });

@@ -8,6 +8,7 @@ import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { damage, get, put, SteadyCluster } from "../../support/harness/steady-cluster.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { idleProblem } from "../../support/simulator/checkers/liveness.ts";
 
 const steady = new SteadyCluster(2);
@@ -110,7 +111,7 @@ function lose(number: number): void {
   cluster.network.rules.add(() => ++count === number);
 }
 
-const losses = 8;
+const losses = sweep({ sample: 3, whole: 8 });
 /** The longest that a client or server waits before it first retries a message. */
 const retryMsMax = 250;
 

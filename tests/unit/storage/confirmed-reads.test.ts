@@ -10,6 +10,7 @@ import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detect
 import { readCandidate } from "../../../src/storage/disaster-recovery.ts";
 import { openOrSalvage } from "../../../src/storage/salvage.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { cluster, contents, me, newDisk, open, three, Workbench } from "./workbench.ts";
 
 const file = "node1.log";
@@ -87,7 +88,7 @@ describe.each(Object.entries(journals))("after %s", (_, prepare) => {
       // The offsets target the start of the read, the next batch header, the last records and the
       // end.
       for (const style of misreadStyles)
-        for (const wanted of [0, 20, 90, 200, 500, Number.POSITIVE_INFINITY]) {
+        for (const wanted of sampled([0, 20, 90, 200, 500, Number.POSITIVE_INFINITY], 3)) {
           const disk = used.disk.copy();
           disk.misreads = ({ count, bytes }) =>
             count === wrongAt ? misread(style, bytes, Math.min(wanted, bytes.length - 1)) : bytes;

@@ -6,10 +6,11 @@
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { PowerCut, type SimDisk } from "../../../src/simulator/disk.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { afterPowerCut, findProblem, powerCutAt, runWorkload } from "./random-workload.ts";
 import { newDisk, open } from "./workbench.ts";
 
-const imagesPerCut = 5;
+const imagesPerCut = sweep({ sample: 3, whole: 5 });
 
 const uncut = 0;
 
@@ -24,7 +25,7 @@ function openUntilPowerCut(disk: SimDisk): "power-cut" | "opened" {
 }
 
 describe("after a power cut", () => {
-  for (const seed of [1, 6, 14]) {
+  for (const seed of sweep({ sample: [6], whole: [1, 6, 14] })) {
     test(`during any disk operation, all durable records are recovered (workload ${seed})`, () => {
       const uninterrupted = runWorkload(seed, powerCutAt(uncut))!;
       expect(uninterrupted.disk.list().some((name) => name.endsWith(".snap"))).toBe(true);
@@ -57,7 +58,11 @@ describe("after a power cut", () => {
 
   test("during the restart that follows a process exit, all durable records are recovered", () => {
     const whole = runWorkload(6, powerCutAt(uncut))!;
-    for (let exitAt = 1; exitAt <= whole.disk.operationCount; exitAt++) {
+    for (
+      let exitAt = 1;
+      exitAt <= whole.disk.operationCount;
+      exitAt += sweep({ sample: 7, whole: 1 })
+    ) {
       const bench = runWorkload(6, powerCutAt(exitAt));
       if (bench === null) continue;
       for (let cutAt = 1; ; cutAt++) {
@@ -80,7 +85,7 @@ describe("after a power cut", () => {
   test("and a second power cut during recovery, nothing durable is lost", () => {
     const uninterrupted = runWorkload(5, powerCutAt(uncut))!;
     const random = seededRandom(99);
-    for (let round = 0; round < 60; round++) {
+    for (let round = 0; round < sweep({ sample: 15, whole: 60 }); round++) {
       const bench = runWorkload(
         5,
         powerCutAt(10 + random.below(uninterrupted.disk.operationCount - 10)),

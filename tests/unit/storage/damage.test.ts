@@ -9,6 +9,7 @@ import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { PowerCut, type SimDisk } from "../../../src/simulator/disk.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { entryPicture, me, newDisk, open, scan, Workbench } from "./workbench.ts";
 
 const active = "node1.log";
@@ -100,7 +101,7 @@ describe("a single flipped bit", () => {
     const records = spans(disk, active);
     const trailer = records.at(-1)!;
     expect(trailer.kind).toBe("batch-header");
-    for (let bit = 0; bit < disk.size(active) * 8; bit++) {
+    for (let bit = 0; bit < disk.size(active) * 8; bit += sweep({ sample: 7, whole: 1 })) {
       const { offset } = recordAt(records, bit >>> 3);
       const outcome = outcomeOf(flipped(disk, active, bit));
       const expected: Outcome =
@@ -115,7 +116,7 @@ describe("a single flipped bit", () => {
     const { disk } = threeBatches("no-trailer");
     const records = spans(disk, active);
     const lastWrite = lastOf(records, "batch-header").offset;
-    for (let bit = 0; bit < disk.size(active) * 8; bit++) {
+    for (let bit = 0; bit < disk.size(active) * 8; bit += sweep({ sample: 7, whole: 1 })) {
       const { offset } = recordAt(records, bit >>> 3);
       const outcome = outcomeOf(flipped(disk, active, bit));
       if (offset < lastWrite)

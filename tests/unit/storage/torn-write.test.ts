@@ -15,6 +15,7 @@ import {
 } from "../../../src/storage/record-reader.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { cluster, me, newDisk, open, Workbench } from "./workbench.ts";
 
 const headerChecksum = 77;
@@ -38,7 +39,7 @@ function fileWithHeaderAt(offset: number, size: number): ByteSource {
 }
 
 describe("a batch header near the end of a chunk is found", () => {
-  for (const rest of [0, recordAlignment, 5000]) {
+  for (const rest of sweep({ sample: [0], whole: [0, recordAlignment, 5000] })) {
     test(`with ${rest} bytes after it`, () => {
       const first = chunkEnd - batchHeaderRecordBytes - 2 * recordAlignment;
       for (let offset = first; offset <= chunkEnd + recordAlignment; offset += recordAlignment) {

@@ -10,6 +10,7 @@ import { decodeCommand, encodeCommand } from "../../../src/store/operations/enco
 import { viewPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { anyOperation } from "./arbitrary.ts";
 import { readVersions } from "./scan.ts";
 
@@ -54,6 +55,6 @@ test("the fast path for puts matches the ordinary path in any mix of commands", 
       }));
       expect(actual).toEqual(expected!);
     }),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });

@@ -16,6 +16,7 @@ import { headerBytes } from "../../../src/store/keys/version-layout.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep, sweepTest } from "../../support/harness/sweep.ts";
 import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));
@@ -197,7 +198,7 @@ test("the table matches a Map at every revision that has not been compacted", ()
       applySteps(table, model, steps);
       expectEqual(table, model);
     }),
-    { numRuns: 150 },
+    { numRuns: sweep({ sample: 40, whole: 150 }) },
   );
 });
 
@@ -228,7 +229,7 @@ test("a scan returns the versions that existed when it began, and a table restor
       applySteps(restored, model, during);
       expectEqual(restored, model);
     }),
-    { numRuns: 150 },
+    { numRuns: sweep({ sample: 40, whole: 150 }) },
   );
 });
 
@@ -261,7 +262,7 @@ test("consecutive scans each return the right versions, and every record is free
       // Only the latest version and its predecessor remain.
       expect(recordCount).toBe(2);
     }),
-    { numRuns: 300 },
+    { numRuns: sweep({ sample: 80, whole: 300 }) },
   );
 });
 
@@ -511,7 +512,7 @@ describe("the key table's memory", () => {
     expect(bytesAfter(10_000, write)).toBe(bytesAfter(1000, write));
   });
 
-  test("contains no per-key objects for the garbage collector to visit", () => {
+  sweepTest("contains no per-key objects for the garbage collector to visit", () => {
     const countObjects = (): number => {
       Bun.gc(true);
       return heapStats().objectCount;
@@ -617,7 +618,7 @@ test("a key's version number saturates at 2^32 - 1", () => {
   }
 });
 
-test("200,000 keys stay distinct even though some have the same hash", () => {
+sweepTest("200,000 keys stay distinct even though some have the same hash", () => {
   const table = new KeyTable(storeLimits);
   const random = seededRandom(1);
   const names = new Set<string>();

@@ -6,6 +6,7 @@ import { GroupTable } from "../../../src/store/queues/group-table.ts";
 import { ranks, stamps } from "../../../src/store/queues/packed-hex.ts";
 import { measureGroups } from "../../../src/store/queues/queries.ts";
 import { serializeTurns } from "../../../src/store/queues/turn-blocks.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, Queue, times } from "./queue-store.ts";
 
@@ -65,7 +66,7 @@ test("a stale group that is removed and added again is updated only in its new f
 });
 
 test("thousands of groups start their jobs in the same order with and without a restart", () => {
-  const added = times(6000, (id) => ({
+  const added = times(sweep({ sample: 2400, whole: 6000 }), (id) => ({
     id,
     group: `g${id % 2000}`,
     priority: id % 3,
@@ -74,7 +75,7 @@ test("thousands of groups start their jobs in the same order with and without a 
   const orders = [false, true].map((restarts) => {
     const queue = new Queue();
     queue.add(added);
-    return times(8, () => {
+    return times(sweep({ sample: 4, whole: 8 }), () => {
       if (restarts) queue.restart();
       return queue.take(900).ids;
     }).flat();

@@ -14,6 +14,7 @@ import { replySchema } from "../../../src/store/operations/encoding.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { anyOperation } from "../store/arbitrary.ts";
 import { readVersions } from "../store/scan.ts";
 
@@ -127,7 +128,7 @@ test("a snapshot contains the store as it was when serialization started", () =>
       blocks.push(...allBlocks(reader));
       expect(describeStore(deserialize(blocks))).toBe(expected);
     }),
-    { numRuns: 1000 },
+    { numRuns: sweep({ sample: 250, whole: 1000 }) },
   );
 });
 
@@ -142,7 +143,7 @@ test("equal stores produce equal blocks, even if the store changes during serial
       after.forEach(apply);
       expect(allBlocks(reader)).toEqual(unchanged);
     }),
-    { numRuns: 300 },
+    { numRuns: sweep({ sample: 80, whole: 300 }) },
   );
 });
 
@@ -171,7 +172,7 @@ test("a deserialized store gives the same replies to later commands as the origi
       }
       expect(describeStore(other)).toBe(describeStore(store));
     }),
-    { numRuns: 300 },
+    { numRuns: sweep({ sample: 80, whole: 300 }) },
   );
 });
 

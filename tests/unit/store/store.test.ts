@@ -17,6 +17,7 @@ import {
 import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { storeDifference } from "../../support/simulator/checkers/store-checker.ts";
 import { StoreModel } from "../../support/simulator/checkers/store-model.ts";
 import { anyOperation } from "./arbitrary.ts";
@@ -71,7 +72,7 @@ test("the store has the same replies and contents as the simulator's reference m
       expect(storeDifference(store, model)).toBeNull();
       expect(keysInOrder(store).length).toBe(store.keys.size);
     }),
-    { numRuns: 1500 },
+    { numRuns: sweep({ sample: 380, whole: 1500 }) },
   );
 });
 
@@ -112,7 +113,7 @@ test("transactions that move keys between leases produce the same replies and le
       }
       expect(storeDifference(store, model)).toBeNull();
     }),
-    { numRuns: 500 },
+    { numRuns: sweep({ sample: 130, whole: 500 }) },
   );
 });
 
@@ -141,7 +142,7 @@ test("a read through the log returns the same reply as a direct read", () => {
         expect(reply).toEqual(readStore(client.store, operation));
       }
     }),
-    { numRuns: 200 },
+    { numRuns: sweep({ sample: 50, whole: 200 }) },
   );
 });
 
@@ -162,7 +163,7 @@ test("the pages of a list together contain all keys, for any page size", () => {
       }
       expect(listed).toEqual(keys.filter((one) => one.startsWith(prefix)).sort());
     }),
-    { numRuns: 300 },
+    { numRuns: sweep({ sample: 80, whole: 300 }) },
   );
 });
 

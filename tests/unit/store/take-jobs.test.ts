@@ -20,6 +20,7 @@ import {
 } from "../../../src/store/operations/queues/queue-keys.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";
 
 /**
@@ -61,7 +62,7 @@ class Model {
   }
 }
 
-test.each(times(6, (seed) => seed))(
+test.each(times(sweep({ sample: 2, whole: 6 }), (seed) => seed))(
   "at level 4, jobs start in the same order as in the model (seed %d)",
   (seed) => {
     const random = seededRandom(seed);

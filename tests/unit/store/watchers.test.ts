@@ -17,6 +17,7 @@ import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import type { WatchRequest } from "../../../src/store/operations/watch-messages.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
 import { LoneReplica, type ReplicaOutput } from "../../support/harness/lone-replica.ts";
+import { sweep, sweepTest } from "../../support/harness/sweep.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const receiveWindow = 1 << 20;
@@ -344,7 +345,7 @@ test("thousands of filters select the right revisions when they are packed, and 
   expect(eventRevisions(follower.append())).toEqual([15]);
 });
 
-test("filters with long keys are rejected before they exhaust the memory limit", () => {
+sweepTest("filters with long keys are rejected before they exhaust the memory limit", () => {
   const follower = withPuts(0);
   follower.append();
   const filters = exactly(...Array.from({ length: 500 }, (_, at) => `${at}`.padEnd(1024)));
@@ -489,7 +490,7 @@ class RandomWatcher {
 }
 
 test("each watcher receives every change under its prefix exactly once, despite packet loss", () => {
-  for (let seed = 1; seed <= 15; seed++) {
+  for (let seed = 1; seed <= sweep({ sample: 3, whole: 15 }); seed++) {
     const random = seededRandom(seed);
     const follower = new Follower();
     const keys = ["a", "a1", "a12", "b", "b1", "c"];

@@ -8,6 +8,7 @@ import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
 import { acceptCopyOfAnyFormat, isFormat1 } from "../../../src/upgrade/detect-format.ts";
 import { describeFixture } from "../../support/harness/released-data.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { LogWriter, put, register } from "../cli/inspect-support.ts";
 import {
   contentsOf,
@@ -281,7 +282,9 @@ describe("a conversion that is interrupted at any disk operation", () => {
   ] as const)("by %s is completed by the next attempt", (_name, fault, powerCuts) => {
     const random = seededRandom(1);
     let count = 1;
-    for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {
+    for (; ; count += sweep({ sample: 9, whole: 1 })) {
+      const disks = interrupt(count, fault);
+      if (disks === null) break;
       // Before a folder sync, most file names are not durable yet, and any subset of them can
       // survive.
       const cuts = disks[2] === "syncFolder" ? 6 * powerCuts : powerCuts;

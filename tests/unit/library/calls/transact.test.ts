@@ -350,7 +350,9 @@ describe("a transaction run", () => {
     const key = "k".repeat(1 << 20);
     const call = play().run((tx) => {
       tx.put("done", "");
-      for (let count = 0; count <= 4096; count++) tx.list({ prefix: key, from: 5 }).catch(() => {});
+      // The unknown field makes each read fail before its key is encoded, which would take seconds.
+      for (let count = 0; count <= 4096; count++)
+        tx.list({ prefix: key, unknown: 5 }).catch(() => {});
     });
     expect(await refusalOf(call)).toBe(
       tooLarge("list", "4294967296 characters in the keys of its pending reads"),

@@ -1,6 +1,7 @@
 /** Tests graceful shutdown with `dispose` and `stop` while jobs are running. */
 import { expect, test } from "bun:test";
 import type { Boat, JobContext } from "../../../../src/index.ts";
+import { sweep } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
 
@@ -149,7 +150,8 @@ test.each([
   expect(warnings.map(({ code }) => code)).toEqual(codes);
 });
 
-test("no job runs twice during twenty rolling restarts of three busy workers", async () => {
+test("no job runs twice during rolling restarts of three busy workers", async () => {
+  const restarts = sweep({ sample: 4, whole: 20 });
   const queue = t.other.queue<number>("q");
   const runs: number[] = [];
   const start = async (): Promise<Boat> => {
@@ -163,12 +165,12 @@ test("no job runs twice during twenty rolling restarts of three busy workers", a
     return boat;
   };
   const boats = await Promise.all(times(3, start));
-  for (let restart = 0; restart < 20; restart++) {
+  for (let restart = 0; restart < restarts; restart++) {
     await t.other.transact((tx) => times(12, (at) => tx.add(queue, 12 * restart + at)));
     expect(await boats.shift()!.dispose({ timeoutMs: 1000 })).toEqual({ cutJobs: [] });
     boats.push(await start());
   }
   await t.cluster.advance("2s");
-  expect(runs.toSorted((a, b) => a - b)).toEqual(times(240, (at) => at));
-  expect([(await t.other.get("commits"))?.text(), warnings]).toEqual(["240", []]);
+  expect(runs.toSorted((a, b) => a - b)).toEqual(times(12 * restarts, (at) => at));
+  expect([(await t.other.get("commits"))?.text(), warnings]).toEqual([`${12 * restarts}`, []]);
 });

@@ -10,6 +10,7 @@ import {
   step,
 } from "../../../../src/library/queue/worker/worker-steps.ts";
 import { fc } from "../../../support/harness/properties.ts";
+import { sweep } from "../../../support/harness/sweep.ts";
 
 type Job = { id: string; revision: number; expiries: number; arrivedAt: number };
 
@@ -221,7 +222,7 @@ test("every job either starts in order or is released, and a stopping worker alw
       for (let left = driver.jobs.length; left > 0; left--) driver.end(0);
       expect(driver.stoppedCount).toBe(1);
     }),
-    { numRuns: 300 },
+    { numRuns: sweep({ sample: 80, whole: 300 }) },
   );
 });
 
