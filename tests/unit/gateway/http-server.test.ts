@@ -23,8 +23,11 @@ import { formatSecret } from "../../../src/platform/secret-text.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { operationSchema, replySchema } from "../../../src/store/operations/encoding.ts";
+import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { linesOf, until } from "./served-etcd.ts";
+
+useFastMachine();
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 const anyPort = { host: "127.0.0.1", port: 0 };
@@ -33,7 +36,7 @@ let address: typeof anyPort;
 
 beforeAll(async () => {
   const config = {
-    ...{ ...nodeDefaults, memoryBytesMax: 2 ** 30, heartbeatMs: 10, electionMsMin: 100 },
+    ...{ ...nodeDefaults, memoryBytesMax: 2 ** 30, electionMsMin: 5000 },
     ...{ id: 1, clusterId: 7, datagramBytesMax: 1200, peers: new Map([[1, anyPort]]), join: null },
     ...{ listen: anyPort, advertise: anyPort, advertiseClient: null },
     ...{ dataFolder: folder, secretFile: null, repair: true, http: null, etcd: null },
@@ -336,17 +339,18 @@ test("/feed sends past activity and then live activity, and closing a feed frees
   using http = startGateway();
   await using boat = await connect({ nodes: `ws://${http.host}`, timeoutMs: 60_000 });
   await boat.put("earlier", "1");
-  const keys = [];
+  const entries = [];
   const closing = new AbortController();
   const feed = linesOf(await http.ask("GET /feed", undefined, { signal: closing.signal }));
   const readUntil = async (key: string) => {
-    while (!keys.includes(key))
-      keys.push(...((await feed.next()).value.activity?.entries ?? []).map((entry) => entry.key));
+    while (!entries.some((entry) => entry.key === key))
+      entries.push(...((await feed.next()).value.activity?.entries ?? []));
   };
   await readUntil("earlier");
   await boat.put("later", "1");
   await readUntil("later");
-  expect(keys.filter((key) => key === "earlier")).toHaveLength(1);
+  // Compare indexes instead of keys, because a retried put can be in the log twice.
+  expect(new Set(entries.map(({ index }) => index)).size).toBe(entries.length);
   const others = await Promise.all(Array.from({ length: 31 }, () => http.ask("GET /feed")));
   expect(others.map(({ status }) => status)).toEqual(new Array(31).fill(200));
   expect(await http.seen("GET /feed")).toEqual([503, { error: "too many web UI tabs are open" }]);

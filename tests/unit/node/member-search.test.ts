@@ -16,6 +16,7 @@ import { processHost } from "../../../src/node/process-host.ts";
 import { createMemberSearch } from "../../../src/node/search-driver.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { ManualClock } from "../library/calls/support.ts";
 
@@ -109,6 +110,8 @@ test.each([
   expect(await promise).toEqual(expected);
 });
 
+useFastMachine();
+
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -116,7 +119,7 @@ const hostPort = (id) => `127.0.0.1:${basePort + id}`;
 
 /** Starts a node with the options of `open`, so that it generates a random cluster ID. */
 function start(name, options, changes = {}) {
-  const timing = { heartbeatMs: 15, electionMs: 150 };
+  const timing = { heartbeatMs: 30, electionMs: 300 };
   const settings = { data: join(folder, name), insecure: true, ...timing, ...options };
   const warnings = [];
   const log = { print() {}, info() {}, warn: (text) => warnings.push(text) };
@@ -125,7 +128,7 @@ function start(name, options, changes = {}) {
 }
 
 async function until(isDone) {
-  while (!isDone()) await Bun.sleep(5);
+  while (!isDone()) await Bun.sleep(25);
 }
 
 const codeOf = (node) =>

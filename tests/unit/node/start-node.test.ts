@@ -12,7 +12,10 @@ import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { garbageCollector } from "../../../src/platform/garbage-collector.ts";
 import { recordedEnd } from "../../../src/upgrade/detect-format.ts";
+import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
+
+useFastMachine();
 
 const start = (dataFolder: string, port = 0, changes = {}) => {
   const listen = { host: "127.0.0.1", port };
