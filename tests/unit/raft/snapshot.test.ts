@@ -5,7 +5,13 @@ import type { SnapshotRequest } from "../../../src/raft/message.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { decideSnapshotInstall } from "../../../src/raft/snapshot.ts";
 import { knownLeader } from "../../../src/raft/state.ts";
-import { appendAccepted, appendRequest, entryId, Solo } from "../../support/harness/solo.ts";
+import {
+  appendAccepted,
+  appendRejected,
+  appendRequest,
+  entryId,
+  Solo,
+} from "../../support/harness/solo.ts";
 
 const snapshotChunk = (from: number, t: number, last: number): SnapshotRequest => ({
   ...{ kind: "snapshot-request", from: nodeId(from), to: nodeId(1), term: term(t) },
@@ -147,4 +153,16 @@ test("compaction keeps the configuration that an uncommitted change could roll b
   leader.state.log.drainUnrecorded();
   leader.input({ kind: "compact-log", compactIndex: logIndex(1) });
   expect(leader.state.membership.previous).toEqual(committed);
+});
+
+test("a late acknowledgement of earlier entries does not restart a snapshot transfer", () => {
+  const leader = new Solo({ log: [1, 1, 1, 1] });
+  leader.winElection();
+  leader.receive(appendAccepted(2, 2, 5));
+  leader.receive(appendRejected(3, 2, 4, entryId(2, 1)));
+  leader.state.log.drainUnrecorded();
+  leader.input({ kind: "compact-log", compactIndex: logIndex(3) });
+  for (const index of [1, 2, 2]) leader.receive(appendAccepted(3, 2, index));
+  expect(leader.effects.needsSnapshot).toEqual([nodeId(3)]);
+  expect(leader.receive(appendAccepted(3, 2, 3))).toMatchObject([{ previous: { index: 3 } }]);
 });

@@ -194,7 +194,7 @@ class Server {
       followerProgress(this.solo.state, nodeId(to)),
       "the server is the leader",
     );
-    Object.assign(progress, { mode: "snapshot", inflight: [] });
+    Object.assign(progress, { mode: "snapshot", nextIndex: progress.matchIndex + 1, inflight: [] });
     this.manager.onRaftEffects({ needsSnapshot: [nodeId(to)], snapshotMessages: [] });
     this.turn();
   }
