@@ -57,6 +57,7 @@ export type SimServerSettings = Pick<
   | "idles"
   | "checksCatchUp"
   | "datagramBytesMax"
+  | "pendingBytesMax"
   | "snapshots"
   | "packing"
   | "supportedLevel"

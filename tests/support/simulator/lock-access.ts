@@ -22,10 +22,11 @@ export const accessOf = (client: SimClient, clock: Clock): ClusterAccess => ({
   watch: (options, listener) => client.watch(options, listener).close,
 });
 
-/** Acquires a lock, waiting indefinitely if necessary. Returns a function that releases it. */
+/** Acquires a lock, by default without a time limit. Returns a function that releases it. */
 export function holdLock(
   access: ClusterAccess,
-  options: Pick<LockHolderOptions, "prefix" | "value" | "ttlMs" | "random">,
+  options: Pick<LockHolderOptions, "prefix" | "value" | "ttlMs" | "random"> &
+    Partial<LockHolderOptions>,
   listener: Partial<LockListener>,
 ): () => void {
   const { clock } = access;
@@ -38,7 +39,7 @@ export function holdLock(
   };
   const noLimit = Number.POSITIVE_INFINITY;
   const holder = new LockHolder(
-    { ...options, limit: 1, waitMs: noLimit, requestTimeoutMs: noLimit },
+    { limit: 1, waitMs: noLimit, requestTimeoutMs: noLimit, ...options },
     {
       ...{ onWaiting: ignore, onHeld: ignore, onLost: ignore, onEnd: ignore, ...listener },
       services: createLockServices(access),

@@ -12,6 +12,7 @@ import { RaftRecorder } from "../spec/raft-recorder.ts";
 import { prepareTlc } from "../spec/tlc.ts";
 import { checkTraces } from "../spec/traces.ts";
 import { Coverage, coverageCounters } from "./coverage.ts";
+import { checkHealing } from "./healing/scenario.ts";
 import {
   activeFaultKinds,
   drawPlan,
@@ -38,10 +39,17 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     trace: toggle("print every event (one seed only)"),
     coverage: toggle("print how often each situation occurred"),
     "only-stores": toggle("run only the scenario of lost disks, restores and recoveries (I33)"),
+    "only-healing": toggle(
+      "run only the scenario in which faults end but the load goes on (L7, L8)",
+    ),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
   },
 });
+
+/** The scenarios that run on a cluster of their own. */
+const scenarios = { stores: checkStores, healing: checkHealing } as const;
+const onlyScenario = (["stores", "healing"] as const).find((name) => flags[`only-${name}`]);
 
 /** The maximum number of failures that each worker minimizes. Minimizing takes up to 80 runs. */
 const shrunkMax = 3;
@@ -70,6 +78,8 @@ function parseOptions() {
   const { trace, coverage, steps } = flags;
   if (flags.seed !== undefined && flags.seeds !== undefined)
     usageError("--seed and --seeds cannot be combined");
+  if (flags["only-stores"] && flags["only-healing"])
+    usageError("--only-stores and --only-healing cannot be combined");
   const one = flags.seed === undefined ? null : `${flags.seed}..${flags.seed}`;
   const range = /^(\d+)\.\.(\d+)$/.exec(one ?? flags.seeds ?? "1..200");
   if (range === null) return usageError("--seeds must be a range, such as 1..200");
@@ -146,7 +156,7 @@ function runOneSeed(
   options: Options,
   { shouldShrink, observe = () => {} }: { shouldShrink: boolean; observe?: (world: World) => void },
 ): SeedResult {
-  if (flags["only-stores"]) return runStoreScenario(seed);
+  if (onlyScenario !== undefined) return runScenario(onlyScenario, seed);
   const { without, trace, steps } = options;
   const { run, failure, extraChecks } = runAndVerify(seed, {
     ...{ without, steps, observe },
@@ -155,7 +165,7 @@ function runOneSeed(
   const reports = failure === null ? [] : [describeFailure(run.plan, failure)];
   if (
     failure !== null &&
-    failure.invariant !== "I33" &&
+    !["I33", "L7", "L8"].includes(failure.invariant) &&
     shouldShrink &&
     !trace &&
     without.size === 0
@@ -168,13 +178,13 @@ function runOneSeed(
   };
 }
 
-function runStoreScenario(seed: number): SeedResult {
-  const result = { seed, steps: 0, simulatedMs: 0, coverage: [], extraChecks: ["stores"] };
+function runScenario(name: keyof typeof scenarios, seed: number): SeedResult {
+  const result = { seed, steps: 0, simulatedMs: 0, coverage: [], extraChecks: [name] };
   try {
-    checkStores(seed);
+    scenarios[name](seed);
     return { ...result, failure: null };
   } catch (error) {
-    const replay = `bun run simulate --only-stores --seed ${seed}`;
+    const replay = `bun run simulate --only-${name} --seed ${seed}`;
     return {
       ...result,
       failure: `seed ${seed} failed: ${errorMessage(error)}\n  replay: ${replay}`,
@@ -222,14 +232,14 @@ class Summary {
     const perSecond = (amount: number): string => (amount / seconds).toFixed(1);
     const seeds = `${this.seeds} seeds (${this.failed} failed) in ${seconds.toFixed(1)} s: ${perSecond(this.seeds)} seeds per second`;
     const steps = `${perSecond(this.#simulatedMs / 1000)} simulated seconds per second, ${this.#steps} steps`;
-    // A run with `--only-stores` counts no steps.
+    // A run of only a scenario counts no steps.
     print(this.#steps === 0 ? seeds : `${seeds}, ${steps}`);
   }
 
   printExtraChecks(): void {
     const count = (name: string) => this.#extraChecks.filter((check) => check === name).length;
     print(
-      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}`,
+      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}`,
     );
   }
 }
@@ -314,7 +324,7 @@ async function main(): Promise<void> {
   } else await runWorkers(options, summary);
   if (summary.failed > 0) await buildSimulatorPage();
   const isDefault =
-    !flags["only-stores"] && options.without.size === 0 && options.steps === stepsDefault;
+    onlyScenario === undefined && options.without.size === 0 && options.steps === stepsDefault;
   const missing = isDefault ? summary.coverage.missing(summary.seeds) : [];
   if (options.coverage || missing.length > 0) printCoverage(summary.coverage);
   summary.printThroughput();

@@ -13,6 +13,7 @@ import { LivenessChecker, type LivenessExemption } from "./checkers/liveness.ts"
 import type { RequestRecord } from "./checkers/oracle.ts";
 import type { Coverage } from "./coverage.ts";
 import { FaultInjector } from "./faults/injector.ts";
+import { checkHealing } from "./healing/scenario.ts";
 import { checkHistory } from "./linearizability/check.ts";
 import {
   activeFaultKinds,
@@ -149,7 +150,7 @@ function collectCoverage(world: World, { watches }: Workload): void {
 }
 
 /** How often each extra check runs. An interval of N means every Nth seed. */
-const extraCheckIntervals = { twice: 100, linearizability: 10, stores: 4 } as const;
+const extraCheckIntervals = { twice: 100, linearizability: 10, stores: 4, healing: 9 } as const;
 type ExtraCheck = keyof typeof extraCheckIntervals;
 
 export type VerifiedRun = {
@@ -169,6 +170,7 @@ export function runAndVerify(seed: number, options: RunOptions = {}): VerifiedRu
     if (extraChecks.includes("twice")) checkReproducible(run, options);
     if (extraChecks.includes("linearizability")) checkLinearizable(run);
     if (extraChecks.includes("stores")) checkStores(seed);
+    if (extraChecks.includes("healing")) checkHealing(seed);
     return { run, extraChecks, failure: null };
   } catch (error) {
     const where = { phase: "liveness", step: run.steps, at: run.simulatedMs } as const;

@@ -39,6 +39,8 @@ export const invariants = {
   L4: "an idle quorum holds no elections, sends few datagrams and has nothing in progress",
   L5: "watchers of a healed quorum receive all changes in time",
   L6: "TTLs, leases and delayed jobs come due in a healed quorum, also under a leader that leads again or has installed a snapshot",
+  L7: "under writes that its link can carry, a member catches up in time with one snapshot, and no write fails",
+  L8: "a lock whose caller has given up is free soon after the fault has ended",
   crash: "no input causes an exception",
 } as const;
 

@@ -1,0 +1,32 @@
+/** Runs the healing scenario (L7, L8), and shows that it finds the faults of 0.6.0. */
+import { expect, spyOn, test } from "bun:test";
+import { LockClient } from "../../../src/client/locks/lock-client.ts";
+import { RetainedLog } from "../../../src/replica/catch-up/retained-log.ts";
+import { checkHealing } from "../../support/simulator/healing/scenario.ts";
+
+function runSeeds() {
+  for (let seed = 1; seed <= 8; seed++) checkHealing(seed);
+}
+
+test("a cluster heals under load", runSeeds);
+
+test.each([
+  [
+    "a lock request is not withdrawn",
+    LockClient,
+    "withdraw",
+    LockClient.prototype.abandon,
+    "no caller can release",
+  ],
+  [
+    "entries are sent only from memory",
+    RetainedLog,
+    "canSendAfter",
+    () => false,
+    "second snapshot after",
+  ],
+  ["writes restart a transfer", RetainedLog, "isHeld", () => false, "second snapshot before"],
+])("the scenario notices if %s", (_, { prototype }, method, fault, violation) => {
+  using _spy = spyOn(prototype, method).mockImplementation(fault);
+  expect(runSeeds).toThrow(violation);
+});
