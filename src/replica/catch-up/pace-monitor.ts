@@ -113,7 +113,7 @@ export class PaceMonitor {
 
   #remainderOf(id: NodeId, { mode, matchIndex }: Progress): Remainder | null {
     const { journal, snapshots } = this.#options;
-    if (snapshots.backlog.isBusyWithSnapshot(id)) return null;
+    if (snapshots.backlog.isLoadingSnapshot(id)) return null;
     if (mode !== "snapshot")
       return matchIndex === noIndex
         ? null

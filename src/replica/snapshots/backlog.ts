@@ -85,7 +85,7 @@ export type SnapshotWork = { readonly kind: "writing" | "loading"; readonly byte
 type BacklogOptions = {
   readonly settings: Pick<
     SnapshotSettings,
-    "backlogBytesMax" | "stateBytesMax" | "borrowedStateBytes"
+    "backlogBytesMax" | "stateBytesMax" | "borrowedStateBytes" | "lagMemoryBytesMax"
   >;
   readonly state: RaftState;
   readonly applier: Pick<Applier, "machine" | "isLoading" | "level">;
@@ -192,7 +192,8 @@ export class Backlog {
   /** Returns true if the committed entries after `index` fit in memory without any throttling. */
   canKeepAfter(index: LogIndex): boolean {
     const { log, commitIndex } = this.#options.state;
-    const retain = { entries: Infinity, bytes: this.keptLogBytesMax };
+    const { lagMemoryBytesMax = this.keptLogBytesMax } = this.#options.settings;
+    const retain = { entries: Infinity, bytes: lagMemoryBytesMax };
     return !this.isLarge && index >= log.compactionPoint(commitIndex, retain);
   }
 
@@ -205,10 +206,10 @@ export class Backlog {
     this.#requests.set(from, { step: Math.min(step, fullStep - 1), askedAt: now });
   }
 
-  /** Returns true if a follower has recently reported progress in writing or loading a snapshot. */
-  isBusyWithSnapshot(id: NodeId): boolean {
+  /** Returns true if a follower has recently reported progress in loading a snapshot. */
+  isLoadingSnapshot(id: NodeId): boolean {
     const request = this.#requests.get(id);
-    return request !== undefined && isRecentProgress(this.#options.state, request.askedAt);
+    return request?.step === 0 && isRecentProgress(this.#options.state, request.askedAt);
   }
 
   /**

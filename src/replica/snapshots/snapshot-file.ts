@@ -48,10 +48,12 @@ export type SnapshotSettings = {
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
   /**
-   * How much of the journal the leader keeps for a lagging follower. A large state raises this
-   * limit, and a lack of disk space lowers it (catch-up/retained-log.ts).
+   * How much of the journal the leader keeps for a lagging follower. A large state or backlog raises
+   * this limit, and a lack of disk space lowers it (catch-up/retained-log.ts).
    */
   readonly lagBytesMax: number;
+  /** How much of that log may stay in memory. Only tests set this, to force reads of the journal. */
+  readonly lagMemoryBytesMax?: number;
   /**
    * Memory available to the backlog (backlog.ts) when the state is at its maximum size. Unlimited
    * by default.

@@ -1,5 +1,6 @@
 /** Tests catching up over a limited link while clients keep writing, with faults on the way. */
 import { expect, test } from "bun:test";
+import { findSlowFollowers } from "../../../src/client/status/slow-followers.ts";
 import { LaggingCluster, storeBytes } from "../../support/harness/lagging-cluster.ts";
 
 /** Returns a cluster whose follower has installed a snapshot, and is still far behind. */
@@ -53,3 +54,28 @@ test("if a follower exceeds the allowance, the leader advises a pause, which let
   expect(trio.warnings.join()).not.toContain("resolves itself");
   trio.catchUp(0.02);
 });
+
+const slowFollowersOf = ({ leader }: LaggingCluster) =>
+  findSlowFollowers([{ activity: leader.replica.activity({ id: 1, after: 0, entriesAfter: 0 }) }]);
+
+test.each([
+  ["the log", 0],
+  ["a snapshot and the log", 20],
+])(
+  "if a link is too slow for %s, the leader reports both rates until writes slow down",
+  (_, missed) => {
+    const trio = new LaggingCluster({}, 100).missWrites(missed);
+    trio.writeUntil(2, () => slowFollowersOf(trio).length > 0, 25_000);
+    const [slow, ...others] = slowFollowersOf(trio);
+    expect([slow.node, others]).toEqual([trio.follower.id, []]);
+    expect(slow.receivedBytesPerSecond).toBeWithin(70_000, 105_000);
+    expect(slow.writtenBytesPerSecond).toBeWithin(190_000, 210_000);
+    trio.writeFor(2, 12_000);
+    expect(trio.warnings).toEqual([
+      expect.stringMatching(/receives [\d.]+ KiB.s while clients write \d+ KiB.s/),
+    ]);
+    trio.writeUntil(0.2, () => slowFollowersOf(trio).length === 0, 25_000);
+    expect(trio.follower.replica.applied).toBeLessThan(trio.leader.replica.applied - 10);
+    expect(trio.failedWrites).toBe(0);
+  },
+);

@@ -33,11 +33,13 @@ import {
 } from "../../../client/status/legacy-handshake.ts";
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import type { NodeStatus } from "../../../client/status/node-status.ts";
+import { findSlowFollowers } from "../../../client/status/slow-followers.ts";
 import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { noSuspects } from "../../../library/queue/suspects.ts";
+import { formatSlowFollower } from "../../../machine/slowdown.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
@@ -98,6 +100,7 @@ export const doctorCommand = command({
     const level = clusterLevel(statuses);
     const releases = statuses.map(({ id: node, release }) => ({ node, release }));
     const notReady = failedChecks(messages);
+    const slowFollowers = findSlowFollowers(messages);
     const space = clusterSpace(statuses);
     const limits = clusterLimits(statuses);
     const mark = restoreMarkOf(statuses);
@@ -123,6 +126,7 @@ export const doctorCommand = command({
             .map(formatFailedCheck)
             .filter(isNew)
             .map((line) => `  ${line}`),
+          ...slowFollowers.map((one) => `  ${formatSlowFollower(one)}`),
           ...stopped.map(formatStoppedNode),
           ...restoreLines(mark).slice(diagnosis.state === "degraded" ? 1 : 0),
           ...spaceLines(space).filter(isNew),
@@ -146,6 +150,7 @@ export const doctorCommand = command({
         ...diagnosis,
         stopped: stopped.map(stoppedNodeJson),
         notReady,
+        slowFollowers,
         space,
         limits: limitsJson(limits),
         restore: restoreJson(mark),
