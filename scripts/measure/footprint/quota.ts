@@ -44,7 +44,7 @@ type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "da
 type Site = {
   readonly name: string;
   readonly limitBytes: number;
-  /** More than the leader keeps of its log for a paused follower, which is half of its backlog. */
+  /** More than half of the quota, so that a paused follower gets a snapshot instead of the log. */
   readonly longLogBytes: number;
   /** The memory that the manual allows for the node's backup. Undefined if there is no backup. */
   readonly backupBytes?: number;
@@ -61,7 +61,7 @@ type Program = {
 const standalone = (memoryMib: number): Site => ({
   name: `--memory-max ${memoryMib}MiB`,
   limitBytes: memoryMib * mib,
-  longLogBytes: (memoryMib * mib) / 16,
+  longLogBytes: (3 * memoryMib * mib) / 8,
   prepare: async () => ({
     words: ({ id, peers, listen, data }) => [
       ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data, "--insecure"],
@@ -89,7 +89,7 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
   const site = ({ name, path }: Runtime, hasBackup: boolean): Site => ({
     name: `memoryBytes of ${memoryMib} MiB on ${name}${hasBackup ? " with a backup" : ""}`,
     limitBytes: memoryBytes,
-    longLogBytes: memoryBytes / 24,
+    longLogBytes: (3 * memoryBytes) / 8,
     ...(hasBackup && { backupBytes: folderBackupBytes }),
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
