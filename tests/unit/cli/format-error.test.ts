@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { Glob } from "bun";
+import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import { AssertionError } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
@@ -17,6 +18,7 @@ import {
   Output,
   type OutputSink,
 } from "../../../src/cli/output/output.ts";
+import { ensureSecretFile, secretPath } from "../../../src/platform/secret-file.ts";
 import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 
@@ -316,4 +318,14 @@ test.skipIf(lacksPosix()).each([
   ],
 ])("%j, after a command with %j, can be pasted or has a placeholder", (suggestion, flags, end) => {
   expect(suggested(suggestion, flags)).toEndWith(end);
+});
+
+test("an operator's command needs no key file only if the cluster's folder has the secret", () => {
+  const data = temporaryFolder();
+  const upgrade = (flags = {}) =>
+    suggested({ command: "cluster upgrade" }, { data, "secret-file": "app.key", ...flags });
+  expect(upgrade()).toEndWith("--secret-file OPERATOR_KEY_FILE");
+  ensureSecretFile(secretPath(data));
+  expect(upgrade()).not.toContain("--secret-file");
+  expect(upgrade({ nodes: "db:1" })).toEndWith("--secret-file OPERATOR_KEY_FILE");
 });
