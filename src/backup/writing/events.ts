@@ -47,6 +47,8 @@ export type BackupEvent =
     }
   /** Another process has added a full copy that is not encrypted for this backup's recipients. */
   | { readonly kind: "foreign-copy"; readonly path: string }
+  /** A cluster that is not being backed up responds at a node's address. */
+  | { readonly kind: "other-cluster"; readonly cluster: string; readonly address: string }
   | { readonly kind: "removed"; readonly files: number }
   /**
    * A task failed and will be retried. Consecutive failures with the same error code are reported
@@ -68,9 +70,15 @@ const recoveries: Record<Work, string> = {
 export const isWarning = (event: BackupEvent): boolean =>
   event.kind === "new-recipients"
     ? event.unencryptedFiles > 0
-    : ["access-unreadable", "fewer-recipients", "foreign-copy", "gap", "lost", "failed"].includes(
-        event.kind,
-      );
+    : [
+        "access-unreadable",
+        "fewer-recipients",
+        "foreign-copy",
+        "other-cluster",
+        "gap",
+        "lost",
+        "failed",
+      ].includes(event.kind);
 
 const counted = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? "" : "s"}`;
@@ -98,6 +106,8 @@ export function formatEvent(event: BackupEvent): string {
       return `the target's newest copy is encrypted for ${event.countBefore} keys, but this backup only for ${event.recipientCount}, so a recovery key may not restore the latest state; give every backup the same --backup-recipient`;
     case "foreign-copy":
       return `another process has written ${event.path} for other keys, so this backup will add a copy for its own; give every backup the same keys`;
+    case "other-cluster":
+      return `cluster ${event.cluster} at ${event.address} is not being backed up; if it replaces the previous cluster, as after \`cluster recover\`, restart the backup with the new cluster's addresses or folder`;
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
     case "failed":

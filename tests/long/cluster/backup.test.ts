@@ -296,12 +296,12 @@ async function recoverDuringBackup(target: string) {
   };
   await run(original, "client put before 1");
   const flags = `--nodes 127.0.0.1:${basePort} --secret-file ${original.secretFile} --metrics 127.0.0.1:${ports.metrics}`;
-  const words = [executable, ...`cluster backup ${target} --follow ${flags}`.split(" ")];
+  const words = [executable, ...`cluster backup ${target} --follow --json ${flags}`.split(" ")];
   const log = join(temporaryFolder(), "log");
   const backup = Bun.spawn(words, {
     cwd: folder,
     env: jitVariables,
-    stdout: "ignore",
+    stdout: Bun.file(`${log}.json`),
     stderr: Bun.file(log),
   });
   children.push(backup);
@@ -315,6 +315,16 @@ async function recoverDuringBackup(target: string) {
   await run(recovered, "client put after 2");
   const warnings = () => readFileSync(log, "utf8").match(/^warning: .* restart the backup.*/gm);
   await eventually("the backup advises a restart", async () => warnings(), 120_000);
+  const event = await eventually("the advice is among the events", () => {
+    const lines = readFileSync(`${log}.json`, "utf8").split("\n").slice(0, -1);
+    return (
+      lines.map((line) => JSON.parse(line)).find(({ event }) => event === "other-cluster") ?? null
+    );
+  });
+  expect([event.address, `warning: ${event.message}`]).toEqual([
+    `127.0.0.1:${basePort}`,
+    warnings()[0],
+  ]);
   return { backup, words, recovered, warnings, startOriginal: () => up(original.folder) };
 }
 

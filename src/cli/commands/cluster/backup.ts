@@ -180,20 +180,21 @@ async function runBackup(
     setTimeout(end, follow && Number.isFinite(backup.status().lagMs) ? lastWriteMs : 0).unref();
   });
   let printed = Promise.resolve();
+  // Ignore any error while printing, so that the backup continues even if its log cannot be
+  // written.
+  const report = (event: BackupEvent): void => {
+    printed = printed.then(() => printEvent(event)).catch(() => undefined);
+  };
   const backup = new Backup({
     source: sourceOf(scope),
     target: target.with({ signal: ending.signal }),
     keepMs: keep ?? null,
-    // Ignore any error while printing, so that the backup continues even if its log cannot be
-    // written.
-    report: (event) => {
-      printed = printed.then(() => printEvent(event)).catch(() => undefined);
-    },
+    report,
     onWritten: (bytes, total) => progress(() => `${formatShare(bytes, total)} written`),
   });
   const server = metrics === undefined ? null : serveMetrics(metrics, backup);
   let shown = 0;
-  const warnOfOtherCluster = createClusterWarner(scope);
+  const warnOfOtherCluster = createClusterWarner(scope, report);
   const timer = setInterval(() => {
     const { revision, lagMs, error } = backup.status();
     if (follow && error !== null) warnOfOtherCluster();
@@ -220,7 +221,10 @@ async function runBackup(
  * does not switch by itself: a recovered or restored cluster may be only a drill, and its files
  * would then take the place of the real ones in a restore.
  */
-function createClusterWarner({ context, connection }: OperationScope): () => void {
+function createClusterWarner(
+  { context, connection }: OperationScope,
+  report: (event: BackupEvent) => void,
+): () => void {
   const reportedAt = new Map<string, number>();
   return () => {
     for (const { address, reachability } of connection.nodes?.report() ?? []) {
@@ -228,9 +232,14 @@ function createClusterWarner({ context, connection }: OperationScope): () => voi
       const { cluster } = reachability;
       if ([...reportedAt.values()].includes(cluster)) continue;
       reportedAt.set(formatAddress(address), cluster);
-      const other = `cluster ${formatClusterId(cluster)} at ${formatAddress(address)}`;
-      const text = `warning: ${other} is not being backed up; if it replaces the previous cluster, as after \`cluster recover\`, restart the backup with the new cluster's addresses or folder`;
-      context.messages.printLine(text).catch(() => undefined);
+      const event = {
+        kind: "other-cluster",
+        cluster: formatClusterId(cluster),
+        address: formatAddress(address),
+      } as const;
+      // The warning goes to stderr in every format. Programs also get it among their events.
+      context.messages.printLine(`warning: ${formatEvent(event)}`).catch(() => undefined);
+      if (context.output.format !== "text") report(event);
     }
   };
 }
@@ -252,7 +261,9 @@ function createEventPrinter({ output }: CommandContext, encryption: Encryption):
     await output.print({
       text: () => lines.map((line) => `${output.colors.dim(time)}  ${line}`).join("\n"),
       json: () => {
-        if (event.kind !== "failed") return { event: kind, time, ...fields, ...encryption };
+        const advice = kind === "other-cluster" && { message: formatEvent(event) };
+        if (event.kind !== "failed")
+          return { event: kind, time, ...fields, ...advice, ...encryption };
         const { code, message, reason } = event.error.details;
         return { event: kind, time, work: event.work, code, message, reason, ...encryption };
       },
