@@ -12,6 +12,7 @@ import { errorTable } from "../client/failure.ts";
 import { systemClock } from "../platform/system.ts";
 import { BackupKeyError } from "./encryption/errors.ts";
 import type { Encryption } from "./encryption/recipients.ts";
+import { TruncatedFileError } from "./spool.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 import type { BackupEvent, Work } from "./writing/events.ts";
 import { NewStoreError, OlderStoreError, OtherStoreError } from "./writing/ownership.ts";
@@ -377,7 +378,7 @@ export const isClusterUnavailable = ({ details }: OperatorError): boolean =>
  */
 function isRetryable(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;
-  if (error instanceof BackupKeyError) return false;
+  if (error instanceof BackupKeyError || error instanceof TruncatedFileError) return false;
   if (work !== "start" || error instanceof RestoreMarkError || error instanceof NewStoreError)
     return true;
   if (error instanceof TargetError) return !error.isRefused;

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { emptyBytes, freeBytes } from "../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { readFully } from "../platform/file-io.ts";
+import { measureFreeBytes } from "../platform/resources.ts";
 
 /** Size of the in-memory buffer. A spool that stays within this size never creates a file. */
 export const spoolBufferBytes = 4 << 20;
@@ -71,6 +72,7 @@ export class Spool implements Disposable {
         const wanted = Math.max(length, aheadBytes);
         if (memory.length < wanted) memory = new Uint8Array(wanted);
         const count = this.readFromFile(memory.subarray(0, wanted), offset);
+        if (count < length) throw new TruncatedFileError({ count, length });
         loaded = { from: offset, to: offset + count };
       }
       return memory.subarray(offset - loaded.from, offset - loaded.from + length);
@@ -106,6 +108,9 @@ export class Spool implements Disposable {
 const temporaryFolder = (): string =>
   process.env["TMPDIR"] || (existsSync("/var/tmp") ? "/var/tmp" : tmpdir());
 
+/** Returns the free space in the folder for temporary files, or Infinity if it is unknown. */
+export const freeTemporaryBytes = (): number => measureFreeBytes(temporaryFolder());
+
 /**
  * Creates a temporary file and unlinks it immediately, so that it disappears even if the process is
  * killed.
@@ -118,6 +123,19 @@ function openUnnamedFile(): number {
 }
 
 export class TemporaryFileError extends OperatorError {}
+
+/** Thrown if a temporary file has lost bytes. Reading it again will not help. */
+export class TruncatedFileError extends OperatorError {
+  constructor({ count, length }: Record<"count" | "length", number>) {
+    super({
+      code: "temporary-file-failed",
+      message: `a temporary file in ${temporaryFolder()} has lost data`,
+      reason: `only ${count} of ${length} bytes could be read back`,
+      suggestions: ["check that folder's file system, or set TMPDIR to another folder"],
+      exitCode: exitCodes.environment,
+    });
+  }
+}
 
 function withFileErrors<T>(work: () => T): T {
   try {

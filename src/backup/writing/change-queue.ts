@@ -10,7 +10,15 @@ import type { BackupFileId, EncodedPage, PageTimes } from "../backup-file.ts";
 import { type HeldPage, PageBuffer } from "./page-buffer.ts";
 
 /** See `backupLimits`. */
-type QueueLimits = Readonly<Record<"fileBytes" | "partsMax" | "queueBytesMax", number>>;
+type QueueLimits = Readonly<
+  Record<
+    "fileBytes" | "partsMax" | "pollMs" | "queueBytesMax" | "queuePagesMax" | "queueMemoryBytesMax",
+    number
+  >
+>;
+
+/** With the default limits, the pause reaches 13 s, and the pages last for at least 14 hours. */
+const pauseDoublingsMax = 8;
 
 /**
  * The changes of one or more complete revisions, waiting to be written. A large revision is split
@@ -40,6 +48,7 @@ export class ChangeQueue implements Disposable {
   /** Holds the contents of `#queue` and `#parts`. */
   readonly #buffer = new PageBuffer();
   #queue: QueuedPage[] = [];
+  #bytes = 0;
   /**
    * Tracks the small files of changes that have been written since the last merge. `pages` holds
    * their contents, and `files` is their count. `previous` is copied from the first file's header.
@@ -53,11 +62,46 @@ export class ChangeQueue implements Disposable {
 
   /** The size of the changes that have not been written. */
   get bytes(): number {
-    return sizeOf(this.#queue);
+    return this.#bytes;
   }
 
-  get isFull(): boolean {
-    return this.bytes >= this.#limits.queueBytesMax;
+  /**
+   * Returns whether another page may be fetched, in addition to `fetchedPages` that are held but not
+   * yet queued. An empty queue always has space, because only a write could make more.
+   */
+  hasSpace(fetchedPages = 0): boolean {
+    const { queueBytesMax, queuePagesMax, queueMemoryBytesMax } = this.#limits;
+    const pages = this.#queue.length + fetchedPages;
+    const hasMemory = pages === 0 || this.#buffer.memoryBytes < queueMemoryBytesMax;
+    return hasMemory && pages < queuePagesMax && this.#bytes < queueBytesMax;
+  }
+
+  /**
+   * The minimum time between two fetches. It grows as pages pile up, so that a long outage of the
+   * target makes the timestamps less precise well before it fills the queue.
+   */
+  get fetchPauseMs(): number {
+    const { pollMs, queuePagesMax } = this.#limits;
+    const doublings = Math.floor((pauseDoublingsMax * this.#queue.length) / queuePagesMax);
+    return pollMs * (2 ** doublings - 1);
+  }
+
+  /**
+   * Runs `work` while no changes are in temporary files. First calls `store` to write the queued
+   * changes, so that only about one file of them has to move into memory.
+   */
+  async withoutFiles<Result>(steps: {
+    readonly store: () => Promise<void>;
+    readonly work: () => Promise<Result>;
+  }): Promise<Result> {
+    this.#buffer.mayUseFiles = false;
+    try {
+      await steps.store();
+      this.#buffer.moveToMemory();
+      return await steps.work();
+    } finally {
+      this.#buffer.mayUseFiles = true;
+    }
   }
 
   /** Returns the unwritten page that contains the revision after `revision`. */
@@ -81,6 +125,7 @@ export class ChangeQueue implements Disposable {
     try {
       await fetch(hold, (pages) => {
         this.#queue.push(...pages);
+        this.#bytes += sizeOf(pages);
         for (const part of partsOf(pages)) unqueued.delete(part);
       });
     } finally {
@@ -95,18 +140,20 @@ export class ChangeQueue implements Disposable {
   }
 
   #nextFile(): ChangesFile {
-    const { fileBytes, partsMax } = this.#limits;
+    const { fileBytes, partsMax, queuePagesMax } = this.#limits;
     const added = takeFile(this.#queue, fileBytes);
     const continues = this.#parts.pages.at(-1)?.to === added[0]!.from - 1;
     const parts = continues ? this.#parts : { pages: [], files: 0, previous: this.#stored };
     const joined = [...parts.pages, ...added];
-    const merges = parts.files >= partsMax || sizeOf(joined) >= fileBytes;
+    const merges =
+      parts.files >= partsMax || joined.length >= queuePagesMax / 4 || sizeOf(joined) >= fileBytes;
     const pages = merges ? joined : added;
     const { to, notAfterMs: timeMs } = must(pages.at(-1), "a file has a page");
     const id = { kind: "changes", from: pages[0]!.from, to, timeMs } as const;
     const previous = merges ? parts.previous : this.#stored;
     const onWritten = (): void => {
       this.#queue = this.#queue.slice(added.length);
+      this.#bytes -= sizeOf(added);
       this.#stored = to;
       const unneeded = [...(continues ? [] : this.#parts.pages), ...(merges ? joined : [])];
       for (const part of partsOf(unneeded)) part.release();
@@ -123,8 +170,11 @@ export class ChangeQueue implements Disposable {
 const partsOf = (pages: readonly QueuedPage[]): readonly HeldPage[] =>
   pages.flatMap(({ parts }) => parts);
 
-export const sizeOf = (pages: readonly QueuedPage[]): number =>
-  partsOf(pages).reduce((sum, { length }) => sum + length, 0);
+export function sizeOf(pages: readonly Pick<QueuedPage, "parts">[]): number {
+  let bytes = 0;
+  for (const { parts } of pages) for (const { length } of parts) bytes += length;
+  return bytes;
+}
 
 function* contentsOf(pages: readonly QueuedPage[]): Generator<EncodedPage> {
   for (const { notBeforeMs, notAfterMs, parts } of pages)

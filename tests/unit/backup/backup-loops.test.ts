@@ -4,6 +4,7 @@
  */
 import { afterEach, expect, mock, test } from "bun:test";
 import { Backup, isClusterUnavailable } from "../../../src/backup/backup.ts";
+import { TruncatedFileError } from "../../../src/backup/spool.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { TargetError } from "../../../src/backup/target.ts";
 import {
@@ -268,6 +269,11 @@ test.each([
   ]);
   await time.advance(901);
   expect(at.fetch).toEqual(waits ? [0, 1100] : [0]);
+});
+
+test("a backup whose temporary file has lost changes stops, so that a restart fetches them again", async () => {
+  const truncated = new TruncatedFileError({ count: 1, length: 2 });
+  expect((await create({ store: [truncated] }).follow(200)).error).toBe(truncated);
 });
 
 test("a step that fails because of an abort is not reported as a failure", async () => {

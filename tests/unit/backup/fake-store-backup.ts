@@ -18,6 +18,7 @@ export async function open(limits = {}, id = 7) {
   const target = {
     encryption: { encrypted: false, recipientCount: 0 },
     prepare() {},
+    pathOf: (name) => name,
     stores: async () => [],
     remove: () => Promise.reject(new Error("not allowed")),
     async write(name) {

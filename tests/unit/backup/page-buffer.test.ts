@@ -1,7 +1,9 @@
 /** Tests that unwritten changes wait in temporary files, and that these files are closed again. */
 import { expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
+import { Spool, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { PageBuffer, pageBufferLimits } from "../../../src/backup/writing/page-buffer.ts";
+import * as resources from "../../../src/platform/resources.ts";
 import { open } from "./fake-store-backup.ts";
 
 const { memoryBytes, fileBytes } = pageBufferLimits;
@@ -80,3 +82,71 @@ test("a backup releases its pages after a merge, a gap and a failed fetch", asyn
   backup[Symbol.dispose]();
   expect(files.open()).toBe(0);
 });
+
+test("a short read of a temporary file fails instead of returning other bytes", () => {
+  using opened = spyOn(fs, "openSync");
+  using buffer = new PageBuffer();
+  using spool = new Spool(0);
+  const held = buffer.hold(page(memoryBytes + 1, 1));
+  spool.append(page(11, 1));
+  for (const { value } of opened.mock.results) fs.ftruncateSync(value, 10);
+  expect(held.read).toThrow(`only 10 of ${memoryBytes + 1} bytes`);
+  expect(() => spool.reader(100)(0, 11)).toThrow("only 10 of 11 bytes");
+});
+
+test("pages take at most a quarter of the temporary folder, and can leave it unharmed", () => {
+  const length = memoryBytes + 1;
+  using files = countFiles();
+  using written = spyOn(Spool.prototype, "append");
+  using _free = spyOn(resources, "measureFreeBytes").mockImplementation(
+    () => (8 - written.mock.calls.length) * length,
+  );
+  using buffer = new PageBuffer();
+  const held = [0, 1, 2].map((at) => buffer.hold(page(length, at)));
+  expect([buffer.memoryBytes, files.open()]).toEqual([length, 1]);
+  buffer.moveToMemory();
+  expect([buffer.memoryBytes, files.open()]).toEqual([3 * length, 0]);
+  expect(held.every((one, at) => isPage(one.read(), length, at))).toBe(true);
+  for (const one of held) one.release();
+  expect(buffer.memoryBytes).toBe(0);
+});
+
+const noSpace = new TemporaryFileError({ message: "ENOSPC", reason: "", suggestions: [] });
+
+test.each([
+  ["is small", 100 << 20, [null, noSpace, null], [0, 0, 0]],
+  ["is large", 140 << 20, [new Error("no leader"), null], [1, 1]],
+  ["proves too small", 140 << 20, [noSpace, null, null], [1, 0, 1]],
+])(
+  "changes give way to a full copy only as needed if the temporary folder %s",
+  async (_, freeBytes, failures, expected) => {
+    using files = countFiles();
+    using _free = spyOn(resources, "measureFreeBytes").mockReturnValue(freeBytes);
+    const { backup, state, target, context, fetchTo } = await open();
+    using _backup = backup;
+    context.source.changes = async ({ from }, keep) => ({
+      to: from,
+      pages: [keep(page(memoryBytes + 1, from))],
+    });
+    const filesDuringCopy = [];
+    for (const failure of failures) {
+      await fetchTo(state.revision + 1);
+      expect(files.open()).toBe(1);
+      context.source.copy = async () => {
+        // Changes that leave the folder are written first, because they may not fit in memory.
+        expect(backup.queuedBytes === 0).toBe(files.open() === 0);
+        await fetchTo(state.revision + 1);
+        filesDuringCopy.push(files.open());
+        if (failure !== null) throw failure;
+        return { revision: state.revision, [Symbol.dispose]() {} };
+      };
+      expect(
+        await backup.writeFull(target).then(
+          () => null,
+          (error) => error,
+        ),
+      ).toBe(failure);
+    }
+    expect(filesDuringCopy).toEqual(expected);
+  },
+);

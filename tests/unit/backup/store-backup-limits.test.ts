@@ -55,3 +55,41 @@ test("a backup that cannot read the users warns once, and writes an access file 
   }
   expect(state.events).toEqual([{ kind: "access-unreadable" }]);
 });
+
+test("during an outage of the target, polls become rarer and then stop, and no change is skipped", async () => {
+  const { backup, state, target, fetchTo } = await open({ queuePagesMax: 8 });
+  const polledAt = [];
+  for (; state.now < 60_000; state.now += 100) {
+    const before = backup.fetched;
+    await fetchTo(before + 1);
+    if (backup.fetched > before) polledAt.push(state.now);
+  }
+  expect(polledAt).toEqual([0, 100, 400, 1100, 2600, 5700, 12_000, 24_700]);
+  for (const _ of [1, 2, 3]) {
+    await backup.store(target);
+    await fetchTo(20);
+  }
+  expect([state.files, state.events, backup.queuedBytes]).toEqual([
+    ["2-9", "10-17", "18-20"],
+    [],
+    0,
+  ]);
+});
+
+test("small files are merged before the pages that are kept for the merge become too many", async () => {
+  const { backup, state, target, fetchTo } = await open({ queuePagesMax: 16 });
+  for (const revision of [4, 5, 6]) {
+    await fetchTo(revision);
+    await Promise.all([backup.store(target), backup.store(target)]);
+  }
+  expect(state.files).toEqual(["2-4", "2-5", "6-6"]);
+});
+
+test("fetching pauses when the changes in memory reach their limit, and resumes after a write", async () => {
+  const { backup, target, fetchTo } = await open({ queueMemoryBytesMax: 30 });
+  await fetchTo(9);
+  expect(backup.fetched).toBe(4);
+  await backup.store(target);
+  await fetchTo(9);
+  expect(backup.fetched).toBe(5);
+});
