@@ -30,7 +30,8 @@ export type Task = {
   readonly lastTuning?: Tuning;
   /**
    * True if the store must be checked or restored before it is used. In that case, other callers of
-   * `open` wait until the node's thread receives the "admit-openers" message.
+   * `open` wait until the node's thread receives the "admit-openers" message. If the store is
+   * empty, so do the requests of all applications.
    */
   readonly awaitsRestore?: boolean;
 };

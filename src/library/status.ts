@@ -28,8 +28,8 @@ export type BackupStatus = {
   /** The revision of the newest state that can be restored. */
   readonly revision: number;
   /**
-   * The backup's current error, or null if there is none. Only the application instance whose node
-   * is the leader reports errors.
+   * The backup's current error, or null if there is none. Only the application instance that runs
+   * the backup reports errors.
    */
   readonly error: string | null;
   /** Whether this instance encrypts the backup. Always set by `status`. */

@@ -77,6 +77,11 @@ export type QueryContext = {
  */
 export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> = {
   /**
+   * True while the state is empty and may yet be restored from a backup. A caller that is unknown
+   * now may be known afterwards.
+   */
+  readonly awaitsRestore?: boolean;
+  /**
    * Checks that the caller's credentials are valid. Returns null if they are, and the denial
    * otherwise.
    */

@@ -44,7 +44,7 @@ import {
   type RecoveredJournal,
 } from "../storage/open-journal.ts";
 import { readRejectionMark } from "../storage/rejection-mark.ts";
-import { storeDefinition } from "../store/machine.ts";
+import { type Application, storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/revision-jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import {
@@ -98,6 +98,8 @@ export type NodeHost = {
    * cannot use the journal.
    */
   readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<NodeClaim>;
+  /** Set if the node is embedded. */
+  readonly application?: Application;
 };
 
 type RaiseOutcome = "raised" | "no-space" | "timed-out";
@@ -233,7 +235,7 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
     monitor,
     streamTo: (to, receiver) => socket.streamTo(to, receiver),
     probePort: (address) => socket.probePort?.(address),
-    definition: defineStore(config, monitor, log),
+    definition: defineStore(config, { monitor, log }, host),
     disk,
     addresses,
     keys,
@@ -268,7 +270,11 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   await runAsMember(node, driver, locationRecorder);
 }
 
-function defineStore(config: NodeConfig, monitor: CapacityMonitor, log: Logger): MachineDefinition {
+function defineStore(
+  config: NodeConfig,
+  { monitor, log }: Pick<OpenOptions, "monitor" | "log">,
+  { application }: NodeHost,
+): MachineDefinition {
   return storeDefinition({
     hashSeed: randomId(),
     watchBytesMax: monitor.budgets.watchBytes,
@@ -281,6 +287,7 @@ function defineStore(config: NodeConfig, monitor: CapacityMonitor, log: Logger):
     unixMs: Date.now,
     onWork: (bytes) => garbageCollector.onWork(bytes),
     clientUrls: () => config.clientUrls ?? [],
+    application,
   });
 }
 

@@ -249,6 +249,7 @@ export class AccessGate {
       refresh();
       return "wait";
     }
+    if (denial.kind === "unknown" && applier.machine.access?.awaitsRestore === true) return "wait";
     counters.add("requests-denied");
     return denial;
   }

@@ -143,6 +143,8 @@ export type NodeStatus = {
    * since the node started.
    */
   readonly backup: { readonly revision: number; readonly ageMs: number } | null;
+  /** Set if the node is embedded in an application with the `backup` option. Reported since 0.7.0. */
+  readonly offersBackup?: true;
 };
 
 export type NodeSpace = {
@@ -190,7 +192,10 @@ export type ReportedMembers = {
 
 /** The fields that a client reads from every status, whether short or full. */
 export type StoreStatus = Omit<ShortStatus, "addresses"> &
-  Pick<NodeStatus, "addresses" | "revision" | "identity">;
+  Pick<NodeStatus, "addresses" | "revision" | "identity"> & {
+    /** Set while the node's store is empty and `restoreIfEmpty` makes its clients wait. */
+    readonly awaitsRestore?: true;
+  };
 
 /** Parses a short or full status. Returns null if the text is neither. */
 export function parseStoreStatus(text: string): StoreStatus | null {
@@ -209,6 +214,7 @@ function storeStatusOf(value: Sexp): StoreStatus | null {
     }),
     revision: getIntegerField(getListField(value, "store"), "revision"),
     identity: identityOfSexp(getListField(value, "identity")),
+    ...(getField(value, "awaits-restore") !== null && { awaitsRestore: true }),
   };
 }
 
@@ -281,6 +287,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     space: spaceOf(value),
     limits: (getField(value, "limits") ?? []).flatMap((use) => limitUseOfSexp(use) ?? []),
     backup: backupOf(getListField(value, "backup")),
+    ...(getField(value, "offers-backup") !== null && { offersBackup: true }),
   };
 }
 

@@ -1,6 +1,6 @@
 /**
- * Runs the backup of an embedded node on the application's thread. In a cluster, the instance whose
- * node is the leader backs up changes continuously. In addition, every instance saves the latest
+ * Runs the backup of an embedded node on the application's thread. In a cluster, one instance
+ * backs up changes continuously (backup-duty.ts). In addition, every instance saves the latest
  * writes during shutdown.
  *
  * The npm package puts this module in a separate bundle, which has its own copies of the error
@@ -28,18 +28,19 @@ import { noIdentity } from "../../store/operations/identity.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
 import type { LogEntry, OpenOptions } from "../options.ts";
+import { BackupDuty } from "./backup-duty.ts";
 import { CheckedStores } from "./checked-stores.ts";
 import { OwnNode } from "./own-node.ts";
 import { restoreIfEmpty } from "./restore-if-empty.ts";
 import { hasSeveralMembers, removeLoneMark } from "./stray-stores.ts";
 
 const timing = {
-  /** Interval between checks of whether the node is the leader. */
+  /** Interval between checks of whether this instance should run the backup. */
   pollMs: 500,
   /** The delay before a failed backup restarts. */
   restartMs: 10_000,
   /**
-   * If the backup falls further behind than this, instances other than the leader log a warning.
+   * If the backup falls further behind than this, the instances that do not run it log a warning.
    */
   lagWarningMs: 60_000,
   /**
@@ -233,8 +234,8 @@ export class NodeBackup {
   }
 
   /**
-   * Returns the backup's status. The backup runs on the leader, so a follower returns the last
-   * status that was reported to it.
+   * Returns the backup's status. An instance that does not run the backup returns the last status
+   * that was reported to its node.
    */
   async status(timeoutMs?: number): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
@@ -254,6 +255,7 @@ export class NodeBackup {
   async #supervise(): Promise<void> {
     const { signal } = this.#stopping;
     const alarm = new LagAlarm(performance.now());
+    const duty = new BackupDuty(this.#node);
     while (!signal.aborted) {
       const status = await this.#node.status();
       if (this.#settings.restoresIfEmpty && this.#checkedStore === noStore)
@@ -261,7 +263,7 @@ export class NodeBackup {
       this.#noteGrowth(status);
       const hasBecomeLate =
         status !== null && alarm.update(performance.now(), status.backup?.ageMs);
-      if (this.#node.isInCharge(status)) {
+      if (status !== null && duty.update(status)) {
         const isPaused =
           this.#ended !== null && performance.now() < this.#ended.at + timing.restartMs;
         if (!isPaused && !signal.aborted) this.#run ??= this.#follow();
@@ -271,7 +273,7 @@ export class NodeBackup {
         if (hasBecomeLate)
           this.#log(
             "warn",
-            "it is more than a minute behind; the backup is made by the instance whose node is the leader. If the leader is a standalone node, also run `rusty-boat cluster backup TARGET --follow`, with the same target and backup key",
+            "it is more than a minute behind; check that the cluster has a leader, and see the logs of the other instances, one of which runs the backup",
           );
       }
       await sleep(timing.pollMs, null, { signal }).catch(() => null);

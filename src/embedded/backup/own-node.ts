@@ -17,10 +17,11 @@ const statusMs = 1000;
 export class OwnNode {
   readonly client: Client;
   readonly #address: Address;
-  readonly #makesBackup: () => boolean;
+  /** False if another process that shares the folder is responsible for the same backup. */
+  readonly makesBackup: () => boolean;
 
   private constructor(client: Client, address: Address, { makesBackup }: EmbeddedNode) {
-    this.#makesBackup = makesBackup;
+    this.makesBackup = makesBackup;
     this.client = client;
     this.#address = address;
   }
@@ -54,16 +55,20 @@ export class OwnNode {
     return { connection, nodes: client, throwIfAborted };
   }
 
-  /** Returns whether this instance is responsible for backups and restores. */
+  /** Returns whether this instance is the first choice for backups and restores. */
   isInCharge(status: NodeStatus | null): boolean {
-    return status?.role === "leader" && this.#makesBackup();
+    return status?.role === "leader" && this.makesBackup();
   }
 
   /** Returns the embedded node's status, or null if it does not respond. */
-  async status(timeoutMs = statusMs): Promise<NodeStatus | null> {
+  status(timeoutMs = statusMs): Promise<NodeStatus | null> {
+    return this.statusAt(this.#address, timeoutMs);
+  }
+
+  async statusAt(address: Address, timeoutMs: number): Promise<NodeStatus | null> {
     const deadline = addMs(this.client.now, timeoutMs);
     const query = { kind: "status" } as const;
-    const result = await this.client.submitToNode({ address: this.#address, deadline, query });
+    const result = await this.client.submitToNode({ address, deadline, query });
     const response = result.kind === "node-response" ? result.response : null;
     return response?.kind === "status" ? parseNodeStatus(response.text) : null;
   }

@@ -51,6 +51,14 @@ test("the first client with a different backup target is responsible for that ba
   expect((await visit({ backup: "b" })).welcome.value.backup).toBe("own");
 });
 
+test("the node knows whether a client is responsible for a backup", async () => {
+  const { guests, visit } = folder();
+  const guest = await visit({ backup: "b" });
+  expect(guests.hasBackupMaker).toBe(true);
+  await guest.leave();
+  expect(guests.hasBackupMaker).toBe(false);
+});
+
 test.each([
   [{ supportedLevel: latestLevel }, "unknown", "current"],
   [{ supportedLevel: latestLevel - 1 }, "earlier", "earlier"],

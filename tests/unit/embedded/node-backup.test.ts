@@ -17,7 +17,7 @@ import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs
 afterEach(restoreStubs);
 
 const leader = { role: "leader" };
-const follower = { role: "follower" };
+const follower = { role: "follower", leader: null };
 const failure = (code) => new OperatorError({ code, message: code, reason: "r", suggestions: [] });
 const untilAborted = (signal) =>
   new Promise((_, reject) => signal.addEventListener("abort", () => reject(new Error("ended"))));
@@ -32,6 +32,7 @@ function instance(status = leader) {
     now: 50,
     levelMax: 3,
     close: mock(),
+    report: () => [],
     timeOutAll: mock(),
     submit: mock((_, done) => done({ kind: "committed", reply: { kind: "listed", revision: 1 } })),
     submitToNode: mock(async () => ({
@@ -144,7 +145,7 @@ test("a follower warns once if the backup is more than a minute behind", async (
   expect(lines).toEqual([]);
   await time.advance(2000);
   expect(lines).toEqual([
-    "warn backup: it is more than a minute behind; the backup is made by the instance whose node is the leader. If the leader is a standalone node, also run `rusty-boat cluster backup TARGET --follow`, with the same target and backup key",
+    "warn backup: it is more than a minute behind; check that the cluster has a leader, and see the logs of the other instances, one of which runs the backup",
   ]);
 });
 

@@ -145,7 +145,7 @@ test.each([{}, withPort])(
 test.each([true, undefined])(
   "clients are sent the node's current options (awaitsRestore: %p)",
   async (awaitsRestore) => {
-    const { guests, send, posted } = await run({
+    const { guests, send, posted, start } = await run({
       task: { awaitsRestore, isShared: true, backup: "b" },
     });
     const [[host]] = guests.admit.mock.calls;
@@ -158,12 +158,23 @@ test.each([true, undefined])(
       tuning,
       backup: "b",
     });
+    const { application } = start.mock.lastCall[2];
+    expect(application.mayRestore()).toBe(awaitsRestore === true);
     await send("admit-openers");
+    expect([application.mayRestore(), application.offersBackup()]).toEqual([false, true]);
     expect(guests.admitOpeners).toHaveBeenCalledTimes(awaitsRestore ? 1 : 2);
     await send("stop");
     expect([posted.at(-1), guests.close.mock.calls]).toEqual([stopped, [[]]]);
   },
 );
+
+test("a node without a backup of its own offers one while a client of its folder has one", async () => {
+  const { guests, start } = await run();
+  for (const hasBackupMaker of [true, false]) {
+    Object.assign(guests, { hasBackupMaker });
+    expect(start.mock.lastCall[2].application.offersBackup()).toBe(hasBackupMaker);
+  }
+});
 
 test.each([
   ["the latest level", {}, false, true],
