@@ -10,8 +10,10 @@ import { sweep } from "../../support/harness/sweep.ts";
 const steps = 1200;
 const only = process.env["SEED"];
 const count = Number(process.env["SEEDS"] ?? sweep({ sample: 80, whole: 200 }));
+/** The sample must include one of the few runs that keep their log when they install a snapshot. */
+const firstSeed = 51;
 const seeds =
-  only === undefined ? Array.from({ length: count }, (_, at) => at + 1) : [Number(only)];
+  only === undefined ? Array.from({ length: count }, (_, at) => firstSeed + at) : [Number(only)];
 
 /** Returns a failure message with the smallest number of steps at which the seed still fails. */
 function shortest(seed: number): string {
