@@ -42,8 +42,8 @@ jobs:
       - name: Install Valkey, which the gate would otherwise get through micromamba
         if: matrix.name == 'Gate'
         run: |
-          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/valkey" --override-channels --channel conda-forge valkey-server
-          sudo ln -s "$RUNNER_TEMP/valkey/bin/valkey-server" /usr/local/bin/
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends valkey-server
       - run: npm ci
       - run: echo "FIRST_SEED=$((1800000000 + GITHUB_RUN_NUMBER * 5000))" >> "$GITHUB_ENV"
       - run: ${{ matrix.command }}
