@@ -9,6 +9,15 @@
 groups:
   - name: rusty-boat-nodes
     rules:
+      # `up` without the `--metrics` ports of `cluster backup`, which report a backup but no node.
+      # A target that is down reports nothing, so the rule goes by the last week.
+      - record: instance:rusty_boat:up
+        expr: >
+          up{job=~".*rusty-boat.*"} unless on (job, instance) (
+            last_over_time(rusty_boat_backup_failures_total[7d])
+            unless on (job, instance) last_over_time(rusty_boat_has_leader[7d])
+          )
+
       - alert: RustyBoatNodeDown
         expr: up{job=~".*rusty-boat.*"} == 0
         for: 2m
@@ -18,12 +27,23 @@ groups:
           description: Run `rusty-boat cluster doctor` to see whether the node is running.
 
       - alert: RustyBoatMajorityDown
-        expr: 2 * sum by (job) (up{job=~".*rusty-boat.*"}) <= count by (job) (up{job=~".*rusty-boat.*"})
+        expr: 2 * sum by (job) (instance:rusty_boat:up) <= count by (job) (instance:rusty_boat:up)
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "At least half of the nodes of {{ $labels.job }} cannot be scraped."
           description: Without a majority of the voters, the cluster accepts no writes.
+
+      # With service discovery, a pod without an IP address is not a target, so it has no `up` at all.
+      - alert: RustyBoatAllNodesGone
+        expr: >
+          count by (job) (last_over_time(rusty_boat_has_leader{job=~".*rusty-boat.*"}[7d]))
+          unless on (job) instance:rusty_boat:up
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus no longer finds any node of {{ $labels.job }}."
+          description: Look for pending or evicted pods. If you have removed the cluster or renamed its job, silence this alert for a week.
 
       # The last condition excludes the `--metrics` port of `cluster backup`, which reports no node.
       - alert: RustyBoatNodeSilent

@@ -29,6 +29,13 @@ const cases = {
     ['up{node="2"}', "1x30", "0x30"],
     ['up{node="3"}', "1x30", "1x30"],
   ],
+  RustyBoatAllNodesGone: [
+    ['up{instance="old"}', "1x9 stale", "1x9 stale"],
+    ['rusty_boat_has_leader{instance="old"}', "1x9 stale", "1x9 stale"],
+    ['up{instance="new"}', "_x10 1x20", "_x30"],
+    ['up{instance="backup"}', "1x30", "1x30"],
+    ['rusty_boat_backup_failures_total{instance="backup"}', "0x30", "0x30"],
+  ],
   RustyBoatNodeSilent: [
     ['up{instance="1"}', "1x30", "1x30"],
     ['rusty_boat_has_leader{instance="1",node="1"}', "1x30", "1x9 stale"],
@@ -79,6 +86,19 @@ const cases = {
 
 /** Further faults, in the same form, for alerts that have more than one cause. */
 const moreCases = [
+  // A backup's port does not count, but an embedded node that runs a backup does.
+  [
+    "RustyBoatMajorityDown",
+    [
+      ['up{instance="1"}', "0x30", "0x30"],
+      ['up{instance="2"}', "1x30", "0x30"],
+      ['up{instance="3"}', "1x30", "1x30"],
+      ['rusty_boat_has_leader{instance="3"}', "1x30", "1x30"],
+      ['rusty_boat_backup_failures_total{instance="3"}', "0x30", "0x30"],
+      ['up{instance="backup"}', "1x9 0x20", "1x30"],
+      ['rusty_boat_backup_failures_total{instance="backup"}', "0x9 stale", "0x30"],
+    ],
+  ],
   [
     "RustyBoatBackupDown",
     [
@@ -98,7 +118,10 @@ describe.skipIf(lacksProgram("promtool"))("promtool", () => {
   test("accepts the file", () => promtool("check", "rules", file));
 
   test("confirms that each alert fires for its fault, and not in a healthy cluster", () => {
-    const inputs = [...rules.map(({ alert }) => [alert, cases[alert]]), ...moreCases];
+    const inputs = [
+      ...rules.filter(({ alert }) => alert).map(({ alert }) => [alert, cases[alert]]),
+      ...moreCases,
+    ];
     const tests = inputs.flatMap(([alert, rows]) =>
       [false, true].map((isFaulty) => ({
         interval: "1m",
