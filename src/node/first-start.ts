@@ -10,18 +10,33 @@ import type { NodeId } from "../base/ids.ts";
 import { listFolder } from "../platform/disk.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import type { NodeConfig } from "./config.ts";
-import { isOwnAddress, type Lookup } from "./own-address.ts";
+import {
+  explainUnknownAddresses,
+  isOwnAddress,
+  type Lookup,
+  lookupBriefly,
+} from "./own-address.ts";
 
 type Settings = Pick<NodeConfig, "id" | "listen" | "advertise" | "peers" | "dataFolder">;
 
 /**
  * Throws if a new node would run at another member's address. A node that already has a journal is
- * not checked, because it may have moved to a peer's former address.
+ * not checked, because it may have moved to a peer's former address. Returns the reason if the
+ * check could not be made, or else null.
  */
-export async function checkFirstStart(settings: Settings, lookup?: Lookup): Promise<void> {
+export async function checkFirstStart(
+  settings: Settings,
+  lookup: Lookup = lookupBriefly,
+): Promise<string | null> {
   const { id, listen, advertise, peers, dataFolder } = settings;
-  if (peers.size < 2 || nodesInFolder(listFolder(dataFolder)).includes(id)) return;
-  const isOwn = (address: Address): Promise<boolean> => isOwnAddress(listen, address, lookup);
+  if (peers.size < 2 || nodesInFolder(listFolder(dataFolder)).includes(id)) return null;
+  const unresolved = new Set<string>();
+  const resolve: Lookup = async (host) => {
+    const found = await lookup(host);
+    if (found.length === 0) unresolved.add(host);
+    return found;
+  };
+  const isOwn = (address: Address): Promise<boolean> => isOwnAddress(listen, address, resolve);
   const entries = await Promise.all(
     [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
   );
@@ -33,6 +48,11 @@ export async function checkFirstStart(settings: Settings, lookup?: Lookup): Prom
     ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),
   );
   if (taken !== undefined) throw wrongIdError(settings, taken);
+  if (hasOwnAddress) return null;
+  const names = [...unresolved].join(", ");
+  return (
+    explainUnknownAddresses(listen) ?? (names === "" ? null : `${names} cannot be resolved yet`)
+  );
 }
 
 const wrongIdError = (

@@ -183,7 +183,11 @@ export function startNode(config: NodeConfig, log: Logger, host: NodeHost): Node
 }
 
 async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl): Promise<void> {
-  await checkFirstStart(config);
+  const obstacle = await checkFirstStart(config);
+  if (obstacle !== null)
+    log.warn(
+      `n${config.id} cannot check that its id matches its address in --peers, because ${obstacle}`,
+    );
   using claim = await control.host.claimFolder(config, log);
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)

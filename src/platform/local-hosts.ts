@@ -9,7 +9,7 @@ import { isLoopback, isNumericHost, isWildcard } from "../base/address.ts";
  * Returns this machine's IP addresses, or an empty array if they cannot be listed, as in some
  * sandboxes.
  */
-function ownAddresses(): readonly string[] {
+export function ownAddresses(): readonly string[] {
   try {
     return Object.values(networkInterfaces()).flatMap((all = []) =>
       all.map(({ address }) => address),

@@ -51,6 +51,15 @@ const cluster: Scenario = {
       done`,
     ),
     step(
+      "the unit lets a new node notice that it has another machine's ID",
+      `ssh db-3 'systemctl stop rusty-boat; mv /var/lib/rusty-boat /var/lib/kept
+        echo RUSTY_BOAT_ID=2 >> /etc/rusty-boat/node.env; systemctl start rusty-boat'
+      eventually wrong-id ssh db-3 journalctl --unit rusty-boat
+      ssh db-3 'systemctl stop rusty-boat; rm -r /var/lib/rusty-boat; mv /var/lib/kept /var/lib/rusty-boat
+        sed -i /RUSTY_BOAT_ID=2/d /etc/rusty-boat/node.env; systemctl start rusty-boat'
+      eventually "" ssh db-3 curl -fs http://127.0.0.1:7100/readyz`,
+    ),
+    step(
       "create a named key",
       "(umask 077; rusty-boat cluster key create app --read last > app.key)",
     ),

@@ -1,12 +1,18 @@
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseAddress } from "../../../src/base/address.ts";
+import { toNodeConfig } from "../../../src/embedded/config.ts";
 import { open } from "../../../src/embedded.ts";
 import { parsePeers } from "../../../src/node/config.ts";
 import { checkFirstStart } from "../../../src/node/first-start.ts";
+import { processHost } from "../../../src/node/process-host.ts";
+import { startNode } from "../../../src/node/start-node.ts";
+import * as localHosts from "../../../src/platform/local-hosts.ts";
 import { receivesAt } from "../../../src/platform/local-hosts.ts";
+import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -55,6 +61,39 @@ test.each([
   ["whose machine also has the address of a peer", "0.0.0.0:1", "2=127.0.0.2:1,3=127.0.0.3:1"],
 ])("a new node %s is allowed to start", async (_, listen, peers) => {
   expect(await check(listen, peers)).toBeNull();
+});
+
+test.each([
+  ["2=there:1,3=unknown:1", "unknown cannot be resolved yet"],
+  ["2=here:1,3=unknown:1", null],
+  ["2=there:1,3=192.0.2.3:1", null],
+])("with the peers %s, the check's obstacle is %p", async (peerList, obstacle) => {
+  const peers = parsePeers(peerList);
+  const listen = parseAddress("0.0.0.0:1");
+  const settings = {
+    id: 2,
+    peers,
+    listen,
+    advertise: peers.get(2),
+    dataFolder: join(folder, "new"),
+  };
+  expect(await checkFirstStart(settings, async (host) => names[host] ?? [host])).toBe(obstacle);
+});
+
+const port = await freePorts();
+
+test.each([
+  ["cannot check that its id", { peers: `1=127.0.0.1:${port + 1},2=127.0.0.1:${port + 2}` }],
+  ["may not notice", { advertise: `127.0.0.1:${port}` }],
+])("a new node that cannot list the machine's addresses logs that it %s", async (text, options) => {
+  using _ = spyOn(localHosts, "ownAddresses").mockReturnValue([]);
+  const secretFile = join(folder, "secret");
+  ensureSecretFile(secretFile);
+  const settings = { id: 1, listen: `0.0.0.0:${port}`, data: join(folder, text), secretFile };
+  const { promise: warning, resolve: warn } = Promise.withResolvers();
+  const log = { print() {}, info() {}, warn };
+  const node = startNode(toNodeConfig({ ...settings, ...options }, "open"), log, processHost);
+  expect(await warning.finally(() => node.stop())).toMatch(new RegExp(`${text}.*AF_NETLINK`));
 });
 
 test("a node may move to a peer's former address, but may not take over the peer's folder", async () => {
