@@ -10,15 +10,23 @@ services:
     stop_grace_period: 20s
     environment:
       RUSTY_BOAT_NODES: node1:7101,node2:7101,node3:7101
-      RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat-operator
+      RUSTY_BOAT_SECRET_FILE: /secrets/secret
       RUSTY_BOAT_KEEP: 7d
       RUSTY_BOAT_METRICS: "[::]:7099"
       # To encrypt the backup, uncomment this line and export the variable. See README.md.
       # RUSTY_BOAT_BACKUP_KEY: ${RUSTY_BOAT_BACKUP_KEY:?}
+    depends_on: { copy-operator-key: { condition: service_completed_successfully } }
+    volumes: ["backups:/data", "operator-key:/secrets:ro"]
+  # Copies the key, as copy-secret in compose.yaml does.
+  copy-operator-key:
+    build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
+    user: root
+    entrypoint: [sh, -c]
+    command: ["install --owner 10001 --mode 400 /run/secrets/rusty-boat-operator /secrets/new && mv /secrets/new /secrets/secret"]
     secrets: [rusty-boat-operator]
-    volumes: ["backups:/data"]
+    volumes: ["operator-key:/secrets"]
 
 secrets:
   rusty-boat-operator: { file: ../../operator-secret }
 
-volumes: { backups: {} }
+volumes: { backups: {}, operator-key: {} }

@@ -76,6 +76,10 @@ const cluster: Scenario = {
   title: "Compose: a cluster with an application and a backup",
   steps: [
     ...imageAndSecret,
+    step(
+      "give the secret another owner, and the mode of a Windows drive",
+      "chown 4321 secret; chmod 777 secret",
+    ),
     guide("Three nodes"),
     writeEverywhere("first"),
     guide("An application beside the cluster"),
@@ -90,6 +94,12 @@ const cluster: Scenario = {
         docker compose up --detach --force-recreate $node
         eventually "" docker compose exec $node rusty-boat cluster doctor
       done`,
+    ),
+    step(
+      "change the secret file while the nodes run",
+      `added=peer:$(openssl rand -hex 32); echo $added >> secret
+      docker compose up copy-secret
+      prints $added docker compose exec node2 cat /secrets/secret`,
     ),
     step("recreate all containers", "docker compose down; docker compose up --detach"),
     writeEverywhere("second"),
@@ -126,6 +136,7 @@ const upgrade: Scenario = {
   title: "Compose: an upgrade from the last release",
   steps: [
     ...imageAndSecret,
+    step("give the secret the owner that earlier guides asked for", "chown 10001 secret"),
     step(
       "give the nodes an image with the last release",
       `mkdir old; cp "$OLD_EXECUTABLE" old/rusty-boat

@@ -69,7 +69,6 @@ export async function startPodman(
         build) shift; exec podman build --format docker --pull-never "$@";;
         *) exec podman "$@";;
       esac`,
-    "bin/sudo": '#!/bin/sh\nexec "$@"',
   };
   mkdirSync(join(folder, "bin"));
   for (const [name, text] of Object.entries(files))

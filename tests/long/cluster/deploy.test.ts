@@ -119,11 +119,18 @@ test("the pods reserve their memory, listen on IPv4 and IPv6, and are restarted 
   ]);
 });
 
+test.each(["rusty-boat.service", "rusty-boat-backup.service"])(
+  "%s may list the machine's addresses",
+  (unit) => {
+    expect(read(unit)).toMatch(/^RestrictAddressFamilies=.*AF_NETLINK/m);
+  },
+);
+
 test("Compose restarts the nodes after Docker restarts", () => {
   const { services } = Bun.YAML.parse(read("compose.yaml")) as {
     services: Record<string, { restart: string }>;
   };
-  expect(Object.values(services).map(({ restart }) => restart)).toEqual(
+  expect([1, 2, 3].map((id) => services[`node${id}`]!.restart)).toEqual(
     Array(3).fill("unless-stopped"),
   );
 });
