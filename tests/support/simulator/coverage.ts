@@ -48,7 +48,6 @@ export const coverageCounters = {
   "log-tail-kept": "snapshots installed while the end of the log was kept",
   "segments-removed": "journal segments removed",
   "journal-entries-sent": "entries that a leader read back from its journal and sent",
-  "journal-entries-skipped": "overwritten entries that a leader passed over in its journal",
   "journal-reads-failed": "reads of a leader's journal that failed or returned wrong bytes",
   "journal-unreadable": "followers that got a snapshot because the journal was unreadable",
   "retained-log-dropped": "followers whose log was given up for lack of disk space",
@@ -220,7 +219,7 @@ export const coverageCounters = {
 const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
   "snapshots-at-stop",
   "repairs-refused",
-  "journal-entries-skipped",
+  "journal-reads-failed",
   "journal-unreadable",
   "retained-log-dropped",
 ]);

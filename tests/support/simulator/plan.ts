@@ -347,6 +347,8 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
       ? { backlogBytesMax: pick(memory, [4000, 40_000]) }
       : {}),
     lagBytesMax: pick(memory, [4000, 1 << 28]),
+    // With these limits, even a follower that is a few entries behind is served from the journal.
+    ...(bernoulli(memory, 0.3) ? { keptBytesMax: 100, lagMemoryBytesMax: 0 } : {}),
     everyEntries,
     keptEntriesMax: pick(random, [0, 1, 4, 15]),
     blockBytes: pick(random, [1, 60, 1000, 1 << 15]),
