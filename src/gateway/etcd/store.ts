@@ -132,7 +132,6 @@ class Shared {
   readonly reads = new RequestBatches();
   readonly writes = new RequestBatches();
   readonly writesBeforeCompaction = new Set<Promise<unknown>>();
-  readonly grantedLocks = new Set<number>();
   remainingKeys = new RemainingKeys();
   /** The highest revision and Raft term seen in any reply so far. */
   revision = noRevision;
@@ -143,7 +142,6 @@ class Shared {
   constructor(connection: Pick<Connection, "onStoreReplaced">) {
     connection.onStoreReplaced(() => {
       this.remainingKeys = new RemainingKeys();
-      this.grantedLocks.clear();
       this.revision = noRevision;
       this.term = 0;
       this.compacted = noRevision;
@@ -202,11 +200,6 @@ export class EtcdStore {
    */
   onBehalfOf(caller: StoreCaller): EtcdStore {
     return new EtcdStore(this.#client, this.clusterId, { own: this.own, caller });
-  }
-
-  /** The creation revisions of the lock keys that this gateway has most recently handed out. */
-  get grantedLocks(): Set<number> {
-    return this.#shared.grantedLocks;
   }
 
   get remainingKeys(): RemainingKeys {

@@ -1,8 +1,8 @@
-/** A failed call of etcd's Lock service removes what it has created, and nothing else. */
+/** A failed call of etcd's Lock service withdraws only what no retry can share. */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { emptyBytes } from "../../../src/base/bytes.ts";
-import { allLeases, grantLease, revokeLease } from "../../../src/gateway/etcd/leases/leases.ts";
-import { acquire, resign } from "../../../src/gateway/etcd/leases/locks.ts";
+import { allLeases, grantLease } from "../../../src/gateway/etcd/leases/leases.ts";
+import { acquire } from "../../../src/gateway/etcd/leases/locks.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
@@ -15,8 +15,13 @@ async function start() {
   onTestFinished(() => feed.close());
   const { ID } = await grantLease(store, { TTL: 600, ID: 0 });
   /** Resolves with the lock's key or with the error. */
-  const lock = ({ lease = ID, signal = new AbortController().signal, via = store } = {}) =>
-    acquire({ store: via, feed }, { name: "a", lease, value: emptyBytes }, signal).then(
+  const lock = ({
+    lease = ID,
+    signal = new AbortController().signal,
+    via = store,
+    value = emptyBytes,
+  } = {}) =>
+    acquire({ store: via, feed }, { name: "a", lease, value }, signal).then(
       ({ leader }) => leader,
       (error) => error,
     );
@@ -30,15 +35,24 @@ async function start() {
   return { cluster, store, client, boat, ID, lock, heal };
 }
 
-test.each([{}, { lease: 0 }])(
-  "a call with %j that times out leaves only the caller's lease",
-  async (options) => {
-    const { cluster, lock, heal } = await start();
-    cluster.pause(1);
-    expect(await lock(options)).toMatchObject(timedOut);
-    expect(await heal()).toEqual([0, 1]);
-  },
-);
+test("a lease that is granted after its call has timed out is revoked", async () => {
+  const { cluster, lock, heal } = await start();
+  cluster.pause(1);
+  expect(await lock({ lease: 0 })).toMatchObject(timedOut);
+  expect(await heal()).toEqual([0, 1]);
+});
+
+test("a key that is written too late is withdrawn with the gateway's own lease", async () => {
+  const { cluster, client, lock, heal } = await start();
+  const request = client.request.bind(client);
+  spyOn(client, "request").mockImplementation((sent) => {
+    if (sent.operation.kind !== "lease-grant") cluster.pause(1);
+    return request(sent);
+  });
+  expect(await lock({ lease: 0 })).toMatchObject(timedOut);
+  client.request.mockRestore();
+  expect(await heal()).toEqual([0, 1]);
+});
 
 test("a lease whose grant times out is kept if the caller has chosen its ID", async () => {
   const { cluster, store, heal } = await start();
@@ -56,63 +70,41 @@ test("a holder that asks again changes nothing, even if that call times out", as
   expect(await heal()).toEqual([1, 1]);
 });
 
-test("a retry at another gateway keeps the lock, whenever the withdrawal arrives", async () => {
-  for (let requestsBefore = 0; requestsBefore <= 3; requestsBefore++) {
-    const { cluster, client, boat, lock, heal } = await start();
-    cluster.pause(1);
-    await lock();
-    const submit = client.submit.bind(client);
-    const withdrawals = [];
-    const spy = spyOn(client, "submit").mockImplementationOnce((...sent) => withdrawals.push(sent));
-    expect([await heal(), withdrawals.length]).toEqual([[1, 1], 1]);
-    const sendWithdrawal = () => withdrawals.length > 0 && submit(...withdrawals.pop());
-    let count = 0;
-    spy.mockImplementation((...sent) => {
-      if (count++ === requestsBefore) sendWithdrawal();
-      submit(...sent);
-    });
-    const { key } = await lock({ via: new EtcdStore(client, 0) });
-    sendWithdrawal();
-    await heal();
-    expect(await boat.list()).toMatchObject([{ key }]);
-  }
+test("a retry at another gateway takes over the key under the caller's lease", async () => {
+  const { cluster, store, client, lock, heal } = await start();
+  cluster.pause(1);
+  expect(await lock()).toMatchObject(timedOut);
+  expect(await heal()).toEqual([1, 1]);
+  const revision = await store.currentRevision();
+  expect((await lock({ via: new EtcdStore(client, 0) })).rev).toBe(revision);
+  expect([await heal(), await store.currentRevision()]).toEqual([[1, 1], revision]);
 });
 
-test.each([{}, { lease: 0 }])(
-  "a wait with %j that is canceled during an outage is withdrawn",
-  async (options) => {
-    const { cluster, boat, lock, heal } = await start();
-    await lock({ lease: 0 });
-    const stop = new AbortController();
-    const waiting = lock({ ...options, signal: stop.signal });
-    expect((await heal())[0]).toBe(2);
-    cluster.partition([boat], [1]);
-    stop.abort();
-    expect(await waiting).toBeInstanceOf(Error);
-    expect(await heal()).toEqual([1, 2]);
-  },
-);
-
-test("a waiting retry outlasts the canceled call whose key it has found", async () => {
-  const { store, lock, heal, ID } = await start();
-  const holder = await lock({ lease: 0 });
-  const stop = new AbortController();
-  void lock({ signal: stop.signal });
-  await heal();
-  const retry = lock();
-  await heal();
-  stop.abort();
-  await heal();
-  await resign(store, holder);
-  expect([await heal(), (await retry).lease]).toEqual([[1, 2], ID]);
-});
-
-test("all calls that wait with a lease fail when it is revoked", async () => {
-  const { store, lock, heal, ID } = await start();
+test.each([
+  [{}, 2],
+  [{ lease: 0 }, 1],
+])("a wait with %j that is canceled during an outage leaves %d keys", async (options, keys) => {
+  const { cluster, boat, lock, heal } = await start();
   await lock({ lease: 0 });
-  const calls = Promise.all([lock(), lock()]);
-  await heal();
-  await revokeLease(store, ID);
-  await heal();
-  for (const { message } of await calls) expect(message).toBe("etcdserver: session is expired");
+  const stop = new AbortController();
+  const waiting = lock({ ...options, signal: stop.signal });
+  expect((await heal())[0]).toBe(2);
+  cluster.partition([boat], [1]);
+  stop.abort();
+  expect(await waiting).toBeInstanceOf(Error);
+  expect(await heal()).toEqual([keys, 2]);
+});
+
+test("a repeated campaign writes its value while it is still waiting", async () => {
+  const { boat, lock, heal, ID } = await start();
+  await lock({ lease: 0 });
+  const stop = new AbortController();
+  const calls = [];
+  for (const text of ["first", "second"]) {
+    calls.push(lock({ value: Buffer.from(text), signal: stop.signal }));
+    await heal();
+    expect((await boat.get(`a/${ID.toString(16)}`)).text()).toBe(text);
+  }
+  stop.abort();
+  await Promise.all(calls);
 });
