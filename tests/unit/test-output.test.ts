@@ -10,7 +10,7 @@ test.each([{}, { GITHUB_ACTIONS: "true" }])("only failures are shown with %j", (
   const good = `console.error("skipped: some tests need fish"); test("works", () => {}); test.skip("waits", () => {});`;
   writeFileSync(join(cwd, "good.test.ts"), good);
   writeFileSync(join(cwd, "bad.test.ts"), 'test("adds", () => expect(1 + 1).toBe(3));');
-  const { stderr } = Bun.spawnSync([process.execPath, "test", "--parallel=2"], { cwd, env });
+  const { stderr } = Bun.spawnSync([process.execPath, "test"], { cwd, env });
   const output = new TestOutput();
   const shown = `${stderr}`
     .split(/\r?\n/)

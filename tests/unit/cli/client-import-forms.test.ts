@@ -44,7 +44,7 @@ test.each([
   ],
   ['{"b64":"/wA="}', "\xff\0"],
   ['{"b64":"/wA=","file":"a"}', '{"b64":"/wA=","file":"a"}'],
-])("the value %s is stored as %j", async (json, k) => {
+])("the value %j is stored as %j", async (json, k) => {
   expect((await importText(`{"x":{"value":0}, "value" : ${json} ,"key":"k"}`)).keys).toEqual({ k });
 });
 

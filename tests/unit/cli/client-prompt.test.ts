@@ -43,7 +43,7 @@ describe("parsing a line", () => {
     [`put k 'a\\'`, ["put", "k", "a\\"]],
     ["rusty-boat client get k", ["get", "k"]],
     ["client get k", ["get", "k"]],
-  ])("%s is parsed as %j", (text, words) => {
+  ])("%j is parsed as %j", (text, words) => {
     expect(wordsOf(text)).toEqual(words);
   });
 
@@ -62,7 +62,7 @@ describe("parsing a line", () => {
     ["put k it's", "open-quote"],
     ['put k "\\q"', "malformed"],
     ["(Noop)", "expression"],
-  ])('"%s" is classified as %s', (text, kind) => {
+  ])("%j is classified as %s", (text, kind) => {
     expect(parseLine(text).kind).toBe(kind as ReturnType<typeof parseLine>["kind"]);
   });
 

@@ -264,7 +264,7 @@ describe("a network partition", () => {
     [[[1], [9]], false, "the cluster does not have all of these nodes"],
     [[[1, 2], [2]], false, "a node is in more than one group"],
     [[[1], [2], [3]], true, "--one-way needs exactly two groups"],
-  ] as const)("is rejected for the groups %p (one-way: %p)", async (groups, isOneWay, reason) => {
+  ] as const)("is rejected for the groups %j (one-way: %p)", async (groups, isOneWay, reason) => {
     const cluster = await started(3);
     expect(() => partition(cluster, groups as unknown as number[][], isOneWay)).toThrow(reason);
     expect(cluster.supervisor.partition).toBeNull();

@@ -46,7 +46,7 @@ test.each([
   ["1 day 1 minute", 86_460_000],
   ["PT1M30S", 90_000],
   ["P1DT2H", 93_600_000],
-] as const)("the duration %s is %d ms", (text, ms) => {
+] as const)("the duration %j is %d ms", (text, ms) => {
   expect(parseDuration(text)).toBe(ms);
 });
 

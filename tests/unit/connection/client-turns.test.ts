@@ -23,7 +23,8 @@ async function open(target = {}) {
     ...mocks("tick receive onOtherSecret onChannelLost onConnectionRefused timeOutAll"),
     stalls: mocks("onTurn expectTurnAt"),
     watches: {
-      ...mocks("remove askForProgress drainEvents"),
+      ...mocks("remove askForProgress"),
+      drainEvents: () => [],
       add: () => watch,
       get hasUpdates() {
         return updated.length > 0;

@@ -75,7 +75,7 @@ test.each([
   ["queue.add", "runAt", [1e11, new Date(4e12)], [1e11 - 1, Date.UTC(4000, 0), new Date("")]],
   ["put", "ttlMs", [100, 99.5], [99, Number.NaN]],
   ["rateLimit", "cost", [0, 1], [-1, 2]],
-])("%s: `%s` accepts %p and rejects %p", async (name, option, valid, invalid) => {
+])("%s: `%s` accepts %j and rejects %j", async (name, option, valid, invalid) => {
   for (const value of valid) await calls[name]({ [option]: value });
   for (const value of invalid)
     expect((await errorOf(() => calls[name]({ [option]: value }))).message).toContain(

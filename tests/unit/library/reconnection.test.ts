@@ -25,7 +25,7 @@ test.each([
   timeout("busy"),
   new BoatError("", { code: "unreachable", applied: "no" }),
   new Error("fault"),
-])("the backoff after %p is not cut short", (error) => {
+])("the backoff after other errors is not cut short (case %#)", (error) => {
   const { after, timeouts } = playConnection();
   expect([after(error, 1000), timeouts()]).toEqual([undefined, []]);
 });
