@@ -13,6 +13,8 @@ const skipped = new Set([
   ...["SecureChannels", "Nodes", "AddressMap", "StoreTracker.#byNode", "Stalls", "Schema"],
   // These records keep at most 16 store IDs.
   ...["StoreTracker.#trusted", "StoreTracker.#superseded"],
+  // The status of a single store.
+  "SplitCheck.#lastUsed",
   // This is only cleared by the next write.
   "BusyLeader.#inflight",
   // This array keeps empty slots, so the map's size is checked instead.
