@@ -1,5 +1,7 @@
 /** A call that gives up during an outage leaves no lock, lease or claimed job behind. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
+import { Client } from "../../src/connection/client.ts";
+import { testCluster } from "../../src/testing.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 import { errorOf } from "../unit/library/recipe-support.ts";
 
@@ -85,14 +87,45 @@ test("a lock that is released during an outage is free after it", async () => {
   expect(await world.heal()).toEqual([0, 0]);
 });
 
-test("a lock that was not renewed in time is removed only once its holder releases it", async () => {
+test("the aborted work of a lost lock has the rest of the TTL to stop", async () => {
   using world = await start();
   const lock = await world.boat.lock("a", { ttlMs: 30_000 });
   world.cluster.partition([world.boat], [1]);
   await world.cluster.advance("21s");
-  expect([lock.signal.aborted, await world.heal()]).toEqual([true, [1, 1]]);
   await lock.release();
+  expect([lock.signal.aborted, await world.heal()]).toEqual([true, [1, 1]]);
+  await world.cluster.advance("8s");
   expect(await world.heal()).toEqual([0, 0]);
+});
+
+test("attempts during a long outage do not pile up withdrawals", async () => {
+  using world = await start(300);
+  using submit = spyOn(Client.prototype, "submit");
+  world.cluster.pause(1);
+  for (let count = 0; count < 40; count++) await errorOf(world.boat.lock("a", { ttlMs }));
+  await world.cluster.advance("6s");
+  // Only the first attempts are sent, because the client then waits for a confirmed leader.
+  const withdrawals = submit.mock.calls.filter(([{ operation }]) => operation.kind === "noop");
+  expect(withdrawals.length).toBeWithin(1, 5);
+  expect(await world.heal()).toEqual([0, 0]);
+});
+
+test("a withdrawal leaves the locks and leases of a new store alone", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const acquire = (client) => [client.lease({ ttlMs }), client.lock("a", { ttlMs })];
+  const boat = await cluster.connect();
+  await boat.put("k", "v");
+  cluster.partition([boat], [1]);
+  await Promise.all(acquire(boat).map(errorOf));
+  cluster.reinstall();
+  await cluster.leader();
+  const other = await cluster.connect();
+  await other.put("k", "v");
+  const [lease] = await Promise.all(acquire(other));
+  cluster.heal();
+  await cluster.advance("10s");
+  await other.put("k", "v", { lease });
+  expect(await boat.count()).toBe(2);
 });
 
 test("a lock's key is left alone if another writer has replaced it", async () => {
