@@ -100,6 +100,8 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
   hasCaughtUp(revision: number): boolean;
   /** @internal See `WatchStream.hasUpdateAfter`. */
   hasUpdateAfter(revision: number): boolean;
+  /** @internal See `WatchStream.askForProgress`. */
+  askForProgress(): void;
   /**
    * Yields the changes grouped by revision, so that a transaction is never split. Use either
    * `batches()` or the watch's own iterator, but not both.
@@ -150,6 +152,7 @@ export class Watches {
       connected: { get: () => reader.isConnected },
       hasCaughtUp: { value: reader.hasCaughtUp },
       hasUpdateAfter: { value: reader.hasUpdateAfter },
+      askForProgress: { value: reader.askForProgress },
       batches: { value: () => stoppable(reader.batches(), reader) },
     }) as Watch;
   }
@@ -266,6 +269,8 @@ class WatchReader {
 
   readonly hasUpdateAfter = (revision: number): boolean =>
     this.#stream?.hasUpdateAfter(revision) ?? false;
+
+  readonly askForProgress = (): void => this.#stream?.askForProgress();
 
   /** Resolves once a node is serving the watch. Also resolves if the watch ends first. */
   ready(): Promise<void> {

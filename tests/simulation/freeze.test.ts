@@ -130,6 +130,35 @@ test.each([false, true])(
   },
 );
 
+test("a listener delays the last update of a partition only briefly", async () => {
+  const { cluster, boat, writer, mirror } = await mirrored(2);
+  await using _ = cluster;
+  const watched = boat.watch({ prefix: "config/" });
+  await watched.ready;
+  await cluster.advance("2s");
+  mirror.onChange(() => {});
+  cluster.partition([boat], [1, 2, 3]);
+  await writer.put("config/a", "new");
+  await cluster.advance("3s");
+  cluster.heal();
+  await watched.next();
+  await cluster.advance(35);
+  expect(mirror.get("config/a").text()).toBe("new");
+});
+
+test("`skip` waits for an update that a mirror is still confirming", async () => {
+  const { cluster, boat, writer, mirror } = await mirrored(180);
+  await using _ = cluster;
+  const seen = [];
+  mirror.onChange(() => seen.push(mirror.isCurrent));
+  cluster.pause(boat);
+  await writer.put("config/a", "new");
+  await cluster.advance("3s");
+  cluster.resume(boat);
+  await cluster.skip("1s");
+  expect(seen).toEqual([true]);
+});
+
 test("a mirror still reports a change if no node can confirm that it is the last", async () => {
   const { cluster, boat, writer, mirror } = await mirrored(2);
   await using _ = cluster;
@@ -140,7 +169,7 @@ test("a mirror still reports a change if no node can confirm that it is the last
   await cluster.advance("2s");
   for (const node of [1, 2, 3]) cluster.kill(node);
   resume();
-  await cluster.advance("5100ms");
+  await cluster.advance("3100ms");
   expect(seen).toEqual([false]);
 });
 

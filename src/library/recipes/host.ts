@@ -5,7 +5,7 @@
  */
 
 import type { Clock } from "../../base/clock.ts";
-import { millis } from "../../base/ids.ts";
+import { millis, type Revision } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { StorePin } from "../../client/stores/known-store.ts";
 import type { Feature } from "../../connection/features.ts";
@@ -43,7 +43,7 @@ export type Host = {
   readonly clock: Clock;
   readonly random: Random;
   /** See `ClientMachine.wait`. */
-  readonly wait: <T>(promise: Promise<T>) => Promise<T>;
+  readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
   readonly timeoutMs: number;
   /** See `Calls.startTimeoutMs`. */
   readonly startTimeoutMs: () => number;

@@ -4,6 +4,7 @@
  */
 
 import { bytesEqual } from "../../base/bytes.ts";
+import { revision as toRevision } from "../../base/ids.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
@@ -34,10 +35,11 @@ export type MirrorOptions<T = unknown> = CallOptions & {
 export type MirrorUpdate = { readonly revision: number; readonly changes: readonly Change[] };
 
 /**
- * An update waits up to 5 s for a node to confirm that it is the latest. That is long enough for an
+ * An update waits up to 3 s for a node to confirm that it is the latest. That is long enough for an
  * election and a switch to another node. Without a leader, the confirmation would never come.
+ * The first `requestsMax` polls also ask the node, which usually knows after one round trip.
  */
-const confirmation = { pollMs: 20, pollsMax: 250 } as const;
+const confirmation = { pollMs: 10, pollsMax: 300, requestsMax: 3 } as const;
 
 /**
  * An in-process copy of the keys under a prefix, returned by `mirror`. Its contents always match
@@ -275,8 +277,11 @@ export class Mirror<T = unknown> {
       let polls = 0;
       polls < confirmation.pollsMax && this.#needsConfirmation(update, watch);
       polls++
-    )
-      await host.wait(sleep(host, confirmation.pollMs, {}));
+    ) {
+      if (polls < confirmation.requestsMax) watch.askForProgress();
+      // The revision tells a test cluster that this client has not reported the change yet.
+      await host.wait(sleep(host, confirmation.pollMs, {}), () => toRevision(revision));
+    }
     if (this.#closed.signal.aborted) return;
     this.#watch = watch;
     this.#error = null;
