@@ -8,6 +8,7 @@ import { emptyBytes } from "../../../src/base/bytes.ts";
 import type { Boat, BoatError, CallMessage, Held } from "../../../src/index.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 
 async function start() {
@@ -262,12 +263,17 @@ describe("a contended lock", () => {
     return cluster.now - before;
   }
 
-  test.each([
-    [1, 1],
-    [30, 1],
-    [30, 3],
-    [30, 10],
-  ])("with %d clients and %d slots is handed over without delay", async (count, limit) => {
+  test.each(
+    sampled(
+      [
+        [1, 1],
+        [30, 1],
+        [30, 3],
+        [30, 10],
+      ],
+      2,
+    ),
+  )("with %d clients and %d slots is handed over without delay", async (count, limit) => {
     const cluster = await testCluster();
     const clients = await Promise.all(Array.from({ length: count }, () => cluster.connect()));
     let [holders, holdersMax] = [0, 0];

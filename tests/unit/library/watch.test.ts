@@ -5,6 +5,7 @@
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import type { Boat, Watch, WatchedChange } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
+import { sweepTest } from "../../support/harness/sweep.ts";
 
 let cluster: TestCluster;
 let boat: Boat;
@@ -134,18 +135,21 @@ test("when watches start together, only those with a compacted or future revisio
   expect(await Promise.all(firsts)).toEqual(["compacted", "c", "replaced"]);
 });
 
-test("each of 3,000 watches receives its change while every node restarts in turn", async () => {
-  const keys = Array.from({ length: 3000 }, (_, at) => `w/${at}`);
-  const watches = keys.map((key) => boat.watch({ key }));
-  await Promise.all(watches.map(({ ready }) => ready));
-  for (const node of [1, 2, 3]) {
-    cluster.restart(node);
-    for (let at = (node - 1) * 1000; at < node * 1000; at += 500)
-      await putAll(...keys.slice(at, at + 500));
-  }
-  const firsts = await Promise.all(watches.map((watch) => take(watch, 1)));
-  expect(keysOf(firsts.flat())).toEqual(keys);
-});
+sweepTest(
+  "each of 3,000 watches receives its change while every node restarts in turn",
+  async () => {
+    const keys = Array.from({ length: 3000 }, (_, at) => `w/${at}`);
+    const watches = keys.map((key) => boat.watch({ key }));
+    await Promise.all(watches.map(({ ready }) => ready));
+    for (const node of [1, 2, 3]) {
+      cluster.restart(node);
+      for (let at = (node - 1) * 1000; at < node * 1000; at += 500)
+        await putAll(...keys.slice(at, at + 500));
+    }
+    const firsts = await Promise.all(watches.map((watch) => take(watch, 1)));
+    expect(keysOf(firsts.flat())).toEqual(keys);
+  },
+);
 
 test.each([
   [{ prefix: "a", key: "b" }, "`prefix` and `key`"],

@@ -439,19 +439,24 @@ test("every field of a version keeps its largest value, in the table and in a re
 });
 
 describe("the key table's memory", () => {
-  test("holds each key once, with at most 90 bytes of overhead, even after most are deleted", () => {
-    const table = new KeyTable();
-    const random = seededRandom(1);
-    const names = Array.from({ length: 60_000 }, () => `${random.below(2 ** 30)}`.padEnd(40, "x"));
-    const overheadBytes = () => (table.allocatedBytes + table.indexBytes) / table.size - 40;
-    for (const name of names) put(table, name, value(0, 0), table.revision + 1);
-    expect(overheadBytes()).toBeLessThan(70);
-    for (const name of names.slice(12_000)) table.delete(name, toRevision(table.revision + 1));
-    table.compact(table.revision);
-    reclaimAll(table);
-    // The allocator keeps 1 MiB of spare slabs.
-    expect(overheadBytes() - 2 ** 20 / table.size).toBeLessThan(90);
-  });
+  sweepTest(
+    "holds each key once, with at most 90 bytes of overhead, even after most are deleted",
+    () => {
+      const table = new KeyTable();
+      const random = seededRandom(1);
+      const names = Array.from({ length: 60_000 }, () =>
+        `${random.below(2 ** 30)}`.padEnd(40, "x"),
+      );
+      const overheadBytes = () => (table.allocatedBytes + table.indexBytes) / table.size - 40;
+      for (const name of names) put(table, name, value(0, 0), table.revision + 1);
+      expect(overheadBytes()).toBeLessThan(70);
+      for (const name of names.slice(12_000)) table.delete(name, toRevision(table.revision + 1));
+      table.compact(table.revision);
+      reclaimAll(table);
+      // The allocator keeps 1 MiB of spare slabs.
+      expect(overheadBytes() - 2 ** 20 / table.size).toBeLessThan(90);
+    },
+  );
 
   test("does not grow when half of the values change their size", () => {
     const table = new KeyTable();
