@@ -291,7 +291,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   };
 }
 
-/** Reads the fields that show which store a node holds (stores.ts). */
+/** Reads the fields that show which store a node holds (store-facts.ts). */
 function recordsOf(
   status: Sexp,
 ): Pick<NodeStatus, "formerMembers" | "hasGrown" | "cluster" | "advertised" | "lineage"> {
