@@ -137,6 +137,17 @@ test("a lock's key is left alone if another writer has replaced it", async () =>
   expect(await world.heal()).toEqual([1, 0]);
 });
 
+test("a waiter's key is left alone if another writer has replaced it", async () => {
+  using world = await start();
+  const holder = await world.other.lock("a", { ttlMs });
+  void world.boat.lock("a", { ttlMs }).catch(() => {});
+  await world.heal();
+  const { key } = (await world.other.list()).find((entry) => entry.key !== holder.isHeld.key);
+  await world.other.put(key, "replaced");
+  await world.heal();
+  expect((await world.other.get(key))?.text()).toBe("replaced");
+});
+
 test("a lease that is granted after its call was aborted is revoked", async () => {
   using world = await start();
   const stop = new AbortController();
