@@ -109,6 +109,10 @@ class Prompt {
     this.#editor.on("line", (line) => this.#onLine(line));
     this.#editor.on("SIGINT", () => this.#cancel("SIGINT"));
     this.#editor.on("close", () => this.#onEditorClosed());
+    // Once the terminal has closed, it can be neither read nor restored. That is not a failure.
+    process.stdin.on("error", () => this.#onEditorClosed());
+    // The editor repeats the errors of its input.
+    this.#editor.on("error", () => undefined);
     this.#editor.prompt();
   }
 
@@ -132,6 +136,8 @@ class Prompt {
   }
 
   #onLine(line: string): void {
+    // If the terminal closes, the editor delivers the half-typed line, which must not run.
+    if (process.stdin.readableEnded) return;
     this.#pendingLines.push(line);
     if (this.#state === "idle") void this.#runPendingLines();
   }
@@ -202,7 +208,8 @@ class Prompt {
   }
 
   /**
-   * Handles Ctrl-D. The prompt exits once the running command and any queued lines have completed.
+   * Handles Ctrl-D or a closed terminal. The prompt exits once the running command and any queued
+   * lines have completed.
    */
   #onEditorClosed(): void {
     this.#exitWhenIdle ??= exitCodes.ok;

@@ -172,6 +172,32 @@ describe.skipIf(lacksLinux() || lacksProgram("flock"))("in a shell", () => {
     expect(screen).toMatch(/no-such-command.*command-not-executable/);
   });
 
+  test.each([
+    ["ignored", "''", [0]],
+    // The signal can arrive before the input ends, while the process exits, or too late.
+    ["not ignored", "-", [143, 129, 0]],
+  ])(
+    "if SIGHUP is %s, a closed terminal ends the prompt without running the half-typed line",
+    async (_, action, exits) => {
+      let screen = "";
+      await using prompt = Bun.spawn(["bash", "-c", `trap ${action} HUP; exec "$RB" client`], {
+        env: { ...process.env, RB: executable, RUSTY_BOAT_DATA: cluster.folder },
+        terminal: {
+          data(_, bytes) {
+            screen += Buffer.from(bytes).toString();
+          },
+        },
+      });
+      await eventually("the prompt", () => screen.includes("rusty-boat>") || null);
+      prompt.terminal.write("put half typed");
+      await eventually("the echo", () => screen.includes("typed") || null);
+      prompt.terminal.close();
+      expect(exits).toContain(await prompt.exited);
+      const get = ["client", "get", "half", "--data", cluster.folder, "--timeout=30s"];
+      expect((await runExecutable(get)).exit).toBe(1);
+    },
+  );
+
   test("under nohup, a cluster and its node survive SIGHUP, and SIGTERM still stops them", async () => {
     const data = join(folder, "second");
     const log = join(folder, "second.txt");
