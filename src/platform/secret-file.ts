@@ -133,7 +133,7 @@ export function readSecrets(path: string): readonly Secret[] {
   if (secrets !== null) return secrets;
   if (isFinalInput(path) && text.trim() === "")
     throw badSecretError(path, "the pipe is empty", "check the command that writes to the pipe");
-  if (text.trim() === "") throw emptyFileError(path);
+  if (text.trim() === "") throw badSecretError(path, "the file is empty", ...emptyFileAdvice);
   const invalid = text
     .split(/\r\n?|\n/)
     .findIndex((line) => line.trim() !== "" && parseSecret(line) === null);
@@ -159,13 +159,10 @@ const badSecretError = (path: string, reason: string, ...suggestions: string[]):
     exitCode: exitCodes.usage,
   });
 
-const emptyFileError = (path: string): OperatorError =>
-  badSecretError(
-    path,
-    "the file is empty",
-    "check the command that wrote the file, or copy the file again",
-    `for a new cluster, delete the file and ${createSecretAdvice}`,
-  );
+const emptyFileAdvice = [
+  "check the command that wrote the file, or copy the file again",
+  `for a new cluster, delete the file and ${createSecretAdvice}`,
+];
 
 /**
  * Returns the keys from a secret file and reloads them whenever the file changes. If the changed
@@ -218,7 +215,7 @@ function readSmallFile(path: string): string {
     const { size = 0, mode = 0 } = statInputFile(path) ?? {};
     if (process.platform !== "win32" && (mode & 0o007) !== 0) {
       const isEmptyFile = size === 0 && (mode & constants.S_IFMT) === constants.S_IFREG;
-      throw isEmptyFile ? emptyFileError(path) : exposedError(path);
+      throw exposedError(path, isEmptyFile);
     }
     if (size > fileBytesMax) throw badSecretError(path, contentRule, createSecretAdvice);
     return decodeTextFile(readInputFile(path));
@@ -270,12 +267,15 @@ function canChangeMode(path: string): boolean {
   return [0, statSync(path).uid].includes(process.getuid?.() ?? 0);
 }
 
-const exposedError = (path: string): OperatorError =>
+const exposedError = (path: string, isEmpty: boolean): OperatorError =>
   new OperatorError({
     code: "secret-exposed",
     message: `every user of this machine can read or write the secret file ${path}`,
-    reason: "any of them could use the cluster with this secret's permissions",
+    reason: isEmpty
+      ? "the file is empty, and any of them could use a secret that is written to it"
+      : "any of them could use the cluster with this secret's permissions",
     suggestions: [
+      ...(isEmpty ? emptyFileAdvice : []),
       ...(canChangeMode(path)
         ? [`chmod 600 ${shellQuote(path)}`]
         : [

@@ -1,6 +1,6 @@
 /** Tests that messages about unusual input say what is wrong with it, and what has been done. */
 import { expect, test } from "bun:test";
-import { writeFileSync } from "node:fs";
+import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import { guardFileName } from "../../../src/backup/backup-file.ts";
@@ -78,6 +78,13 @@ test("a secret file is called empty if it is, whatever its permissions", () => {
   for (const path of [fileWith(""), fileWith(" \n"), fileWith("", { mode: 0o644 })])
     expect(() => readSecrets(path)).toThrow("the file is empty");
   expect(() => readSecrets(fileWith("x".repeat(5000)))).toThrow("must contain one line");
+});
+
+test("an empty secret file that every user can read is still reported as exposed", () => {
+  const path = fileWith("");
+  chmodSync(path, 0o644);
+  const details = expect.objectContaining({ code: "secret-exposed" });
+  expect(() => readSecrets(path)).toThrow(expect.objectContaining({ details }));
 });
 
 test("`inspect` explains a lone guard file, and calls it neither damaged nor verified", async () => {
