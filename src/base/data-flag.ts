@@ -16,5 +16,14 @@ export { shellQuote };
 export const dataFlag = (folder: string): string =>
   `--data ${/^([a-z]:|\\)\\/i.test(folder) ? `"${folder}"` : shellQuote(folder)}`;
 
+/**
+ * The flags for a cluster on other hosts. They are placeholders, because the reader may be on yet
+ * another host, and may need a stronger key than the application has.
+ */
+export const remoteFlags: readonly string[] = ["--nodes HOST:PORT", "--secret-file FILE"];
+
+export const withFlags = (text: string, flags: readonly string[]): string =>
+  formatReferences(text, { clusterFlags: () => flags });
+
 export const withDataFlag = (text: string, folder: string): string =>
-  formatReferences(text, { clusterFlags: () => [dataFlag(folder)] });
+  withFlags(text, [dataFlag(folder)]);

@@ -8,7 +8,7 @@ import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
 import { decodeUtf8, fromBinaryString } from "../base/bytes.ts";
-import { withDataFlag } from "../base/data-flag.ts";
+import { withFlags } from "../base/data-flag.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
 import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
 import {
@@ -389,10 +389,10 @@ function actualSize(problem: InvalidOperationReason, operation: Operation): numb
 }
 
 /**
- * A reply that may include the path of a data folder. The client of an embedded node adds this path
- * to error replies, so that suggested CLI commands can name the folder.
+ * A reply that may include the flags that select its cluster. The library adds them to error
+ * replies, for the CLI commands that the error suggests.
  */
-export type LocatedReply = Reply & { readonly folder?: string };
+export type LocatedReply = Reply & { readonly clusterFlags?: readonly string[] };
 
 /** Converts an unexpected or unsuccessful reply from the store into a `Failure`. */
 export function classifyReply(reply: LocatedReply, operation?: Operation): Failure {
@@ -404,8 +404,8 @@ export function classifyReply(reply: LocatedReply, operation?: Operation): Failu
   const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
   let advice =
     (reply.kind === "store-full" ? quotaAdvice[reply.resource] : undefined) ?? row.advice;
-  if (advice !== undefined && reply.folder !== undefined)
-    advice = withDataFlag(advice, reply.folder);
+  if (advice !== undefined && reply.clusterFlags !== undefined)
+    advice = withFlags(advice, reply.clusterFlags);
   return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
 }
 

@@ -94,6 +94,8 @@ export type ClientTarget = {
    * addresses. By default it never switches.
    */
   readonly mayFollow?: ((cluster: number) => boolean) | undefined;
+  /** The flags that a suggested CLI command needs to reach these nodes. */
+  readonly clusterFlags?: readonly string[];
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   /** The machine to run on. Defaults to the real machine. */

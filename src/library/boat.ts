@@ -1,5 +1,6 @@
 /** `Boat`, the library's client. It offers the same operations as the CLI, as typed methods. */
 
+import { withFlags } from "../base/data-flag.ts";
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/stores/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
@@ -137,7 +138,7 @@ export class Boat {
         writablePrefixes: namedKeys.writablePrefixes(calls),
         supports: (feature) => calls.connection.supports(feature),
         unixMs: machine.unixMs ?? Date.now,
-        dataFolder: () => calls.dataFolder,
+        clusterFlags: () => calls.clusterFlags,
         latches: new Latches(),
         workers: { running: new Set(), isDisposing: false },
       };
@@ -170,8 +171,9 @@ export class Boat {
   ): Promise<Boat> {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
-    client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
-    client.onOtherStore((text) => warn("other-store", text));
+    const complete = (text: string): string => withFlags(text, target.clusterFlags ?? []);
+    client.onStoreReplaced(() => warn("store-replaced", complete(explainNewStore(client.store))));
+    client.onOtherStore((text) => warn("other-store", complete(text)));
     client.onWatchUnserved((nodes) => warn("watch-unserved", explainUnservedWatch(nodes)));
     const deadline = addMs(client.now, timeoutMs);
     // Request each node's status now, because the reply lists all cluster members. If the

@@ -10,6 +10,7 @@ import {
   readJournalCluster,
   readVariables,
 } from "#environment";
+import { remoteFlags } from "../base/data-flag.ts";
 import { OperatorError } from "../base/error.ts";
 import { errorTable } from "../client/failure.ts";
 import type { ClientTarget } from "../connection/client.ts";
@@ -88,7 +89,8 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
     const isBound = clusterIdOf(options) !== undefined;
     const mayFollow = (cluster: number): boolean =>
       !isBound && (found.clusterId === 0 || cluster === localClusterId(dataFolder));
-    return { target: { ...target, mayFollow }, hint: hintFor(found, keys) };
+    const clusterFlags = found.isLocalCluster || found.isDefaultAddress ? [] : remoteFlags;
+    return { target: { ...target, mayFollow, clusterFlags }, hint: hintFor(found, keys) };
   } catch (error) {
     throw error instanceof OperatorError ? toBoatError(error) : error;
   }

@@ -1,5 +1,6 @@
 /** Global state of the web UI: the cluster, the displayed time and the current selection. */
 import { computed, effect, signal } from "@preact/signals";
+import { remoteFlags } from "../base/data-flag.ts";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
 import { type Leadership, leaderships } from "./model/leaderships.ts";
@@ -32,6 +33,12 @@ export function currentSource(): ClusterSource {
   revision.value;
   return source.value!;
 }
+
+/** Returns the flags that a suggested command needs. The CLI finds a `cluster up` by itself. */
+export const clusterFlags = (): readonly string[] =>
+  source.value?.permissions.processes === false ? remoteFlags : [];
+
+export const commandLine = (command: string): string => [command, ...clusterFlags()].join(" ");
 
 export const viewTime = computed((): number => {
   revision.value;
@@ -83,6 +90,6 @@ export async function perform(control: Control): Promise<void> {
   if (control.kind === "put" || control.kind === "delete")
     ownWrite.value = { key: control.key, after: Math.max(...view.value.nodes.map((n) => n.last)) };
   const error = (await source.value?.control(control)) ?? null;
-  lastCommand.value = { command: commandFor(control), error };
+  lastCommand.value = { command: commandLine(commandFor(control)), error };
   revision.value += 1;
 }

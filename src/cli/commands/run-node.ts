@@ -3,6 +3,7 @@
  * messages from the supervisor, and the gateway processes.
  */
 
+import { resolve } from "node:path";
 import { formatAddress } from "../../base/address.ts";
 import { formatDuration } from "../../base/duration.ts";
 import type { ExitCode } from "../../base/error.ts";
@@ -17,8 +18,10 @@ import { createLogger } from "../../node/logger.ts";
 import { processHost } from "../../node/process-host.ts";
 import { startNode } from "../../node/start-node.ts";
 import { warnIfOnlyOnLoopback } from "../../node/surroundings.ts";
+import { isPipedInput } from "../../platform/input-file.ts";
 import { hostToReach } from "../../platform/local-hosts.ts";
 import { isInContainer } from "../../platform/resources.ts";
+import { withClusterFlags } from "../output/format-error.ts";
 import { formatSnapshot } from "../output/node-snapshot.ts";
 import type { Colors } from "../output/output.ts";
 import { defaultColumns } from "../output/sexpr-printer.ts";
@@ -29,7 +32,8 @@ import { duplicateSignalMs } from "../signals.ts";
  * a parent with an IPC channel, such as `cluster up`, exits.
  */
 export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
-  const log = createLogger(config.logLevel);
+  const isSupervised = isStartedByClusterUp();
+  const log = withCompleteCommands(createLogger(config.logLevel), { ...config, isSupervised });
   let gateways: readonly GatewayProcess[] = [];
   /** Problems with the shared gateways that `cluster up` runs, as reported by the supervisor. */
   let sharedProblems: readonly string[] = [];
@@ -61,7 +65,6 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
     });
     process.on("disconnect", () => stop(false));
   }
-  const isSupervised = isStartedByClusterUp();
   // We install the signal handlers before starting the node. Otherwise, a signal could kill the
   // process while the node is reading its journal.
   const node = startNode({ ...config, gatewayProblems, isSupervised }, log, processHost);
@@ -75,6 +78,19 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   } finally {
     for (const gateway of gateways) void gateway.stop();
   }
+}
+
+/** Returns a logger whose suggested commands reach this node if they are pasted on its host. */
+export function withCompleteCommands(log: Logger, config: NodeConfig): Logger {
+  const { listen, dataFolder: data, secretFile, isSupervised } = config;
+  const nodes = formatAddress({ ...listen, host: hostToReach(listen.host) });
+  const secret = secretFile && (isPipedInput(secretFile) ? "FILE" : resolve(secretFile));
+  const flags = isSupervised ? { data } : { data, nodes, "secret-file": secret ?? undefined };
+  return {
+    print: log.print,
+    info: (message) => log.info(withClusterFlags(message, flags)),
+    warn: (message) => log.warn(withClusterFlags(message, flags)),
+  };
 }
 
 /**

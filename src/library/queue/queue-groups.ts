@@ -2,7 +2,6 @@
 
 import { formatBytes } from "../../base/byte-size.ts";
 import { type Advice, formatAdvice } from "../../base/command-line.ts";
-import { dataFlag } from "../../base/data-flag.ts";
 import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
 import { ifSupported } from "../../connection/features.ts";
 import { storeLimits } from "../../store/operations/limits.ts";
@@ -144,7 +143,7 @@ const explanations = new WeakMap<
  * advice on freeing that queue's space. Other errors are left unchanged.
  */
 export async function explainFullStore(
-  { root, unixMs, dataFolder }: QueueCalls & Pick<Host, "dataFolder">,
+  { root, unixMs, clusterFlags }: QueueCalls & Pick<Host, "clusterFlags">,
   keys: QueueKeys,
   error: unknown,
 ): Promise<void> {
@@ -154,9 +153,7 @@ export async function explainFullStore(
     known = { at: unixMs(), advice: describeFillingQueue(root, keys) };
     explanations.set(keys, known);
   }
-  const folder = dataFolder?.();
-  const flags = folder === undefined ? [] : [dataFlag(folder)];
-  error.message += toSafeMessage(formatAdvice(await known.advice, () => flags));
+  error.message += toSafeMessage(formatAdvice(await known.advice, clusterFlags));
 }
 
 /**

@@ -60,8 +60,8 @@ export type Host = {
   readonly supports: (feature: Feature) => boolean;
   /** Returns this machine's wall-clock time in Unix milliseconds. */
   readonly unixMs: () => number;
-  /** Returns the embedded node's data folder, which a suggested command must name. */
-  readonly dataFolder?: () => string | undefined;
+  /** Returns the flags that a suggested CLI command needs to reach the cluster. */
+  readonly clusterFlags?: () => readonly string[];
   readonly latches: Latches;
   /** The client's queue workers, which `dispose` stops. */
   readonly workers: Workers;

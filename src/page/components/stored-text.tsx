@@ -4,6 +4,7 @@
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
+import { withFlags } from "../../base/data-flag.ts";
 import { splitAtCode } from "../../base/references.ts";
 import type { Preview } from "../model/folders.ts";
 import {
@@ -14,6 +15,7 @@ import {
   textOf,
   textPieces,
 } from "../model/value-text.ts";
+import { clusterFlags } from "../state.ts";
 
 export function Pieces({ pieces }: { readonly pieces: readonly Piece[] }) {
   return (
@@ -80,7 +82,6 @@ export function ValuePreview({ preview }: { readonly preview: Preview | null }) 
 
 /** Displays a message, formatting the parts between backticks as code. */
 export function WithCommands({ text }: { readonly text: string }) {
-  return (
-    <>{splitAtCode(text).map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
-  );
+  const parts = splitAtCode(withFlags(text, clusterFlags()));
+  return <>{parts.map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>;
 }

@@ -17,6 +17,7 @@ import {
   searchNames,
 } from "../model/name-search.ts";
 import { countKeys } from "../model/reader.ts";
+import { commandLine } from "../state.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
 import { Scope } from "./named-keys-view.tsx";
@@ -229,8 +230,9 @@ function NoKeys({ folder }: { readonly folder: string }) {
       <strong>{folder === "" ? "There are no keys yet." : "This folder has no keys."}</strong>
       {canWrite(folder) ? (
         <p>
-          Choose “New key”, or run <code>rusty-boat client put config/color blue</code>. A slash in
-          a name creates a folder.
+          Choose “New key”, or run{" "}
+          <code>{commandLine("rusty-boat client put config/color blue")}</code>. A slash in a name
+          creates a folder.
         </p>
       ) : (
         <p>Keys appear here as soon as an application writes them.</p>

@@ -23,6 +23,7 @@ import { formatNumber, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import { expectReply, type Read } from "../model/reader.ts";
+import { clusterFlags } from "../state.ts";
 import { columnHeader, ReadingState } from "./controls.tsx";
 import { liveCluster } from "./store.ts";
 
@@ -42,7 +43,7 @@ export function Meter(props: {
 /** Says how to free the space that a queue takes, if the largest consumer of a limit is one. */
 export function Remedy({ top }: { readonly top: TopUser | null | undefined }) {
   const remedy = remedyOf(top);
-  return remedy === null ? null : <WithCommands text={` ${formatAdvice(remedy)} `} />;
+  return remedy === null ? null : <WithCommands text={` ${formatAdvice(remedy, clusterFlags)} `} />;
 }
 
 export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] }) {

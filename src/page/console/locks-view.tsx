@@ -9,6 +9,7 @@ import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../form
 import { useLoaded } from "../loading.ts";
 import { type ListedLock, readLocks } from "../model/lock-list.ts";
 import { expectReply, type Read } from "../model/reader.ts";
+import { commandLine } from "../state.ts";
 import {
   columnHeader,
   Link,
@@ -28,19 +29,19 @@ const kinds = [
     prefix: "lock/",
     title: "Locks",
     empty: "No locks are held.",
-    example: "rusty-boat client lock deploy -- sleep 60",
+    example: () => `${commandLine("rusty-boat client lock deploy")} -- sleep 60`,
   },
   {
     prefix: "elect/",
     title: "Elections",
     empty: "There are no elections.",
-    example: 'boat.elect("scheduler", "host-1", work)',
+    example: () => 'boat.elect("scheduler", "host-1", work)',
   },
   {
     prefix: "semaphore/",
     title: "Semaphores",
     empty: "No semaphores are in use.",
-    example: 'boat.semaphore("uploads", 3, work)',
+    example: () => 'boat.semaphore("uploads", 3, work)',
   },
 ] as const;
 
@@ -95,7 +96,7 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
         <p class="note">
           {find === "" && paging.from === "" && page.next === null ? (
             <>
-              {kind.empty} Try <code>{kind.example}</code>.
+              {kind.empty} Try <code>{kind.example()}</code>.
             </>
           ) : (
             "No matching names on this page."
@@ -217,7 +218,7 @@ function Leases() {
       {page === null ? null : page.items.length === 0 ? (
         <p class="note">
           There are no leases. Locks and expiring keys use them:{" "}
-          <code>rusty-boat client put session/1 on --ttl 60s</code>.
+          <code>{commandLine("rusty-boat client put session/1 on --ttl 60s")}</code>.
         </p>
       ) : (
         <table class="grid">

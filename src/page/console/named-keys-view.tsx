@@ -21,6 +21,7 @@ import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import type { Read } from "../model/reader.ts";
 import { messagesAt } from "../model/recording.ts";
+import { commandLine } from "../state.ts";
 import {
   columnHeader,
   Link,
@@ -124,7 +125,9 @@ export function NamedKeys() {
       )}
       <p class="note">
         Give each application its own key:{" "}
-        <code>rusty-boat cluster key create billing --write billing/ &gt; billing.key</code>
+        <code>
+          {commandLine("rusty-boat cluster key create billing --write billing/")} &gt; billing.key
+        </code>
       </p>
     </section>
   );

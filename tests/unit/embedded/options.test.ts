@@ -139,7 +139,12 @@ test("messages that an embedded node can produce mention a CLI flag only as part
 test("a store-full error names the `memoryBytes` option, and restore advice names the command that has the flag", () => {
   const { message } = replyError({ kind: "store-full", resource: "memory", quotaBytes: 1 << 25 });
   expect([message.includes("`memoryBytes`"), message.includes("--")]).toEqual([true, false]);
-  const located = replyError({ kind: "store-full", resource: "disk", quotaBytes: 1, folder: "/a" });
+  const located = replyError({
+    kind: "store-full",
+    resource: "disk",
+    quotaBytes: 1,
+    clusterFlags: ["--data /a"],
+  });
   expect(located.message).toEndWith(
     "`rusty-boat cluster doctor --data /a` shows which node that is",
   );

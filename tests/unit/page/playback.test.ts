@@ -12,7 +12,7 @@ beforeEach(() => {
     stateMessage(1, 300, { role: "leader", term: 1 }),
     stateMessage(2, 100, { role: "follower", term: 1, leader: 1 }),
   );
-  source.value = { recording, now: () => 1000, control: async () => null };
+  source.value = { recording, permissions: {}, now: () => 1000, control: async () => null };
   globalThis.document = { hidden: false };
 });
 

@@ -2,6 +2,8 @@
  * Reports a worker's completed jobs to `onCompleted` and its errors to `onError`. If there is no
  * `onError`, errors that need attention are emitted as process warnings.
  */
+
+import { withFlags } from "../../../base/data-flag.ts";
 import { pluralize } from "../../../base/plural.ts";
 import { BoatError } from "../../errors.ts";
 import { type Host, notify } from "../../recipes/host.ts";
@@ -92,8 +94,10 @@ export class Reports {
   }
 
   onEndRefused(error: BoatError, job: TakenJob): void {
-    error.message +=
-      ". From feature level 7 on, a full store still requeues and fails jobs; to raise the level, run `rusty-boat cluster upgrade`";
+    error.message += withFlags(
+      ". From feature level 7 on, a full store still requeues and fails jobs; to raise the level, run `rusty-boat cluster upgrade`",
+      this.#host.clusterFlags?.() ?? [],
+    );
     this.onSetback(error, job, "and other jobs stay with their worker until the store has space");
   }
 

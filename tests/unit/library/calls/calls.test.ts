@@ -242,7 +242,7 @@ test.each([[undefined], [{}], [{ hasPeers: true }]])(
     const isStarting = node?.hasPeers === true;
     expect((await send(committed({ kind: "store-full" }))).reply).toEqual({
       kind: "store-full",
-      folder: node && "folder",
+      clusterFlags: node && ["--data folder"],
     });
     expect((await send(committed({ kind: "absent" }))).reply).toEqual({ kind: "absent" });
     expect(/--data.*folder/.test(await textOf("level-too-low"))).toBe(node !== undefined);
@@ -312,3 +312,10 @@ test.each([[undefined], [{}]])(
     );
   },
 );
+
+test("the advice in errors has the flags of a remote cluster", async () => {
+  const { calls, answer, target } = play();
+  target.clusterFlags = ["--nodes HOST:PORT"];
+  const call = answer(calls.send(write, {}), { ...rejected, reason: { kind: "level-too-low" } });
+  expect(await refusalOf(call)).toContain("`rusty-boat cluster upgrade --nodes HOST:PORT`");
+});

@@ -144,3 +144,14 @@ test("the browser build has no UDP, environment variables or files, and its hint
   expect(browser.noSecretHint).toEndWith("as the secret option");
   expect(browser.noConnectionHint).toContain("--http-origin");
 });
+
+test("suggested commands have placeholders unless the CLI finds the cluster by itself", async () => {
+  save("00000000000a");
+  const targets = [await find(), await find({ nodes }), await find({}, { RUSTY_BOAT_URL: nodes })];
+  const placeholders = "--nodes HOST:PORT --secret-file FILE";
+  expect(targets.map(({ target }) => target.clusterFlags.join(" "))).toEqual([
+    "",
+    placeholders,
+    placeholders,
+  ]);
+});
