@@ -78,8 +78,8 @@ function statusJson({ status, clusterId }: StatusView): object {
     lostCommits: lostCommitsOf(status),
     quorumProblems: quorumProblemsOf(status),
     split: splitOf(status).map((store) => {
-      const { leader, voters, revision } = store;
-      return { store: storeIdJson(store), leader, voters, revision };
+      const { members, revision } = store.newest;
+      return { store: storeIdJson(store), leader: store.leader, voters: members.voters, revision };
     }),
     otherStore: status.conflict === undefined ? null : conflictJson(status.conflict),
     nodes: status.nodes.map((node) => ({

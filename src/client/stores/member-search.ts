@@ -7,11 +7,10 @@
  * statuses count, because they are authenticated. stores/store-verdict.ts judges them.
  */
 import { type Address, formatAddress } from "../../base/address.ts";
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";
 import { exponentialBackoff } from "../../base/duration.ts";
 import { addMs, type NodeId } from "../../base/ids.ts";
-import { formatSexp, symbol, tagged } from "../../base/sexpr.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { type NodeStatus, parseNodeStatus } from "../status/node-status.ts";
 import { clientLimits } from "../timing.ts";
@@ -182,18 +181,6 @@ export function statusIfAlone(replica: Replica): NodeStatus | null {
 
 /** Returns the status that a node would have just after creating a cluster of its own. */
 export function statusOfFounder(id: NodeId): NodeStatus {
-  const text = formatSexp(
-    tagged(
-      "node",
-      id,
-      tagged("role", symbol("leader")),
-      tagged("term", 1),
-      tagged("commit", 0),
-      tagged("log", tagged("last", 0)),
-      tagged("members", tagged("voters", id)),
-    ),
-  );
-  const status = parseNodeStatus(text);
-  assert(status !== null, "a founder's status is complete");
-  return status;
+  const text = `(node ${id} (role leader) (term 1) (commit 0) (log (last 0)) (members (voters ${id})))`;
+  return must(parseNodeStatus(text), "a founder's status is complete");
 }

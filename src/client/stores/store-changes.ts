@@ -17,7 +17,7 @@ import {
 } from "../pending-requests.ts";
 import type { Rejection } from "../request.ts";
 import type { StoreStatus } from "../status/node-status.ts";
-import { clientTiming } from "../timing.ts";
+import { clientLimits, clientTiming } from "../timing.ts";
 import { type ClientTransport, type ServerMessage, storeTagIn } from "../transport.ts";
 import type { Watches } from "../watches/watches.ts";
 import { type NodeStore, refersToStore, type StoreTracker } from "./known-store.ts";
@@ -69,7 +69,7 @@ export class StoreChanges {
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
   /** The nodes whose watch messages are held back until a new client has chosen its cluster. */
   readonly #awaitingChoice = new Map<Node, NodeStore>();
-  /** The stores that the last verdict has spoken against. */
+  /** The stores that verdicts have spoken against. A check that misses a store does not clear it. */
   #rivals: readonly Rival[] = [];
   /** True once the application has seen a reply or a watch message. */
   #hasUsedStore = false;
@@ -131,7 +131,9 @@ export class StoreChanges {
 
   /** Acts on the result of a search for other stores (split-check.ts). */
   onChecked({ action, store, trusted, rivals }: Choice, responders: readonly Node[]): void {
-    if (rivals.length > 0) this.#rivals = rivals;
+    const judged = [store?.id, ...rivals.map(({ id }) => id)];
+    const others = this.#rivals.filter(({ id }) => !judged.includes(id));
+    this.#rivals = [...rivals, ...others].slice(0, clientLimits.nodesMax);
     if (trusted !== undefined) this.#stores.trust(trusted);
     if (action !== "move" || store === undefined) return;
     const { nodes, transport, core } = this.#options;

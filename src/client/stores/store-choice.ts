@@ -65,7 +65,7 @@ export function chooseStore(view: ClientView): Choice {
   });
 
   const used = store ?? lastUsed;
-  const rivals = conflicts.filter(({ likely }) => likely === used).flatMap(rivalOf);
+  const rivals = conflicts.flatMap((conflict) => rivalOf(used, conflict) ?? []);
   if (used?.origin === "recovered") rivals.unshift({ id: used.parent, kind: "predecessor" });
   // A stray store has often been stopped by the time that the real one responds.
   const [first] = store === undefined && used ? findConflicts([...stores, used]) : conflicts;
@@ -79,10 +79,13 @@ export function chooseStore(view: ClientView): Choice {
   return { ...choice, action: own?.isLive === true && conflict?.likely === own ? "stay" : null };
 }
 
-function rivalOf({ kind, earlier, later, likely, real }: Conflict): Rival | readonly [] {
-  const loser = likely === later ? earlier : later;
-  if (real !== null) return { id: loser.id, kind: real === later ? "predecessor" : "wrong" };
-  if (kind !== "superseded") return [];
-  if (loser === later) return { id: later.id, kind: "copy" };
-  return later.origin === "restored" ? [] : { id: earlier.id, kind: "wrong" };
+/** A guess does not make a client leave its store, but it is enough to make the client wait for it. */
+function rivalOf(used: StoreFacts | undefined, conflict: Conflict): Rival | null {
+  const { kind, earlier, later, claim, likely, real } = conflict;
+  if (used === later && real === later) return { id: earlier.id, kind: "predecessor" };
+  if (used === later && kind === "superseded" && later.origin !== "restored")
+    return { id: earlier.id, kind: "wrong" };
+  if (used !== earlier || likely !== earlier || !earlier.isLive) return null;
+  if (real === earlier || claim?.kind === "id") return { id: later.id, kind: "wrong" };
+  return kind === "superseded" ? { id: later.id, kind: "copy" } : null;
 }

@@ -20,8 +20,9 @@ function locate(store: StoreFacts): string {
 }
 
 function describeStore(store: StoreFacts): string {
-  const { leader, voters, revision } = store;
-  const position = `at revision ${revision ?? "unknown"}`;
+  const { leader, newest } = store;
+  const { voters } = newest.members;
+  const position = `at revision ${newest.revision ?? "unknown"}`;
   if (leader === null) return `${nameOf(store)} is on ${nodesOf(store)}, ${position}`;
   const members = voters.length === 1 ? "alone" : `with voters ${voters.join(", ")}`;
   return `node ${leader} leads ${nameOf(store)} ${members}, ${position}`;
@@ -110,7 +111,7 @@ export const conflictJson = ({ kind, earlier, later, real }: Conflict): object =
     beganAt: store.beganAt,
     nodes: store.nodes.map(({ id }) => id),
     leader: store.leader,
-    revision: store.revision,
+    revision: store.newest.revision,
     usedBytes: store.newest.space?.usedBytes ?? null,
     isReal: real === null ? null : real === store,
   })),

@@ -36,12 +36,10 @@ export type StoreFacts = {
   readonly members: readonly number[];
   /** Every address at which a present or former member is known to have run. */
   readonly memberAddresses: readonly MemberAddress[];
-  readonly voters: readonly number[];
   /** The leader, if a majority of the voters confirms it. */
   readonly leader: NodeId | null;
   /** True if the store has a quorum, or enough running voters to elect a leader. */
   readonly isLive: boolean;
-  readonly revision: number | null;
   /** The status of the node that knows the most. */
   readonly newest: NodeStatus;
   readonly reports: readonly StoreReport[];
@@ -95,7 +93,7 @@ function mayBecome(store: StoreFacts, next: StoreFacts): boolean {
   if (store.id === noStore) return true;
   const isRejected = store.reports.some(({ status }) => status.rejectedBy.length > 0);
   if (isRejected || next.origin === "founded") return false;
-  return store.origin === "founded" || (store.revision ?? 0) < (next.revision ?? 0);
+  return store.origin === "founded" || (store.newest.revision ?? 0) < (next.newest.revision ?? 0);
 }
 
 function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): StoreFacts {
@@ -127,10 +125,8 @@ function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): 
       })),
     members,
     memberAddresses: [...listed, ...(newest.lineage?.members ?? [])],
-    voters,
     leader: leader?.id ?? null,
     isLive: 2 * running.length > voters.length || statuses.some(({ leader }) => leader !== null),
-    revision: newest.revision,
     newest,
     reports,
   };

@@ -68,10 +68,15 @@ export function judgeStores(
   reports: readonly StoreReport[],
   isOwn: (store: StoreFacts) => boolean = () => true,
 ): Verdict {
-  const conflicts = findConflicts(findStores(reports));
-  return (
-    conflicts.find(({ earlier, later }) => isOwn(earlier) || isOwn(later)) ?? { kind: "single" }
-  );
+  const all = findConflicts(findStores(reports));
+  const conflicts = all.filter(({ earlier, later }) => isOwn(earlier) || isOwn(later));
+  // A conflict that the observer's store has won must not hide one that needs attention.
+  const open = conflicts.find((conflict) => {
+    if (conflict.kind === "split" || conflict.real === null || !isOwn(conflict.real)) return true;
+    const loser = otherThan(conflict.real, conflict);
+    return isOwn(loser) && loser.leader !== null;
+  });
+  return open ?? conflicts[0] ?? { kind: "single" };
 }
 
 function judgePair(earlier: StoreFacts, later: StoreFacts): Conflict | null {

@@ -241,6 +241,16 @@ test("without a leader, the member that has committed the most knows the members
   expect(judgeStores(reports).claim.kind).toBe("former-member");
 });
 
+test("a conflict that the observer's store loses comes before one that it wins", () => {
+  const stray = { ...newer, id: "100000000003", cluster: 3, voters: [4] };
+  const reports = reportsOf({ ...listing, former: [4] }, recovered, stray);
+  expect(judgeStores(reports, ({ cluster }) => cluster === 1).kind).toBe("superseded");
+  expect(judgeStores(reports).kind).toBe("stray");
+  const leftover = { ...stray, cluster: 1, voters: [4, 5], running: [4], leader: null };
+  const inOneCluster = reportsOf({ ...listing, former: [4] }, recovered, leftover);
+  expect(judgeStores(inOneCluster, ({ cluster }) => cluster === 1).kind).toBe("superseded");
+});
+
 test("a successor of unknown origin is called neither restored nor recovered", () => {
   const text = formatConflict(judgeStores(reportsOf(listing, { ...restored, beganAt: null })));
   expect(text).toMatch(/was restored or recovered .* To keep .* to keep /);
@@ -347,11 +357,27 @@ describe("a client's choice", () => {
     ["recovered", recovered, ["predecessor"]],
     ["recovered twice", { ...recovered, parent: "100000000009" }, ["predecessor"]],
     ["restored or recovered", unknown, ["wrong"]],
+    ["restored or recovered elsewhere", { ...unknown, ...elsewhere }, ["wrong"]],
     ["restored", inPlace, []],
   ])("says how to treat the old members of a store that was %s", (_, later, kinds) => {
-    const { rivals } = choicesOf([listing, later])[1];
+    const { rivals } = choicesOf([listing, later], { isNew: false })[1];
     const old = rivals.filter(({ id }) => id === Number.parseInt(oldId, 16));
     expect([...new Set(old.map(({ kind }) => kind))]).toEqual(kinds);
+  });
+
+  const unrecorded = { ...replaced, isReleased: true };
+  test.each([
+    ["a stray store", listing, newer, ["wrong"]],
+    ["a founder with the ID of a member that 0.5.0 removed", unrecorded, newer, ["wrong"]],
+    ["a restore under such an ID", unrecorded, restored, ["wrong"]],
+    ["such a founder, without a quorum", { ...unrecorded, running: [2], leader: null }, newer, []],
+    ["a trial restore", listing, { ...restored, ...elsewhere }, ["copy"]],
+    ["a restore in a member's place", listing, inPlace, []],
+    ["an unrelated store", listing, { ...newer, ...elsewhere }, []],
+  ])("says how a client of the older store treats %s", (_, earlier, later, kinds) => {
+    const [ofOlder, ofNewer] = choicesOf([earlier, later], { isNew: false, isGiven: false });
+    expect(ofOlder.rivals).toEqual(kinds.map((kind) => ({ id: Number.parseInt(newId, 16), kind })));
+    expect(ofNewer.rivals).toEqual([]);
   });
 });
 

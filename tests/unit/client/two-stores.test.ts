@@ -80,6 +80,19 @@ class Grown {
     client.submit({ kind: "restore-end", mark: "m" });
   }
 
+  /** Restores a backup of the store of `source` on a machine of its own. */
+  restoreTrial(source) {
+    this.site.prepareTrial();
+    this.site.start(this.site.cluster.server(trialId));
+    const operator = this.client([trialId]);
+    const { identity, keys } = storeOf(source.replica);
+    const successor = { id: 2 ** 45, parent: identity.id, revision: keys.revision + 2 ** 40 };
+    operator.submit({ kind: "restore-begin", mark: "m", successor });
+    this.wait(1000);
+    operator.submit({ kind: "restore-end", mark: "m" });
+    this.wait(100);
+  }
+
   recover() {
     this.stop(1, 2, 3);
     this.site.recover(this.nodes[0]);
@@ -223,24 +236,24 @@ test("a client follows a trial restore if the original has stopped, but not if i
   const grown = new Grown();
   const { site, nodes } = grown;
   site.cluster.network.reportsClosedPorts = true;
-  site.prepareTrial();
-  site.start(site.cluster.server(trialId));
-  const operator = grown.client([trialId]);
-  const successor = {
-    id: 2 ** 45,
-    parent: storeOf(nodes[1].replica).identity.id,
-    revision: 2 ** 40,
-  };
-  operator.submit({ kind: "restore-begin", mark: "m", successor });
-  grown.wait(1000);
-  operator.submit({ kind: "restore-end", mark: "m" });
-  grown.wait(100);
+  grown.restoreTrial(nodes[1]);
   const client = grown.client([1, 2, 3, trialId]);
   expect([grown.put(client), client.warnings.length]).toEqual(["original", 1]);
   for (const node of nodes) node.pause();
   expect(times(2, () => grown.put(client))).not.toContain("trial");
   grown.stop(1, 2, 3);
   expect(times(2, () => grown.put(client))).toContain("trial");
+});
+
+test("a client does not leave a recovered store that stalls for a trial restore of it", () => {
+  const grown = new Grown();
+  grown.recover();
+  grown.restoreTrial(grown.nodes[0]);
+  const client = grown.client([1, trialId]);
+  expect(grown.put(client)).toBe("recovered");
+  expect(client.warnings).toEqual([expect.stringContaining("was restored after")]);
+  grown.nodes[0].pause();
+  expect(times(2, () => grown.put(client))).not.toContain("trial");
 });
 
 test("clients use a recovered node next to the old members, unless they were not given its address", () => {
