@@ -251,6 +251,12 @@ test("a conflict that the observer's store loses comes before one that it wins",
   expect(judgeStores(inOneCluster, ({ cluster }) => cluster === 1).kind).toBe("superseded");
 });
 
+test("a conflict between two other stores does not concern the observer", () => {
+  const own = { ...newer, id: "100000000003", cluster: 3, voters: [4] };
+  const reports = reportsOf(listing, newer, own);
+  expect(judgeStores(reports, ({ cluster }) => cluster === 3).kind).toBe("unrelated");
+});
+
 test("a successor of unknown origin is called neither restored nor recovered", () => {
   const text = formatConflict(judgeStores(reportsOf(listing, { ...restored, beganAt: null })));
   expect(text).toMatch(/was restored or recovered .* To keep .* to keep /);
@@ -346,6 +352,21 @@ describe("a client's choice", () => {
       expect(clustersOf([{ ...listing, former: [4] }, recovered, other], { isNew: false })[0]).toBe(
         2,
       );
+  });
+
+  test("is a recovered store without a quorum only for new clients", () => {
+    const stores = [listing, { ...recovered, voters: [1, 4], running: [1], leader: null }];
+    expect(clustersOf(stores)).toEqual([2, 2]);
+    expect(clustersOf(stores, { isNew: false })).toEqual([1, 2]);
+  });
+
+  test("does not change for a running client because of a conflict between two other stores", () => {
+    expect(clustersOf([listing, recovered, third], { isNew: false })).toEqual([2, 2, 3]);
+  });
+
+  test("is not to wait if the worse store with the same cluster ID cannot accept writes", () => {
+    const stray = { ...newer, cluster: 1, voters: [1, 4], running: [1], leader: null };
+    expect(choicesOf([listing, stray]).map(({ action }) => action)).toEqual(["stay", null]);
   });
 
   test("is to wait if the better store has the same cluster ID", () => {

@@ -121,6 +121,20 @@ test("new clients use the older store, take locks there, and warn once", () => {
   expect([grown.put(bound), bound.warnings.length]).toEqual(["accidental", 1]);
 });
 
+test("a new client that moves before it has used a store reports no replacement", () => {
+  const grown = new Grown();
+  grown.removeFounder();
+  grown.loseFounder();
+  const moved = times(6, () => grown.client([1, 2])).filter((client) => {
+    client.submit(putOperation("first", encodeUtf8("v")));
+    grown.site.cluster.runUntil(() => client.store !== null, 1000);
+    const first = client.store;
+    expect([grown.put(client), first.isReplaced]).toEqual(["original", false]);
+    return first !== client.store;
+  });
+  expect(moved.length).toBeGreaterThan(0);
+});
+
 test("a new client's watch reports the older store's changes", () => {
   const grown = new Grown();
   grown.removeFounder();
