@@ -1,6 +1,6 @@
 /** `Boat`, the library's client. It offers the same operations as the CLI, as typed methods. */
 
-import { withFlags } from "../base/data-flag.ts";
+import { dataFlag, withFlags } from "../base/data-flag.ts";
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/stores/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
@@ -188,7 +188,8 @@ export class Boat {
    * node failure closes the client.
    */
   static async openEmbedded(node: EmbeddedNode, timeoutMs?: number): Promise<Boat> {
-    const boat = await Boat.open(await targetOfEmbedded(node), timeoutMs);
+    const target = { ...(await targetOfEmbedded(node)), clusterFlags: [dataFlag(node.folder)] };
+    const boat = await Boat.open(target, timeoutMs);
     boat.#calls.adopt(node);
     return boat;
   }

@@ -127,7 +127,7 @@ async function* changesOfLeader(
       if (update.kind === "closed" || update.kind === "compacted") return;
       if (update.kind === "replaced" && update.by.kind !== "older-store") return;
       if (update.kind === "silence") continue;
-      if (update.kind !== "events") throw endError(update);
+      if (update.kind !== "events") throw endError(update, calls);
       for (const change of queue.apply(update.events)) yield candidateOf(change.leader);
     }
   } finally {

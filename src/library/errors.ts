@@ -1,6 +1,7 @@
 /**
  * The library's error classes. Every error states whether the failed request may have taken effect.
  */
+import { withFlags } from "../base/data-flag.ts";
 import { describeValue } from "../base/describe-value.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
 import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
@@ -419,11 +420,23 @@ export type Hint = (nodes: readonly NodeReport[]) => string;
 export const noHint: Hint = () => "";
 
 /** @internal Creates the error for a rejected request. */
-export const rejectionError = (
+export function rejectionError(
   { reason, nodes }: Pick<Extract<RequestResult, { kind: "rejected" }>, "reason" | "nodes">,
   hint: Hint = noHint,
-): BoatError =>
-  requestError(classifyResult({ kind: "rejected", reason, nodes }), { hint: hint(nodes) });
+  clusterFlags: readonly string[] = [],
+): BoatError {
+  const failure = classifyResult({ kind: "rejected", reason, nodes });
+  return requestError(withClusterFlags(failure, clusterFlags), { hint: hint(nodes) });
+}
+
+/** @internal Completes the CLI commands that a failure's advice suggests. */
+export function withClusterFlags(
+  failure: RequestFailure,
+  flags: readonly string[],
+): RequestFailure {
+  if (failure.advice === undefined) return failure;
+  return { ...failure, advice: withFlags(failure.advice, flags) };
+}
 
 /** The text that precedes the reason in an error message, by kind of failure. */
 const headings: Partial<Record<RequestFailure["kind"], string>> = {

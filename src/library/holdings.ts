@@ -170,6 +170,7 @@ export class Holdings {
         startTimeoutMs: this.#calls.startTimeoutMs(),
         closed: this.#calls.closed,
         hint: this.#calls.hint,
+        clusterFlags: this.#calls.clusterFlags,
         onUnanswered: ({ message }) => this.#warn("lock-unanswered", message),
         onEnd: () => this.#locks.delete(lock),
       });

@@ -319,7 +319,7 @@ class WatchReader {
           else if (isNeverServed(update.nodes)) throw this.#silenceError(update.nodes);
           continue;
         }
-        if (update.kind !== "events") throw endError(update);
+        if (update.kind !== "events") throw endError(update, this.#calls);
         silentMs = Number.POSITIVE_INFINITY;
         for (const batch of await this.#toBatches(
           toRevisions(update.events.filter(isNamed), start, stream.storeId),
@@ -365,7 +365,7 @@ class WatchReader {
     if (stream === null) return;
     const result = await machine.wait(stream.accepted(timeoutMs));
     if (result.kind === "silence") throw this.#silenceError(result.nodes);
-    if (result.kind !== "accepted" && result.kind !== "closed") throw endError(result);
+    if (result.kind !== "accepted" && result.kind !== "closed") throw endError(result, this.#calls);
   }
 
   #silenceError(nodes: readonly NodeReport[]): BoatError {
@@ -442,8 +442,9 @@ const compactedError = (last: Revision): BoatError =>
   });
 
 /** @internal */
-export function endError(ended: WatchEnded): BoatError {
-  if (ended.kind === "denied") return rejectionError({ reason: ended, nodes: [] });
+export function endError(ended: WatchEnded, { clusterFlags }: Calls): BoatError {
+  if (ended.kind === "denied")
+    return rejectionError({ reason: ended, nodes: [] }, undefined, clusterFlags);
   const { kind, next } = ended;
   if (kind === "compacted") return compactedError(previousRevision(next));
   if (kind === "replaced")

@@ -6,6 +6,7 @@
  * The npm package puts this module in a separate bundle, which has its own copies of the error
  * classes. The module therefore reports errors as plain data.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
@@ -15,6 +16,7 @@ import { BackupTarget, storageAt, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
 import type { BackupLimits } from "../../backup/writing/store-backup.ts";
+import { withDataFlag } from "../../base/data-flag.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
@@ -205,7 +207,7 @@ export class NodeBackup {
       checked,
       target,
       signal,
-      log,
+      log: (entry) => log({ ...entry, message: withDataFlag(entry.message, folder) }),
     });
     this.#noteChecked(await this.#node.status());
   }

@@ -83,7 +83,8 @@ export async function orUnimplemented(
 ): Promise<UserAnswer | null> {
   const given = await ifSupported(answer);
   if (given !== null || change.kind === "disable-auth") return given;
-  const text = 'users and roles need feature level 2; see "rusty-boat cluster status"';
+  const text =
+    'users and roles need feature level 2; see "rusty-boat cluster status --nodes HOST:PORT --secret-file FILE"';
   throw new EtcdError("unimplemented", text);
 }
 

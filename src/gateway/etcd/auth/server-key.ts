@@ -14,7 +14,7 @@ type KeyHolder = { readonly client: Client; readonly target: ClientTarget };
 const requestMs = 2000;
 
 const needsOperatorKey =
-  "authentication is enabled, and the key of this server cannot act for users, so it refuses all of them: restart it with an operator key (`rusty-boat cluster client-secret --role operator`)";
+  "authentication is enabled, and the key of this server cannot act for users, so it refuses all of them: restart it with an operator key (`rusty-boat cluster client-secret --role operator --secret-file FILE`)";
 
 /**
  * Returns a message if the gateway's key causes all client requests to be rejected. Returns null if

@@ -79,3 +79,10 @@ test("instanceof matches an application's BoatError subclass only for its own in
   expect([new Own("", {}) instanceof Own, failure("busy") instanceof Own]).toEqual([true, false]);
   expect([null, "text"].some((value) => value instanceof BoatError)).toBe(false);
 });
+
+test("the command that a rejection suggests selects the client's cluster", () => {
+  const rejected = { reason: { kind: "level-too-low", level: 2, needed: 3 }, nodes: [] };
+  expect(rejectionError(rejected, undefined, ["--data /app"]).message).toContain(
+    "`rusty-boat cluster upgrade --data /app`",
+  );
+});
