@@ -30,13 +30,6 @@ import { unlimited, wrapLine, wrapText } from "./layout.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
 
 /**
- * The maximum width for printing all suggestions on one line. If they do not fit, each suggestion
- * is printed on its own line.
- */
-const suggestionColumnsMax = 100;
-const separator = "      or ";
-
-/**
  * Converts any thrown value to an `OperatorError`. Anything that is not already one is reported as
  * a bug in this program.
  */
@@ -95,11 +88,9 @@ function formatText(
   const effect = details.effect === undefined ? "" : `: ${escapeControl(details.effect)}`;
   const heading = colors.red(colors.bold(`error[${details.code}]`));
   const escaped = suggestions.map(escapeControl);
-  const joined = escaped.join(separator);
-  const isShort = joined.length <= Math.min(suggestionColumnsMax, columns - margin.length);
   // A suggestion that contains a path is not wrapped, because it may be a shell command that has to
   // stay on one line.
-  const fixes = isShort ? [joined] : escaped.map((one) => (one.includes("/") ? one : fit(one)));
+  const fixes = escaped.map((one) => (one.includes("/") ? one : fit(one)));
   return [
     wrapText(`${heading}: ${escapeControl(details.message)}`, columns, "  "),
     `  ${colors.dim("why")}  ${fit(escapeControl(details.reason))}`,

@@ -16,7 +16,9 @@ const nodesOf = ({ nodes }: StoreFacts): string => formatNodes(nodes.map(({ id }
 /** Names the nodes with their addresses, because both stores can have a node with the same ID. */
 function locate(store: StoreFacts): string {
   const addresses = store.nodes.flatMap(({ addresses }) => addresses[0] ?? []);
-  return addresses.length === 0 ? nodesOf(store) : `${nodesOf(store)} (${addresses.join(", ")})`;
+  const places = addresses.length === 0 ? "" : ` (${addresses.join(", ")})`;
+  const isPartial = store.isLive && store.nodes.length < store.newest.members.voters.length;
+  return nodesOf(store) + places + (isPartial ? " and the rest of that cluster" : "");
 }
 
 function describeStore(store: StoreFacts): string {

@@ -40,7 +40,7 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     coverage: toggle("print how often each situation occurred"),
     "only-stores": toggle("run only the scenario of lost disks, restores and recoveries (I33)"),
     "only-healing": toggle(
-      "run only the scenario in which faults end but the load goes on (L7, L8)",
+      "run only the scenario in which faults end but the load continues (L7, L8)",
     ),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),

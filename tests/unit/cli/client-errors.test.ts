@@ -36,7 +36,8 @@ describe("a request that was not accepted", () => {
     expect({ exit, stdout }).toEqual({ exit: 4, stdout: "" });
     expect(stderr).toBe(`error[no-quorum]: put "color" was not accepted
   why  ${formatNodeReports(twoOfFiveAnswer)}
-  fix  rusty-boat cluster restart 2      or wait longer: --timeout 10s
+  fix  rusty-boat cluster restart 2
+   or  wait longer: --timeout 10s
   exit 4: nothing was written, a retry is safe
 `);
     expect(stderr).toContain("2 of 5 nodes answered and 3 are needed (");

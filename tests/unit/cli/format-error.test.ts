@@ -37,7 +37,8 @@ test("an error is printed with message, reason, suggestions and effect", () => {
   expect(formatError(noQuorum, { format: "text", colors: noColors })).toBe(
     `error[no-quorum]: put "color" was not accepted
   why  2 of 5 nodes answered and 3 are needed (1 follower, 4 candidate; 2 refused; 3, 5 silent for 2 s)
-  fix  rusty-boat cluster restart 2      or wait longer: --timeout 10s
+  fix  rusty-boat cluster restart 2
+   or  wait longer: --timeout 10s
   exit 4: nothing was written, a retry is safe`,
   );
 });

@@ -257,6 +257,13 @@ test("a conflict between two other stores does not concern the observer", () => 
   expect(judgeStores(reports, ({ cluster }) => cluster === 3).kind).toBe("unrelated");
 });
 
+test("the advice to stop a live store includes the members that were not asked", () => {
+  const adviceFor = (running) =>
+    formatConflict(judgeStores(reportsOf({ ...listing, running, leader: 3 }, recovered)));
+  expect(adviceFor([2])).toContain(`node 2 (${at(2)}) and the rest of that cluster`);
+  expect(adviceFor([1, 2, 3])).not.toContain("the rest");
+});
+
 test("a successor of unknown origin is called neither restored nor recovered", () => {
   const text = formatConflict(judgeStores(reportsOf(listing, { ...restored, beganAt: null })));
   expect(text).toMatch(/was restored or recovered .* To keep .* to keep /);

@@ -407,7 +407,8 @@ const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   "change-in-progress": "waiting for another membership change",
   "no-commit-in-term": "waiting for the new leader to commit its first entry",
   "not-caught-up": "waiting for the node to catch up",
-  "would-lose-quorum": "too few of the future voters are responding",
+  "would-lose-quorum":
+    "too few of the future voters are responding; start or remove the failed nodes first",
   "address-not-confirmed": "the node is not responding at its new address yet",
   "level-not-confirmed": "waiting for all members to confirm that they support the level",
 };
