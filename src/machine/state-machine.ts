@@ -3,8 +3,8 @@
  * while queries and replies are objects. Every method is synchronous, and its result depends only
  * on the commands applied so far.
  *
- * The key-value store (store/machine.ts) is one implementation, and tests/support/harness/counter.ts is
- * another.
+ * The key-value store (store/machine.ts) is one implementation, and
+ * tests/support/harness/counter.ts is another.
  */
 
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";

@@ -1,4 +1,6 @@
-/** Connects the search for members (client/stores/member-search.ts) to a node's sockets and flags. */
+/**
+ * Connects the search for members (client/stores/member-search.ts) to a node's sockets and flags.
+ */
 import type { Address } from "../base/address.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import {

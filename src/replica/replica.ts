@@ -169,7 +169,10 @@ export type ReplicaInput =
    * earlier terms.
    */
   | { readonly kind: "raise-level" }
-  /** A leader with a quorum knows this server by a different data folder (client/stores/member-search.ts). */
+  /**
+   * A leader with a quorum knows this server by a different data folder
+   * (client/stores/member-search.ts).
+   */
   | { readonly kind: "rejected"; readonly by: NodeId }
   /**
    * The last step before the process stops. The replica notifies its clients, ignores further

@@ -1,7 +1,7 @@
 /**
  * Simulated UDP. By default, every datagram arrives after one millisecond. A DeliveryModel can
- * drop, delay, duplicate and corrupt datagrams (tests/support/simulator/faults/network-faults.ts). Drop
- * rules block links, for example to create a partition.
+ * drop, delay, duplicate and corrupt datagrams (tests/support/simulator/faults/network-faults.ts).
+ * Drop rules block links, for example to create a partition.
  */
 
 import { type Address, addressesEqual, formatAddress, parseAddress } from "../base/address.ts";

@@ -1,7 +1,7 @@
 /**
- * Builds the log entries that give a recovered store its new ID and revision jump (revision-jump.ts).
- * Recovery writes these entries directly into the log, so no client can see the store before the
- * entries are applied.
+ * Builds the log entries that give a recovered store its new ID and revision jump
+ * (revision-jump.ts). Recovery writes these entries directly into the log, so no client can see the
+ * store before the entries are applied.
  */
 
 import { must } from "../base/assert.ts";

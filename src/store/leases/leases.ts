@@ -54,8 +54,8 @@ export type Leases = {
   readonly ttls: TtlTable;
   readonly ended: EndedLeases;
   /**
-   * Offset added to the log index to form the ID of a new lease. Only a revision jump (revision-jump.ts) or
-   * a new store ID raises it.
+   * Offset added to the log index to form the ID of a new lease. Only a revision jump
+   * (revision-jump.ts) or a new store ID raises it.
    */
   idOffset: number;
 };

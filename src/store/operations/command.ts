@@ -217,7 +217,8 @@ export type Operation =
   | { readonly kind: "compact"; readonly revision: Revision }
   /**
    * Raises the store's revision to at least `revision`, and makes future lease IDs greater than
-   * `revision`. No keys change. `chooseJump` (revision-jump.ts) builds this operation for a restore.
+   * `revision`. No keys change. `chooseJump` (revision-jump.ts) builds this operation for a
+   * restore.
    *
    * If the store has no keys or `compactsAlways` is set, all earlier revisions are compacted.
    * Otherwise the history and watches are preserved, and a read at a skipped revision sees the keys

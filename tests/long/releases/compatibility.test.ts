@@ -1,10 +1,10 @@
 /**
  * Checks that programs written for released commits keep working (docs/compatibility.md).
  *
- * The command lines in tests/support/harness/command-lines.ts run with the current executable, and their
- * results are compared with those recorded from recent releases. A soak run executes each released
- * executable instead. tests/long/releases/public-surface.txt lists the public surface, and no line
- * may ever be removed from it.
+ * The command lines in tests/support/harness/command-lines.ts run with the current executable, and
+ * their results are compared with those recorded from recent releases. A soak run executes each
+ * released executable instead. tests/long/releases/public-surface.txt lists the public surface, and
+ * no line may ever be removed from it.
  *
  * After adding a command, flag, field, route, metric or export, add its lines to the listing:
  *

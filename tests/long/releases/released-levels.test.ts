@@ -1,6 +1,6 @@
 /**
- * Checks that the files written by each release (tests/support/fixtures/level-N) open with all their data,
- * and that the application that wrote them can continue.
+ * Checks that the files written by each release (tests/support/fixtures/level-N) open with all
+ * their data, and that the application that wrote them can continue.
  */
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";

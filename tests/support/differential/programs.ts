@@ -1,6 +1,7 @@
 /**
- * Runs the random programs from tests/support/model through the public `testCluster` API, which exists in
- * every release. No faults are injected, because two releases do not send the same datagrams.
+ * Runs the random programs from tests/support/model through the public `testCluster` API, which
+ * exists in every release. No faults are injected, because two releases do not send the same
+ * datagrams.
  */
 import type { Boat, Job, Mirror, Worker } from "../../../src/index.ts";
 import type { TestCluster } from "../../../src/testing.ts";

@@ -164,8 +164,8 @@ export const fixturesFolder = join(dirname(import.meta.dir), "fixtures");
 export const isDataOfFixture = (path: string): boolean => !/(\.txt|\.lock.*|secret)$/.test(path);
 
 /**
- * The data folders in tests/support/fixtures. Each has a fixed base port, because membership changes record
- * the nodes' ports in the log.
+ * The data folders in tests/support/fixtures. Each has a fixed base port, because membership
+ * changes record the nodes' ports in the log.
  */
 export const fixtures = [
   { name: "format-1-log", release: "c388a25", hasSnapshots: false, basePort: 23_101 },

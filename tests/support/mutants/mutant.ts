@@ -1,6 +1,7 @@
 /**
  * Defines a seeded bug: a small source patch, stored as data. `bun run verify mutants`
- * (tests/support/mutants/run.ts) applies each one to a copy of the source tree and expects a test to fail.
+ * (tests/support/mutants/run.ts) applies each one to a copy of the source tree and expects a test
+ * to fail.
  */
 
 export type Mutant = {

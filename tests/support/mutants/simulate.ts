@@ -1,6 +1,6 @@
 /**
- * Runs the simulator as a detector: `bun tests/support/mutants/simulate.ts A B` runs the seeds from A to B
- * and stops at the first failure.
+ * Runs the simulator as a detector: `bun tests/support/mutants/simulate.ts A B` runs the seeds from
+ * A to B and stops at the first failure.
  */
 import { runAndVerify } from "../simulator/run.ts";
 

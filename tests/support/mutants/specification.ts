@@ -1,7 +1,7 @@
 /**
- * Uses the TLA+ specification as a detector. `bun tests/support/mutants/specification.ts A B` records a
- * trace for each seed from A to B, even if a simulator check fails, and reports the first trace
- * that docs/spec/raft.tla does not allow. If Java is not installed, it detects nothing.
+ * Uses the TLA+ specification as a detector. `bun tests/support/mutants/specification.ts A B`
+ * records a trace for each seed from A to B, even if a simulator check fails, and reports the first
+ * trace that docs/spec/raft.tla does not allow. If Java is not installed, it detects nothing.
  */
 
 import { runSeed } from "../simulator/run.ts";

@@ -1,4 +1,7 @@
-/** Tests which real sockets a client opens. tests/support/harness/hosts/clients.ts uses real networks. */
+/**
+ * Tests which real sockets a client opens. tests/support/harness/hosts/clients.ts uses real
+ * networks.
+ */
 import { expect, test } from "bun:test";
 import { localAddressFor, openClientSocket } from "../../../src/platform/client-socket.ts";
 
