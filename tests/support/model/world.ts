@@ -48,7 +48,9 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
       ...["rate-limit/", "lock/", "elect/", "semaphore/"],
       ...[`${queuePrefix}running/`, `${timedPrefix}waiting`, `${timedPrefix}running/`],
     ];
-    const [left] = prefixes.flatMap((prefix) => model.keys(prefix));
+    // A queue keeps this one key, which is not a job, once a worker has refunded its rate limit.
+    const wakeKey = `${timedPrefix}waiting_wake`;
+    const left = prefixes.flatMap((prefix) => model.keys(prefix)).find((key) => key !== wakeKey);
     if (left !== undefined) return `the key ${left} is left`;
     const isBehind = ({ mirror }: Application) =>
       !mirror?.isCurrent || textOf(mirror.list()) !== model.bankAt(Number.POSITIVE_INFINITY);
