@@ -12,7 +12,9 @@ export async function compile(folder: string, files: ReadonlyMap<string, string>
     mkdirSync(dirname(join(folder, name)), { recursive: true });
     writeFileSync(join(folder, name), text);
   }
-  const flags = "--ignoreConfig --noEmit --strict --skipLibCheck --target esnext --module nodenext";
+  // The examples for NestJS have decorators on parameters.
+  const flags =
+    "--ignoreConfig --noEmit --strict --skipLibCheck --target esnext --module nodenext --experimentalDecorators";
   const types = ["--types", "node", "--typeRoots", join(root, "node_modules", "@types")];
   const tsc = join(root, "node_modules", ".bin", "tsc");
   const child = Bun.spawn([tsc, ...flags.split(" "), ...types, ...files.keys()], { cwd: folder });
