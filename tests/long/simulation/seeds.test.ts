@@ -131,6 +131,10 @@ const regressionSeeds = [
   { seed: 88300515, was: "the simulator expected a single node to read its history segments" },
   { seed: 5001638, was: "the healed network still dropped the status requests of a wiped node" },
   { seed: 350250513, was: "the limit for an idle cluster omitted the traffic between followers" },
+  {
+    seed: 770000750,
+    was: "the checker overlooked that a watch's store had no ID before two wipes",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

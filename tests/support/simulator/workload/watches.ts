@@ -16,6 +16,7 @@ import {
 } from "../../../../src/base/ids.ts";
 import { between, type Random } from "../../../../src/base/random.ts";
 import { nextPage } from "../../../../src/client/pages.ts";
+import type { KnownStore } from "../../../../src/client/stores/known-store.ts";
 import type { WatchEnded } from "../../../../src/client/watches/watch.ts";
 import {
   type CursorChange,
@@ -51,6 +52,8 @@ type Consumer = {
   consumed: readonly KeyVersion[];
   /** True if the watch was opened at a future revision and has not received anything yet. */
   startsLater: boolean;
+  /** The store that the client was using when the current watch first made progress. */
+  store: KnownStore | null;
   /** A mirror's own keys, and the model's keys at the same revision. Null for a plain watch. */
   readonly mirror: { readonly own: Keys; readonly model: Keys } | null;
 };
@@ -127,6 +130,7 @@ export class WatchWorkload {
       start: { from, seen: null },
       consumed: [],
       startsLater: false,
+      store: null,
       mirror: isMirror ? { own: new Map(), model: new Map() } : null,
     };
     owner.consumers.push(consumer);
@@ -137,11 +141,15 @@ export class WatchWorkload {
   #open(consumer: Consumer): void {
     const { filter, readDelayMs, start } = consumer;
     consumer.startsLater = start.from - 1 > this.#world.storeModel.revision;
+    consumer.store = null;
     consumer.watch = consumer.owner.client.watch(
       { ...filter, from: start.from, reportsProgress: true },
       {
         readDelayMs,
-        onEvents: (events, next) => this.#onEvents(consumer, events, next),
+        onEvents: (events, next) => {
+          consumer.store ??= consumer.owner.client.store;
+          this.#onEvents(consumer, events, next);
+        },
         onEnded: (ended) => this.#onEnded(consumer, ended),
       },
     );
@@ -186,9 +194,11 @@ export class WatchWorkload {
       if (ended.kind === "replaced" && consumer.startsLater) return this.#open(consumer);
       // A store without an ID looks like a different store once all nodes that the client has heard
       // from have new data folders (docs/internals/protocol.md). This requires at least two wiped
-      // nodes.
+      // nodes. The store may get its ID before the client hears from it again.
       const isUnnamed =
-        ended.kind === "replaced" && ended.by.kind === "other-store" && ended.by.id === noStore;
+        ended.kind === "replaced" &&
+        ended.by.kind === "other-store" &&
+        (ended.by.id === noStore || consumer.store?.id === noStore);
       if (isUnnamed && this.#world.coverage.get("disks-wiped") >= 2) return this.#open(consumer);
       throw new Violation(
         "I25",
