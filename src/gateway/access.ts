@@ -32,6 +32,8 @@ export type PageSession = {
   readonly controlsProcesses: boolean;
   /** A read-only key to include in links to the web UI. Null if links have no key. */
   readonly linkKey: string | null;
+  /** The folder that commands need as `--data`. Only operators are told this path. */
+  readonly dataFolder?: string | undefined;
 };
 
 /**

@@ -101,6 +101,8 @@ export type GatewayOptions = {
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
   /** Whether `control` can start and stop nodes. */
   readonly controlsProcesses: boolean;
+  /** The absolute path of the data folder, for a `cluster up` cluster or an embedded node. */
+  readonly dataFolder?: string | undefined;
 };
 
 export const httpLimits = {
@@ -355,7 +357,13 @@ export class Gateway {
       case "GET /session": {
         const { controlsProcesses, token } = this.#options;
         const linkKey = token === null ? null : readerTokenOf(token);
-        return Response.json({ role, controlsProcesses, linkKey } satisfies PageSession);
+        const dataFolder = role === "operator" ? this.#options.dataFolder : undefined;
+        return Response.json({
+          role,
+          controlsProcesses,
+          linkKey,
+          dataFolder,
+        } satisfies PageSession);
       }
       case "GET /client":
         return this.#relay.accept(request, server);

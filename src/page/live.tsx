@@ -91,8 +91,8 @@ function KeyForm() {
       <p>
         Open the address that <code>cluster up</code> or <code>cluster gateway</code> printed with{" "}
         <code>#key=</code> in it. If the cluster has a secret, you can also print a key with{" "}
-        <code>rusty-boat cluster client-secret --role reader</code>. The key determines what you can
-        see and do here.
+        <code>rusty-boat cluster client-secret --role reader --secret-file FILE</code>. The key
+        determines what you can see and do here.
       </p>
       <label>
         Key

@@ -1,6 +1,5 @@
 /** Global state of the web UI: the cluster, the displayed time and the current selection. */
 import { computed, effect, signal } from "@preact/signals";
-import { remoteFlags } from "../base/data-flag.ts";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
 import { type Leadership, leaderships } from "./model/leaderships.ts";
@@ -34,9 +33,7 @@ export function currentSource(): ClusterSource {
   return source.value!;
 }
 
-/** Returns the flags that a suggested command needs. The CLI finds a `cluster up` by itself. */
-export const clusterFlags = (): readonly string[] =>
-  source.value?.permissions.processes === false ? remoteFlags : [];
+export const clusterFlags = (): readonly string[] => source.value?.clusterFlags ?? [];
 
 export const commandLine = (command: string): string => [command, ...clusterFlags()].join(" ");
 

@@ -7,6 +7,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { errorMessage } from "../../base/error.ts";
 import { BoatError } from "../../library/errors.ts";
+import { WithCommands } from "../components/stored-text.tsx";
 import { upperFirst } from "../format.ts";
 import { type Loaded, ownWrites } from "../loading.ts";
 import { formatRoute, navigate, type Route } from "./route.ts";
@@ -115,7 +116,7 @@ export function Message() {
     <div class="message" role="status">
       {value === null ? null : (
         <p class="notice" data-state={value.isError ? "broken" : "well"}>
-          {value.text}
+          <span>{value.isError ? <WithCommands text={value.text} /> : value.text}</span>
           {value.isError ? (
             <button type="button" onClick={close}>
               Close

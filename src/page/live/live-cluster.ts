@@ -1,5 +1,6 @@
 /** Connects the web UI to a real cluster through a node's HTTP server (gateway/server.ts). */
 
+import { dataFlag, remoteFlags } from "../../base/data-flag.ts";
 import { errorMessage } from "../../base/error.ts";
 import { noStore, type StoreId } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
@@ -55,6 +56,7 @@ export class LiveCluster implements ClusterSource {
   readonly writes = [];
   readonly notes: Note[] = [];
   readonly permissions: Permissions;
+  readonly clusterFlags: readonly string[];
   /** Explains why no updates are arriving from the cluster. Null while updates are arriving. */
   problem: string | null = null;
   readonly requests: Requests;
@@ -79,13 +81,14 @@ export class LiveCluster implements ClusterSource {
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
   constructor(session: Session, { onUpdate, onEnded }: Listeners) {
-    const { key, self, requests, nodes, controlsProcesses, linkKey } = session;
+    const { key, self, requests, nodes, controlsProcesses, linkKey, dataFolder } = session;
     const isOperator = self.role === "operator";
     this.requests = requests;
     this.self = self;
     this.rights = rightsOf(self.grants);
     this.#key = key;
     this.#linkKey = linkKey;
+    this.clusterFlags = dataFolder === undefined ? remoteFlags : [dataFlag(dataFolder)];
     this.permissions = {
       writes: this.rights.write.length > 0,
       members: isOperator,
@@ -190,7 +193,7 @@ export class LiveCluster implements ClusterSource {
     this.#cuts.findLast((change) => change.at <= at)?.links ?? new Set();
 
   readonly control = async (control: Control): Promise<string | null> => {
-    this.notes.push(noteOf(this.now(), control));
+    this.notes.push(noteOf(this.now(), control, this.clusterFlags));
     if (control.kind === "put" || control.kind === "delete") {
       const key = toKey(control.key);
       const operation =

@@ -49,9 +49,9 @@ export type ClientWrite = {
  */
 export type Note = { readonly at: number; readonly text: string; readonly node: number | null };
 
-export const noteOf = (at: number, control: Control): Note => ({
+export const noteOf = (at: number, control: Control, flags: readonly string[] = []): Note => ({
   at,
-  text: commandFor(control),
+  text: [commandFor(control), ...flags].join(" "),
   node: "node" in control ? control.node : null,
 });
 
@@ -64,6 +64,8 @@ export type ClusterSource = {
   /** Writes sent by simulated clients, oldest first. Empty for a real cluster. */
   readonly writes: readonly ClientWrite[];
   readonly permissions: Permissions;
+  /** The flags that a suggested command needs to reach the cluster. Undefined for a simulation. */
+  readonly clusterFlags?: readonly string[];
   /** The reason why the recording is not receiving updates, or null if there is no problem. */
   readonly problem: string | null;
   /** The user's actions and the faults injected by a test, oldest first. */

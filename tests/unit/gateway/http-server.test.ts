@@ -272,6 +272,13 @@ test("/session returns the caller's role and a read-only key for links", async (
   ]);
 });
 
+test("/session names the data folder only to an operator", async () => {
+  using http = startGateway({ dataFolder: "/srv/state" });
+  const folderFor = async (headers) => (await http.seen("GET /session", headers))[1].dataFolder;
+  expect(await folderFor(keyOf("operator"))).toBe("/srv/state");
+  expect(await folderFor(keyOf("client"))).toBeUndefined();
+});
+
 test("/request executes an operation with the caller's permissions", async () => {
   using http = startGateway();
   using send = spyOn(Connection.prototype, "send");

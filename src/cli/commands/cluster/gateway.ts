@@ -71,6 +71,7 @@ export const gatewayCommand = command({
       const token = target.isLocalCluster
         ? (readClusterFile(resolve(args.data))?.supervisor?.token ?? null)
         : ownToken;
+      const isFoundByFolder = target.isLocalCluster || target.embeddedLog !== undefined;
       // The HTTP server is loaded lazily because the etcd server's process does not need it.
       const { Gateway } = await import("../../../gateway/server.ts");
       const gateway = await listenOn(
@@ -92,6 +93,7 @@ export const gatewayCommand = command({
             machine,
             control: (action, members) => executeControl(action, args.data, target, members),
             controlsProcesses: target.isLocalCluster,
+            dataFolder: isFoundByFolder ? resolve(args.data) : undefined,
           }),
       );
       const { port } = gateway;
