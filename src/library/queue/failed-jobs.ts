@@ -131,6 +131,13 @@ export function failedSteps(keys: QueueKeys, record: JobRecord, ageMs: number): 
 
 type Action = "retry" | "delete";
 
+type Resolution = {
+  readonly action: Action;
+  readonly entry: Entry;
+  /** The fields that a retry replaces. */
+  readonly changes?: Pick<JobRecord, "data">;
+};
+
 /**
  * @internal Retries or deletes one failed job. A retry resets the job's attempt count. Returns
  * false if the job has changed since `entry` was read.
@@ -138,12 +145,13 @@ type Action = "retry" | "delete";
 export async function resolveFailedJob(
   boat: KeyCalls,
   keys: QueueKeys,
-  { action, entry }: { readonly action: Action; readonly entry: Entry },
+  { action, entry, changes }: Resolution,
   options: CallOptions,
 ): Promise<boolean> {
   const { record } = failedJob(keys, entry);
   const again = {
     ...record,
+    ...changes,
     failures: 0,
     expiries: 0,
     error: undefined,

@@ -45,10 +45,29 @@ export async function getJob(
   id: string,
   options: CallOptions,
 ): Promise<JobInfo | null> {
+  const job = await getStoredJob(calls.root, keys, id, options);
+  return job && (await readJobInfo(calls, keys, job, options));
+}
+
+/** @internal */
+export async function getStoredJob(
+  root: KeyCalls,
+  keys: QueueKeys,
+  id: string,
+  options: CallOptions,
+): Promise<StoredJob | null> {
   checkJobId(keys, id, "get");
   checkOptions(options, callOptions, "get");
-  const { job } = await findJob(calls.root, keys, id, options);
-  if (job === null) return null;
+  return (await findJob(root, keys, id, options)).job;
+}
+
+/** @internal Describes a job. The state of a queued job depends on the cluster's time. */
+export async function readJobInfo(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  job: StoredJob,
+  options: CallOptions,
+): Promise<JobInfo> {
   return describeJob(
     keys,
     job,

@@ -157,7 +157,8 @@ const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
 });
 const isSame = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b);
 
-function parseSchedule(entry: Entry | null): ScheduleRecord | null {
+/** @internal */
+export function parseSchedule(entry: Entry | null): ScheduleRecord | null {
   try {
     const record = entry?.json<ScheduleRecord>();
     return typeof record?.timing === "object" && typeof record.rules === "object" ? record : null;
@@ -447,16 +448,7 @@ export async function runTrigger(
       return isSettled(await commit(replaceSteps(keys, name, { before, after })));
   }
   const nextAt = nextRun(before.timing, { last: at, now });
-  const job = {
-    id: jobIdOf(name, at),
-    failures: 0,
-    expiries: 0,
-    ...before.rules,
-    schedule: name,
-    addedAt: now,
-    trace: before.trace,
-    data: before.data,
-  };
+  const job = jobOfSchedule(before, { id: jobIdOf(name, at), name, now });
   const previousId = jobIdOf(name, before.lastAt ?? 0);
   const added = await commit(
     [
@@ -480,12 +472,27 @@ export async function runTrigger(
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }
 
+/** @internal Returns the job for one run of the schedule `name`. */
+export const jobOfSchedule = (
+  { rules, trace, data }: ScheduleRecord,
+  { id, name, now }: { readonly id: string; readonly name: string; readonly now: number },
+): JobRecord => ({
+  id,
+  failures: 0,
+  expiries: 0,
+  ...rules,
+  schedule: name,
+  addedAt: now,
+  trace,
+  data,
+});
+
 /**
- * Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of a
- * schedule belong to one group, and that group runs only one job at a time. An earlier job occupies
- * the group's only slot while it is running or delayed.
+ * @internal Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of
+ * a schedule belong to one group, and that group runs only one job at a time. An earlier job
+ * occupies the group's only slot while it is running or delayed.
  */
-function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
+export function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   if (job.overlap === undefined) return [];
   const group = groupOf(job)!;
   const noneWaits = { prefix: readyPrefix(keys, group), exists: false };

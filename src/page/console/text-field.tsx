@@ -19,12 +19,13 @@ type Place = Part & {
 };
 
 export function TextField(props: {
+  readonly label?: string;
   readonly text: string;
   readonly takesFocus: boolean;
   readonly onChange: (text: string) => void;
   readonly onKeyDown: (event: KeyboardEvent) => void;
 }) {
-  const { text, takesFocus, onChange, onKeyDown } = props;
+  const { label = "Value", text, takesFocus, onChange, onKeyDown } = props;
   const [place, setPlace] = useState<Place>(() => ({
     ...partFrom(text, 0),
     earlier: [],
@@ -105,7 +106,7 @@ export function TextField(props: {
       )}
       <textarea
         ref={field}
-        aria-label="Value"
+        aria-label={label}
         spellcheck={false}
         autocapitalize="off"
         rows={

@@ -2,17 +2,11 @@
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
+import { jsonToken } from "../../base/json-token.ts";
 import { Pieces } from "../components/stored-text.tsx";
 import { formatCount } from "../format.ts";
 import { type DifferenceLine, differenceOf } from "../model/difference.ts";
-import {
-  formatDump,
-  indentJson,
-  isJson,
-  jsonToken,
-  textOf,
-  textPieces,
-} from "../model/value-text.ts";
+import { formatDump, indentJson, isJson, textOf, textPieces } from "../model/value-text.ts";
 
 /**
  * Limits on how much of a value or diff is rendered initially. Rendering more would slow down the

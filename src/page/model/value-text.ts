@@ -2,6 +2,8 @@
  * Lossless conversion of keys and values to text. Different bytes are always displayed differently,
  * and editing a value changes only the bytes that the user edited.
  */
+
+import { jsonToken } from "../../base/json-token.ts";
 import { replaceInvisible } from "../../base/printable.ts";
 import { formatKey } from "../format.ts";
 
@@ -86,8 +88,6 @@ export function jsonError(text: string): string | null {
  * count.
  */
 export const isJson = (text: string): boolean => /^\s*[{[]/.test(text) && jsonError(text) === null;
-
-export const jsonToken = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 export const compactJson = (text: string): string => (text.match(jsonToken) ?? []).join("");
 

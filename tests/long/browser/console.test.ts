@@ -12,8 +12,10 @@ import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   eventually,
+  executable,
   RealCluster,
   request,
+  runProgram,
 } from "../../support/harness/real-cluster.ts";
 import { button, lacksChromium, TestBrowser } from "./browser.ts";
 
@@ -307,6 +309,83 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       await queue.schedules(),
       (await queue.summary()).isPaused,
     ]).toEqual([null, [], true]);
+  });
+
+  test("an operator can run a schedule, and is told if the run is skipped", async () => {
+    const queue = boat.queue("reports");
+    await queue.repeat("<img src=x>", 7, { everyMs: 3_600_000, overlap: "skip" });
+    await show("#view=queues&queue=reports");
+    await button(page, "Run once now").click();
+    await page.getByText(/^Job <img src=x>@manual-\w+ was added/).waitFor();
+    await button(page, "Run once now").click();
+    await page.getByText("The run was skipped, because an earlier run has not finished").waitFor();
+    await button(page, "Close").click();
+    expect(await queue.list({ state: "waiting" })).toMatchObject([{ data: 7 }]);
+  });
+
+  test("an operator can copy a job without changing it, and add a job with a name", async () => {
+    const queue = boat.queue("mail");
+    const data = { html: "</textarea><img src=x>\r\n\u2028\ud800", large: 2 ** 70 };
+    const options = { name: "<img src=y>\nb", group: "acme", priority: -2 };
+    const field = (name: string) => page.locator(".job-form").getByLabel(name, { exact: true });
+    const submit = async (texts: Record<string, string>, message: string) => {
+      for (const [name, text] of Object.entries(texts)) await field(name).fill(text);
+      await button(page, "Add the job").click();
+      await page.locator(".message", { hasText: message }).waitFor();
+    };
+    await queue.add(data, { id: "a", ...options });
+    await queue.setLimits({ waitingPerGroup: 2 });
+    await show("#view=queues&queue=mail&name=a");
+    await button(page, "Copy").click();
+    await submit({ Id: "a" }, "already has a job with this id");
+    await submit({ Id: "copy" }, "Job copy was added.");
+    expect(await queue.get("copy")).toMatchObject({ data, ...options, state: "waiting" });
+
+    await button(page, "Copy").click();
+    await submit({}, "waitingPerGroup limit of 2");
+    await button(page, "Add job").click();
+    await submit({ Data: "{to: 1}" }, "not valid JSON");
+    await submit({ Data: "9007199254740993" }, "too large to be exact");
+    await submit({ Data: "[1]", Delay: "5" }, "The delay needs a duration");
+    await submit({ Delay: "1h", Priority: "high", Group: "x" }, "Priority must be a whole number");
+    await submit({ Id: "7", Name: "welcome", Priority: "-3", Attempts: "2", Group: "" }, "added");
+    const added = await queue.get("7");
+    expect(added).toMatchObject({ data: [1], name: "welcome", priority: -3, state: "delayed" });
+    expect([added!.group, await page.locator("img, .job-form").count()]).toEqual([undefined, 0]);
+  });
+
+  test("an operator can correct and retry a failed job, unless it changes while the form is open", async () => {
+    const queue = boat.queue("mail");
+    const fail = (to: string) => queue.add({ to }, { id: "a", failedWith: { message: "no" } });
+    const editor = page.getByLabel("Data");
+    await fail("ann");
+    await show("#view=queues&queue=mail");
+    await button(page, "Edit and retry").click();
+    await editor.fill('"lost"');
+    await queue.discard("a");
+    await fail("<img src=x>");
+    await page.locator(".jobs").getByText("<img src=x>").waitFor();
+    await button(page, "Retry with this data").click();
+    await page.getByText("while you were editing it").waitFor();
+    expect([await editor.inputValue(), (await queue.get("a"))!.state]).toEqual([
+      '"lost"',
+      "failed",
+    ]);
+    await editor.press("Escape");
+    await page.locator(":focus", { hasText: "Add job" }).waitFor();
+    await button(page, "Edit and retry").click();
+    await editor.fill((await editor.inputValue()).replace("=x", "=y"));
+    await editor.press("Control+Enter");
+    await page.getByText("The job was retried with the new data.").waitFor();
+    expect(await queue.get("a")).toMatchObject({ state: "waiting", data: { to: "<img src=y>" } });
+  });
+
+  test("a suggested command reaches this cluster when it is pasted into a shell", async () => {
+    await show("#view=locks");
+    const command = await page.locator("code", { hasText: "client put session/1" }).textContent();
+    expect(command).toContain(" --data ");
+    await runProgram("sh", ["-c", command!.replace("rusty-boat", '"$0"'), executable]);
+    expect(await textOf("session/1")).toBe("on");
   });
 
   test("a queue shows its limits and why its jobs are waiting", async () => {

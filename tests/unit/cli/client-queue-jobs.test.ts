@@ -23,7 +23,7 @@ test("every command reports a missing queue instead of creating it", async () =>
   expect(JSON.parse((await run("failed mial --json")).stdout).exists).toBe(false);
   expect((await run("failed mail")).stderr).toBe("no failed jobs\n");
   const others =
-    "show mial,jobs mial failed,cancel mial a,reschedule mial a,pause mial,resume mial,schedules mial,unschedule mial a";
+    "show mial,jobs mial failed,cancel mial a,reschedule mial a,pause mial,resume mial,schedules mial,unschedule mial a,run mial a,retry mial a --value 1";
   for (const line of others.split(","))
     expect(await run(line)).toMatchObject({
       exit: 1,

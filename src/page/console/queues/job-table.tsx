@@ -20,6 +20,7 @@ import { navigate, route } from "../route.ts";
 import { BulkActions, doneTexts } from "./bulk-actions.tsx";
 import { GroupPause } from "./groups.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
+import { type Draft, readDraft } from "./job-form.tsx";
 import { canChange, FullLabel, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const jobsMax = 20;
@@ -37,9 +38,11 @@ type Action = { readonly label: string; readonly perform: () => Promise<void> };
 export function Jobs({
   queue,
   summary,
+  onDraft,
 }: {
   readonly queue: string;
   readonly summary: QueueSummary;
+  readonly onDraft: (draft: Draft) => void;
 }) {
   const place = route.value;
   const [firstState] = useState(jobStates.find((state) => summary[state] > 0) ?? "waiting");
@@ -74,7 +77,7 @@ export function Jobs({
     [state, id, group, paging.from],
   );
   const jobs = loaded.isCurrent ? loaded.value : null;
-  const { isBusy, actionsFor } = useJobActions(queue);
+  const { isBusy, actionsFor } = useJobActions(queue, onDraft);
   const buttons = (actions: readonly Action[]) =>
     !canChange(queue) ? null : (
       <span class="actions">
@@ -184,7 +187,7 @@ export function Jobs({
   );
 }
 
-function useJobActions(queue: string) {
+function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
   const keys = keysOfQueue(queue);
   const { isBusy, run } = useAction();
   const titleOf = (verb: string, id: string) => (
@@ -218,15 +221,24 @@ function useJobActions(queue: string) {
   };
   const start = (id: string) =>
     change("The job is due now.", () => rescheduleJob(writingCalls(), keys, id, { delayMs: 0 }));
-  const actionsFor = ({ id, state }: JobInfo): readonly Action[] => {
-    if (state === "completed") return [];
+  const openForm = (kind: "copy" | "correction", id: string): Promise<void> =>
+    run(async () => {
+      onDraft(await readDraft(queue, { kind, id }));
+      return null;
+    });
+  const actionsFor = ({ id, state, data }: JobInfo): readonly Action[] => {
+    const copy = { label: "Copy", perform: () => openForm("copy", id) };
+    if (state === "completed") return data === undefined ? [] : [copy];
     if (state === "failed")
       return [
         { label: "Retry", perform: () => resolve("retry", id) },
+        { label: "Edit and retry", perform: () => openForm("correction", id) },
+        copy,
         { label: "Discard", perform: () => resolve("discard", id) },
       ];
     return [
       ...(state === "delayed" ? [{ label: "Run now", perform: () => start(id) }] : []),
+      copy,
       { label: "Cancel", perform: () => cancel(id) },
     ];
   };

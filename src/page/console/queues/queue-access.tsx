@@ -6,7 +6,9 @@
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Committed } from "../../../connection/connection.ts";
 import type { Requests } from "../../../library/calls.ts";
+import { fullGroupError, fullGroupOf } from "../../../library/errors.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
+import { GroupLimitReader } from "../../../library/queue/full-groups.ts";
 import { keysOfQueue, type QueueCalls } from "../../../library/queue/jobs.ts";
 import type { PauseState } from "../../../library/queue/pauses.ts";
 import {
@@ -14,13 +16,14 @@ import {
   explainQueue,
   type QueueSummary,
 } from "../../../library/queue/queue-admin.ts";
-import type { GroupInfo } from "../../../library/queue/queue-groups.ts";
+import { explainFullStore, type GroupInfo } from "../../../library/queue/queue-groups.ts";
 import { blockTexts, fullnessOf } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queues/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
+import { clusterFlags } from "../../state.ts";
 import { canWrite, liveCluster } from "../store.ts";
 
 export function readingCalls(read: Read): QueueCalls {
@@ -33,6 +36,17 @@ export const writingCalls = (): QueueCalls => ({
   root: keyCallsOf(liveCluster().requests),
   unixMs: Date.now,
 });
+
+/** Returns a rejection handler that explains why a job did not fit in its group or in the store. */
+export const explainRejection =
+  (queue: string) =>
+  async (error: unknown): Promise<never> => {
+    const calls = writingCalls();
+    const full = fullGroupOf(error);
+    if (full !== undefined) throw fullGroupError(await new GroupLimitReader(calls).explain(full));
+    await explainFullStore({ ...calls, clusterFlags }, keysOfQueue(queue), error);
+    throw error;
+  };
 
 export const canChange = (queue: string): boolean => canWrite(toKey(queueKeysOf(queue).all));
 

@@ -3,15 +3,18 @@
  * time.
  */
 
+import { useRef, useState } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
 import { removeQueue } from "../../../library/queue/bulk-changes.ts";
 import { jobStates } from "../../../library/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { runSchedule } from "../../../library/queue/manual-jobs.ts";
 import { pause, resume } from "../../../library/queue/pauses.ts";
 import { summarizeQueue } from "../../../library/queue/queue-admin.ts";
 import { queueExists } from "../../../library/queue/queue-names.ts";
 import { describeOverlap } from "../../../library/queue/queue-texts.ts";
 import { listSchedules, removeSchedule, type Schedule } from "../../../library/queue/schedules.ts";
+import { systemRandom } from "../../../platform/system.ts";
 import { Chart } from "../../components/charts.tsx";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";
@@ -22,11 +25,13 @@ import { previewOf } from "../../model/folders.ts";
 import { Link, Pager, ReadingState, report, useAction, usePaging } from "../controls.tsx";
 import { route, routeTo } from "../route.ts";
 import { Groups } from "./groups.tsx";
+import { type Draft, JobForm } from "./job-form.tsx";
 import { Jobs } from "./job-table.tsx";
 import { Limits } from "./limits.tsx";
 import {
   canChange,
   countHistory,
+  explainRejection,
   jsonBytes,
   Moment,
   QueueLabel,
@@ -52,6 +57,12 @@ export function QueueDetail({ name }: { readonly name: string }) {
   );
   const { value: summary } = loaded;
   const { isBusy, run } = useAction();
+  const [draft, setDraft] = useState<Draft | null>(null);
+  const addButton = useRef<HTMLButtonElement>(null);
+  const closeForm = (): void => {
+    setDraft(null);
+    addButton.current?.focus();
+  };
   const setPaused = (isPaused: boolean) =>
     run(async () => {
       await (isPaused ? pause : resume)(writingCalls(), keysOfQueue(name), {});
@@ -90,6 +101,9 @@ export function QueueDetail({ name }: { readonly name: string }) {
         </h2>
         {summary?.exists && canChange(name) ? (
           <span class="actions">
+            <button type="button" ref={addButton} onClick={() => setDraft({ kind: "new" })}>
+              Add job
+            </button>
             <button type="button" disabled={isBusy} onClick={() => setPaused(!summary.isPaused)}>
               {summary.isPaused ? "Resume" : "Pause"}
             </button>
@@ -100,6 +114,9 @@ export function QueueDetail({ name }: { readonly name: string }) {
         ) : null}
       </header>
       <ReadingState loaded={loaded} />
+      {draft === null ? null : (
+        <JobForm key={draft} queue={name} draft={draft} onClose={closeForm} />
+      )}
       {summary === null ? null : !summary.exists ? (
         <p class="empty">
           This queue does not exist. A queue is created when its first job is added.
@@ -108,7 +125,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         <div class="queue-parts">
           <div class="stack">
             <Groups queue={name} summary={summary} />
-            <Jobs queue={name} summary={summary} />
+            <Jobs queue={name} summary={summary} onDraft={setDraft} />
           </div>
           <div class="stack">
             <Limits queue={name} summary={summary} />
@@ -154,6 +171,14 @@ function Schedules({ queue }: { readonly queue: string }) {
     [paging.from],
   );
   const { isBusy, run } = useAction();
+  const start = (name: string): Promise<void> =>
+    run(async () => {
+      const host = { ...writingCalls(), random: systemRandom() };
+      const outcome = await runSchedule(host, keys, name).catch(explainRejection(queue));
+      if (outcome.kind === "added") return `Job ${outcome.id} was added.`;
+      if (outcome.kind === "no-schedule") throw new Error("the schedule has been removed");
+      throw new Error(`the run was skipped, because ${outcome.reason}`);
+    });
   const remove = async (name: string): Promise<void> => {
     const title = (
       <>
@@ -193,9 +218,14 @@ function Schedules({ queue }: { readonly queue: string }) {
               <header>
                 <Name name={toKey(name)} />
                 {canChange(queue) ? (
-                  <button type="button" disabled={isBusy} onClick={() => remove(name)}>
-                    Remove
-                  </button>
+                  <span class="actions">
+                    <button type="button" disabled={isBusy} onClick={() => start(name)}>
+                      Run once now
+                    </button>
+                    <button type="button" disabled={isBusy} onClick={() => remove(name)}>
+                      Remove
+                    </button>
+                  </span>
                 ) : null}
               </header>
               <p>

@@ -146,7 +146,7 @@ export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
     }),
   );
 
-export function formatJob(job: JobInfo): string {
+export function formatJob(job: JobInfo, revision?: number): string {
   const { id, state, times, priority, attempts, worker, schedule } = job;
   const facts = formatFields({
     id,
@@ -164,6 +164,7 @@ export function formatJob(job: JobInfo): string {
     due: formatTimestamp(times.runAt),
     started: formatTimestamp(times.startedAt),
     finished: formatTimestamp(times.finishedAt),
+    revision,
     data: formatJson(job.data),
     progress: formatJson(job.progress),
     result: formatJson(job.result),

@@ -5,16 +5,18 @@
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import { rescheduleJob } from "../../../../library/queue/job-changes.ts";
 import { listJobs } from "../../../../library/queue/job-list.ts";
-import { getJob } from "../../../../library/queue/job-lookup.ts";
+import { getJob, getStoredJob, readJobInfo } from "../../../../library/queue/job-lookup.ts";
 import { checkSelectedGroup } from "../../../../library/queue/job-selector.ts";
 import { type JobState, jobStates } from "../../../../library/queue/job-types.ts";
 import type { QueueCalls, QueueKeys } from "../../../../library/queue/jobs.ts";
+import { runSchedule } from "../../../../library/queue/manual-jobs.ts";
 import { pause, readPause, resume } from "../../../../library/queue/pauses.ts";
 import { explainQueue } from "../../../../library/queue/queue-admin.ts";
 import { readGroup, readLargestQueue } from "../../../../library/queue/queue-groups.ts";
 import { readLimits } from "../../../../library/queue/queue-limits.ts";
 import { listSchedules, removeSchedule } from "../../../../library/queue/schedules.ts";
 import { listSuspects } from "../../../../library/queue/suspects.ts";
+import { systemRandom } from "../../../../platform/system.ts";
 import {
   argument,
   countIn,
@@ -24,7 +26,8 @@ import {
   text,
   type ValueType,
 } from "../../../args/flag-values.ts";
-import { usageError } from "../../../args/usage-errors.ts";
+import { missingArgument } from "../../../args/syntax-errors.ts";
+import { conflictingFlags, usageError } from "../../../args/usage-errors.ts";
 import { command } from "../../../command.ts";
 import { escapeControl, shellQuote } from "../../../output/format-values.ts";
 import { columnsOf } from "../../../output/layout.ts";
@@ -42,6 +45,7 @@ import {
   withUserJson,
 } from "./format-jobs.ts";
 import {
+  explainFullStore,
   groupOption,
   movingJobError,
   name,
@@ -66,7 +70,7 @@ export const stateTypeOf = (states: readonly JobState[]): ValueType<JobState> =>
  * Creates the error for a job that is missing or in the wrong state. `found` is the job's actual
  * state, or undefined if the job does not exist.
  */
-const noSuchJob = (
+export const noSuchJob = (
   queue: string,
   { id, found }: { readonly id: string; readonly found?: JobState | undefined },
 ): OperatorError =>
@@ -159,11 +163,14 @@ const showCommand = command({
           json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes, suspects }),
         });
       }
-      const found = await getJob(calls, keys, id, {});
-      if (found === null) throw noSuchJob(queue, { id });
+      const stored = await getStoredJob(calls.root, keys, id, {});
+      if (stored === null) throw noSuchJob(queue, { id });
+      const found = await readJobInfo(calls, keys, stored, {});
+      // The revision is only of use for `retry --if-revision`.
+      const revision = stored.place === "failed" ? stored.entry.revision : undefined;
       await output.print({
-        text: () => formatJob(found),
-        json: () => ({ ok: true, name: queue, job: withUserJson(found) }),
+        text: () => formatJob(found, revision),
+        json: () => ({ ok: true, name: queue, job: withUserJson(found), revision }),
       });
     }),
 });
@@ -173,7 +180,9 @@ const jobsCommand = command({
     "List the jobs in one state. Waiting jobs are ordered by priority and then by group, delayed jobs by due time, and failed and completed jobs newest first.",
   args: {
     name,
-    state: argument(`One of ${jobStates.join(", ")}`, stateTypeOf(jobStates)),
+    // Arguments and flags share one namespace, so the argument's name is in upper case.
+    STATE: optionalArgument(`One of ${jobStates.join(", ")}`, stateTypeOf(jobStates)),
+    state: option("The state, instead of the argument", stateTypeOf(jobStates), onlyAsFlag),
     group: groupOption("List only the jobs in this group"),
     limit: option("Maximum number of jobs", countIn({ min: 1, max: 1000, example: 1000 }), {
       default: "100",
@@ -185,10 +194,13 @@ const jobsCommand = command({
     "rusty-boat client queue jobs mail delayed": "",
     "rusty-boat client queue jobs mail failed --json": "include data and stack traces",
   },
-  run: (call) =>
-    withQueue(call, async (calls, keys) => {
+  run(call) {
+    const { STATE: positional, state = positional } = call.args;
+    if (state === undefined) throw missingArgument("state", call.context.line.command);
+    if (state !== (positional ?? state)) throw conflictingFlags(["STATE", "--state"]);
+    return withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;
-      const { name: queue, state, limit, after } = call.args;
+      const { name: queue, limit, after } = call.args;
       const jobs = await listJobs(calls, keys, {
         state,
         limit,
@@ -206,7 +218,8 @@ const jobsCommand = command({
         await messages.printLine(
           `there are more jobs; continue with --after ${escapeControl(shellQuote(next))}`,
         );
-    }),
+    });
+  },
 });
 
 const rescheduleCommand = command({
@@ -300,6 +313,39 @@ const schedulesCommand = command({
     }),
 });
 
+const noSuchSchedule = ({
+  name: queue,
+  schedule,
+}: Readonly<Record<"name" | "schedule", string>>): OperatorError =>
+  new OperatorError({
+    code: "no-such-schedule",
+    message: `queue ${JSON.stringify(queue)} has no schedule ${JSON.stringify(schedule)}`,
+    reason: "it was removed, or no application has called `repeat` with this name",
+    suggestions: [{ command: "client queue schedules", args: [queue] }],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
+const runCommand = command({
+  description:
+    "Run a schedule now, unless its `overlap` option forbids that. The next regular run does not move.",
+  args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
+  examples: { "rusty-boat client queue run mail digest": "" },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { name: queue, schedule } = call.args;
+      const host = { ...calls, random: systemRandom() };
+      const run = await runSchedule(host, keys, schedule).catch(
+        explainFullStore(call, calls, keys),
+      );
+      if (run.kind === "no-schedule") throw noSuchSchedule(call.args);
+      const added = run.kind === "added";
+      const done = added ? `job ${run.id} added` : `run skipped: ${run.reason}`;
+      const fields = { name: queue, schedule, id: added ? run.id : null, added, skipped: !added };
+      await printDone(call.context, escapeControl(done), fields);
+    }),
+});
+
 const unscheduleCommand = command({
   description: "Remove a schedule. Jobs that it has already added are kept.",
   args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
@@ -309,14 +355,7 @@ const unscheduleCommand = command({
       const { name: queue, schedule } = call.args;
       if (await removeSchedule(calls, keys, schedule, {}))
         return await printDone(call.context, "schedule removed", { name: queue, schedule });
-      throw new OperatorError({
-        code: "no-such-schedule",
-        message: `queue ${JSON.stringify(queue)} has no schedule ${JSON.stringify(schedule)}`,
-        reason: "it was removed, or no application has called `repeat` with this name",
-        suggestions: [{ command: "client queue schedules", args: [queue] }],
-        exitCode: exitCodes.negative,
-        effect: "nothing was written",
-      });
+      throw noSuchSchedule(call.args);
     }),
 });
 
@@ -327,5 +366,6 @@ export const jobCommands = {
   pause: async () => pauseCommand,
   resume: async () => resumeCommand,
   schedules: async () => schedulesCommand,
+  run: async () => runCommand,
   unschedule: async () => unscheduleCommand,
 };

@@ -7,12 +7,14 @@ import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
 import { keysOfQueue, type QueueCalls, type QueueKeys } from "../../../../library/queue/jobs.ts";
+import { describeFillingQueue } from "../../../../library/queue/queue-groups.ts";
 import { pageOfQueues, queueExists } from "../../../../library/queue/queue-names.ts";
 import { OutpacedError } from "../../../../library/queue-requests.ts";
 import type { Operation } from "../../../../store/operations/command.ts";
-import { argument, option, text } from "../../../args/flag-values.ts";
+import { argument, isValidUtf8, option, text, type ValueType } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import type { CommandContext } from "../../../command.ts";
+import { formatAdviceFor } from "../../../output/format-error.ts";
 import { escapeControl } from "../../../output/format-values.ts";
 import { type ClientFlags, withConnection } from "../context.ts";
 import { replyError } from "../request-errors.ts";
@@ -50,12 +52,21 @@ export function withKeyCalls(
           effect: "some of its jobs were deleted",
         });
       if (code === "conflict") throw movingJobError(reason, "then run the command again");
+      if (code === "group-full")
+        throw new OperatorError({
+          code,
+          message: "the job does not fit in its group",
+          reason,
+          suggestions: [],
+          exitCode: exitCodes.negative,
+          effect: "nothing was written",
+        });
       if (code !== "revision-unavailable")
         throw usageError({
           code: "bad-value",
           message: "invalid queue or job",
           reason,
-          suggestions: [listSuggestion],
+          suggestions: code === "value-not-json" ? [] : [listSuggestion],
         });
       const message = "the jobs are changing too fast to be read at one revision";
       throw new OperatorError({
@@ -69,6 +80,15 @@ export function withKeyCalls(
     }
   });
 }
+
+/** Returns a rejection handler that adds advice on freeing space to a "store-full" error. */
+export const explainFullStore =
+  ({ args }: Call, { root }: QueueCalls, keys: QueueKeys) =>
+  async (error: unknown): Promise<never> => {
+    if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
+    const advice = formatAdviceFor(await describeFillingQueue(root, keys), args);
+    throw new OperatorError({ ...error.details, reason: error.details.reason + advice });
+  };
 
 export const printDone = (
   { output }: CommandContext,
@@ -102,6 +122,24 @@ export const name = argument("Name of the queue");
 export const onlyAsFlag = { hasVariable: false } as const;
 
 export const groupOption = (description: string) => option(description, text("name"), onlyAsFlag);
+
+/** Returns the type of an argument that holds a job's data. `check` throws for invalid text. */
+export const dataTypeOf = (check: (text: string) => unknown): ValueType<string> => ({
+  valueHint: "json",
+  parse(given) {
+    try {
+      check(given);
+      return isValidUtf8(given) ? given : null;
+    } catch {
+      return null;
+    }
+  },
+  expected: "JSON, with double quotes around strings and around numbers above 2^53",
+  example: `'{"to":"ann"}'`,
+});
+
+/** Any JSON. The numbers of a copy or a correction can only be checked once the job has been read. */
+export const dataType: ValueType<string> = dataTypeOf(JSON.parse);
 
 const namedQueuesMax = 5;
 

@@ -1,0 +1,149 @@
+/** Form for adding a new job or a copy of a job, and for correcting and retrying a failed job. */
+import { useState } from "preact/hooks";
+import { parseDuration } from "../../../base/duration.ts";
+import { getStoredJob } from "../../../library/queue/job-lookup.ts";
+import { dataTextOf, parseDataText } from "../../../library/queue/job-text.ts";
+import type { StoredJob } from "../../../library/queue/job-types.ts";
+import { type JobOptions, keysOfQueue, newJob } from "../../../library/queue/jobs.ts";
+import { inheritedOptions, retryWithData } from "../../../library/queue/manual-jobs.ts";
+import type { Scheduled } from "../../../library/transaction.ts";
+import { systemRandom } from "../../../platform/system.ts";
+import { Name } from "../../components/stored-text.tsx";
+import { toKey } from "../../format.ts";
+import { indentJson } from "../../model/value-text.ts";
+import { useAction } from "../controls.tsx";
+import { TextField } from "../text-field.tsx";
+import { explainRejection, writingCalls } from "./queue-access.tsx";
+
+/** What the form starts from. `job` and its data, `original`, are read when the form opens. */
+export type Draft =
+  | { readonly kind: "new" }
+  | { readonly kind: "copy" | "correction"; readonly job: StoredJob; readonly original: string };
+
+export async function readDraft(
+  queue: string,
+  { kind, id }: { readonly kind: "copy" | "correction"; readonly id: string },
+): Promise<Draft> {
+  const job = await getStoredJob(writingCalls().root, keysOfQueue(queue), id, {});
+  if (job === null || (kind === "correction" && job.place !== "failed"))
+    throw new Error("the job is no longer in this state");
+  return { kind, job, original: dataTextOf(job) };
+}
+
+const fields = [
+  { name: "name", label: "Name", placeholder: "none" },
+  { name: "id", label: "Id", placeholder: "random" },
+  { name: "group", label: "Group", placeholder: "none" },
+  { name: "delay", label: "Delay", placeholder: "0s" },
+  { name: "priority", label: "Priority", placeholder: "0" },
+  { name: "attempts", label: "Attempts", placeholder: "worker's setting" },
+] as const;
+
+/** The text of the fields that the user has edited. */
+type Edits = Readonly<Partial<Record<(typeof fields)[number]["name"], string>>>;
+
+/** Converts the edited fields to options. An empty field selects the option's default. */
+function optionsOf({ delay = "", ...edits }: Edits): JobOptions {
+  const delayMs = parseDuration(delay.trim() || "0s");
+  if (delayMs === null)
+    throw new Error("the delay needs a duration with a unit, such as 30s or 2h");
+  const options = Object.entries(edits).map(([name, text]) => {
+    if (text === "") return [name, undefined];
+    if (name !== "priority" && name !== "attempts") return [name, text];
+    if (!/^-?\d+$/.test(text.trim())) throw new Error(`${name} must be a whole number`);
+    return [name, Number(text)];
+  });
+  return { ...Object.fromEntries(options), delayMs };
+}
+
+async function add(queue: string, data: unknown, options: JobOptions): Promise<string> {
+  const { root, unixMs } = writingCalls();
+  const host = { random: systemRandom(), unixMs };
+  const producer = { host, keys: keysOfQueue(queue), defaults: {} };
+  const { id, step } = newJob(producer, { data, call: "add" }, options);
+  const { results } = await root.txn({ do: [step] });
+  if ((results[0] as Scheduled).entries.length > 0) return `Job ${id} was added.`;
+  throw new Error("the queue already has a job with this id");
+}
+
+async function correct(queue: string, job: StoredJob, text: string): Promise<string> {
+  if (await retryWithData(writingCalls(), keysOfQueue(queue), { job, text }))
+    return "The job was retried with the new data.";
+  throw new Error(
+    "the job was retried or deleted while you were editing it; if it has failed again, click its “Edit and retry” to start from its current data",
+  );
+}
+
+const titles = { new: "Add a job", copy: "Add a copy of job", correction: "Edit and retry job" };
+
+export function JobForm(props: {
+  readonly queue: string;
+  readonly draft: Draft;
+  readonly onClose: () => void;
+}) {
+  const { queue, draft, onClose } = props;
+  const source = draft.kind === "new" ? null : draft;
+  const inherited = source === null ? {} : inheritedOptions(source.job.record);
+  const [text, setText] = useState(() => indentJson(source?.original ?? "{}"));
+  // Only edited fields are read back, because an input drops the line breaks of a name or group.
+  const [edits, setEdits] = useState<Edits>({});
+  const shown = { ...inherited, ...edits };
+  const { isBusy, run } = useAction();
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    void run(async () => {
+      const options = { ...inherited, ...optionsOf(edits) };
+      const write =
+        draft.kind === "correction"
+          ? correct(queue, draft.job, text)
+          : add(queue, parseDataText(text, source?.original), options);
+      const message = await write.catch(explainRejection(queue));
+      onClose();
+      return message;
+    });
+  };
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key === "Escape") onClose();
+    if (event.key === "Enter" && (event.ctrlKey || event.metaKey))
+      (event.target as HTMLTextAreaElement).form!.requestSubmit();
+  };
+  return (
+    <form class="panel job-form" aria-label={titles[draft.kind]} onSubmit={submit}>
+      <h2>
+        {titles[draft.kind]} {source === null ? null : <Name name={toKey(source.job.record.id)} />}
+      </h2>
+      {draft.kind === "copy" && draft.job.record.overlap !== undefined ? (
+        <p class="note">
+          A copy can overlap with the schedule's runs. To prevent that, run the schedule instead.
+        </p>
+      ) : null}
+      {draft.kind === "correction" ? null : (
+        <div class="job-options">
+          {fields.map(({ name, label, placeholder }) => (
+            <label key={name}>
+              {label}
+              <input
+                type="text"
+                placeholder={placeholder}
+                autocapitalize="off"
+                spellcheck={false}
+                value={shown[name] ?? ""}
+                onInput={({ currentTarget }) => setEdits({ ...edits, [name]: currentTarget.value })}
+              />
+            </label>
+          ))}
+        </div>
+      )}
+      <span>Data, as JSON</span>
+      <TextField label="Data" text={text} takesFocus onChange={setText} onKeyDown={onKeyDown} />
+      <span class="actions">
+        <button type="submit" class="primary" disabled={isBusy}>
+          {draft.kind === "correction" ? "Retry with this data" : "Add the job"}
+        </button>
+        <button type="button" onClick={onClose}>
+          Cancel
+        </button>
+      </span>
+    </form>
+  );
+}
