@@ -457,6 +457,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     for (const color of ["red", "blue"]) await boat.put("config/color", color, { ttlMs: 600_000 });
     for (const name of ["mail", "reminders"])
       await boat.queue(name).add({ to: "someone" }, { group: "customer/7" });
+    await boat.queue("mail").add(1, { failedWith: { message: "no route" } });
     await boat.queue("reminders").pause();
     await using _lock = await boat.lock("deploy");
     const viewport = page.viewportSize()!;
@@ -467,6 +468,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       ["locks", /^Leases/],
       ["queues", "reminders"],
       ["queues&queue=mail", "Schedules"],
+      ["queues&queue=mail&state=failed", "Edit and retry"],
       ["operation", "Node 1"],
       ["cluster", "Node 1 is the leader"],
     ] as const) {

@@ -1,7 +1,6 @@
-/** Tests that the commands in a node's log and in the web UI select the right cluster. */
+/** Tests that the commands in a node's log select the right cluster. */
 import { expect, test } from "bun:test";
 import { withCompleteCommands } from "../../../src/cli/commands/run-node.ts";
-import { commandLine, source } from "../../../src/page/state.ts";
 
 test.each([
   [{}, "--data /d --nodes 10.0.0.2:7200 --secret-file /s"],
@@ -17,14 +16,4 @@ test.each([
   );
   log.warn("Run `cluster doctor` for advice");
   expect(lines).toEqual([`Run \`rusty-boat cluster doctor ${flags}\` for advice`]);
-});
-
-test("the web UI shows placeholders unless it controls a local cluster", () => {
-  const before = source.value;
-  const lines = [true, false].map((processes) => {
-    source.value = { permissions: { processes } };
-    return commandLine("doctor");
-  });
-  source.value = before;
-  expect(lines).toEqual(["doctor", "doctor --nodes HOST:PORT --secret-file FILE"]);
 });

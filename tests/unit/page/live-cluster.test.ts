@@ -2,6 +2,7 @@
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { BoatError } from "../../../src/library/errors.ts";
 import { LiveCluster } from "../../../src/page/live/live-cluster.ts";
+import { commandLine, source } from "../../../src/page/state.ts";
 import { restoreStubs, settle, stub, stubTime } from "../../support/harness/stubs.ts";
 import { feedMessage } from "./hand-recording.ts";
 
@@ -14,10 +15,27 @@ afterEach(() => {
   delete globalThis.location;
 });
 
-function connect(requests = {}) {
+function connect(requests = {}, session = {}) {
   const self = { role: "operator", grants: [{ prefix: "", mode: "write" }] };
-  return new LiveCluster({ key: "key", self, requests, nodes: null }, { onUpdate() {} });
+  return new LiveCluster(
+    { key: "key", self, requests, nodes: null, ...session },
+    { onUpdate() {} },
+  );
 }
+
+test("a suggested command names the data folder, or has placeholders if the folder is unknown", () => {
+  stub(globalThis, "fetch", () => new Promise(() => {}));
+  const before = source.value;
+  const lines = ["/my data", undefined].map((dataFolder) => {
+    source.value = connect({}, { dataFolder });
+    return commandLine("doctor");
+  });
+  source.value = before;
+  expect(lines).toEqual([
+    "doctor --data '/my data'",
+    "doctor --nodes HOST:PORT --secret-file FILE",
+  ]);
+});
 
 test("the feed reconnects after each failure, and then clears the reported problem", async () => {
   const time = stubTime();

@@ -99,17 +99,26 @@ export function QueueDetail({ name }: { readonly name: string }) {
           <Link to={routeTo({ view: "queues", find: route.value.find })}>Queues</Link> ›{" "}
           <Name name={toKey(name)} /> {summary === null ? null : <QueueLabel summary={summary} />}
         </h2>
-        {summary?.exists && canChange(name) ? (
+        {summary !== null && canChange(name) ? (
           <span class="actions">
             <button type="button" ref={addButton} onClick={() => setDraft({ kind: "new" })}>
               Add job
             </button>
-            <button type="button" disabled={isBusy} onClick={() => setPaused(!summary.isPaused)}>
-              {summary.isPaused ? "Resume" : "Pause"}
-            </button>
-            <button type="button" disabled={isBusy} onClick={remove}>
-              Remove queue
-            </button>
+            {summary.exists ? (
+              <>
+                {" "}
+                <button
+                  type="button"
+                  disabled={isBusy}
+                  onClick={() => setPaused(!summary.isPaused)}
+                >
+                  {summary.isPaused ? "Resume" : "Pause"}
+                </button>
+                <button type="button" disabled={isBusy} onClick={remove}>
+                  Remove queue
+                </button>
+              </>
+            ) : null}
           </span>
         ) : null}
       </header>
