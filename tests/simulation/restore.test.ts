@@ -3,7 +3,8 @@
  * is in memory.
  */
 import { afterEach, expect, test } from "bun:test";
-import { Batches, BatchWriter } from "../../src/backup/batch-writer.ts";
+import { BatchWriter } from "../../src/backup/batch-writer.ts";
+import { Batches } from "../../src/backup/batches.ts";
 import { loadBackup } from "../../src/backup/load.ts";
 import { readAheadLimits } from "../../src/backup/read-ahead.ts";
 import { abandonRestore, type RestoreOptions } from "../../src/backup/restore/restore.ts";

@@ -18,7 +18,7 @@ import {
   savingsOf,
   sizeRulesAt,
 } from "../../store/operations/sizes/size-rules.ts";
-import { Batches, batchBytesMax } from "../batch-writer.ts";
+import { Batches, batchBytesMax } from "../batches.ts";
 
 export type SizeOptions = {
   readonly level: number;
@@ -30,6 +30,8 @@ export type SizeOptions = {
   /** The number of keys that are written together. */
   readonly batchKeysMax?: number;
 };
+
+export type SizedKey = Pick<KeyVersion, "key" | "value" | "lease" | "expiresAt">;
 
 /** Adds up the size of keys, their leases and their queues' index. Add the keys in sorted order. */
 export class Size {
@@ -72,7 +74,7 @@ export class Size {
     return this.#peakBytes;
   }
 
-  add(items: readonly KeyVersion[]): void {
+  add(items: readonly SizedKey[]): void {
     const { level, becomesTtl } = this.#options;
     const totals = this.#totals;
     const { dropsData } = queueRulesAt(level);

@@ -37,7 +37,8 @@ import {
 import type { StoreIdentity } from "../../store/operations/identity.ts";
 import { isTurnKey, queuesPrefix } from "../../store/operations/queues/queue-keys.ts";
 import { chooseSuccessor } from "../../store/operations/revision-jump.ts";
-import { Batches, BatchWriter } from "../batch-writer.ts";
+import { BatchWriter } from "../batch-writer.ts";
+import { Batches } from "../batches.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference, type Page } from "../difference.ts";
 import { savedLeaseOf } from "../export-format.ts";

@@ -1,7 +1,8 @@
 /** Tests how an import or a restore writes its keys in batches. */
 
 import { expect, test } from "bun:test";
-import { Batches, BatchWriter } from "../../../src/backup/batch-writer.ts";
+import { BatchWriter } from "../../../src/backup/batch-writer.ts";
+import { Batches } from "../../../src/backup/batches.ts";
 import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
 import { clusterError } from "../../support/harness/backup-world.ts";
 import { settle, track } from "../../support/harness/stubs.ts";

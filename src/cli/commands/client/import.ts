@@ -4,7 +4,8 @@
  */
 
 import { statSync } from "node:fs";
-import { Batches, BatchWriter } from "../../../backup/batch-writer.ts";
+import { BatchWriter } from "../../../backup/batch-writer.ts";
+import { Batches } from "../../../backup/batches.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
