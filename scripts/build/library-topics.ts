@@ -145,7 +145,7 @@ export const topics: readonly Topic[] = [
     introduction:
       "The exports of `rusty-boat/bullmq`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has an example of each.",
     names: words(
-      "moveQueue KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult LeftInRedis RunCoordinator DriverOptions BoatDriver",
+      "moveQueue KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis RunCoordinator DriverOptions BoatDriver",
     ),
   },
 ];

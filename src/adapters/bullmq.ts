@@ -1,15 +1,34 @@
 /** Moves the jobs and schedules of a BullMQ queue to rusty-boat. BullMQ itself is not imported. */
-import type { JobState, Queue } from "../index.ts";
+import { toSafeMessage } from "../base/safe-message.ts";
+import { BoatError, type Overlap, type Queue } from "../index.ts";
+import { warn } from "../library/recipes/warnings.ts";
 import { hasScriptTraces, undoScriptHolds } from "./bullmq/earlier-script.ts";
+import { describeMissingLimits } from "./bullmq/limits.ts";
 import { Move } from "./bullmq/move.ts";
-import type { Notes } from "./bullmq/notes.ts";
-import { type Fields, moveError, RedisQueue } from "./bullmq/redis-queue.ts";
+import { Notes } from "./bullmq/notes.ts";
+import { findBackoff } from "./bullmq/options.ts";
+import { Preview } from "./bullmq/preview.ts";
+import { moveError, RedisQueue } from "./bullmq/redis-queue.ts";
 
 /** A `Queue` of BullMQ 5 or 6. */
 export type BullQueue = { readonly name: string; readonly toKey: (type: string) => string };
 
 /** Options for `moveQueue`. */
 export type MoveOptions = {
+  /** If true, nothing changes in either system, and the result has a `preview`. Default: false. */
+  readonly dryRun?: boolean;
+  /** If true, old-style repeatable jobs move too, with their next run. Default: false. */
+  readonly repeatables?: boolean;
+  /**
+   * The `overlap` of the moved schedules. "wait" is closest to BullMQ. Default: "allow", but "wait"
+   * in the calls of a preview.
+   */
+  readonly overlap?: Overlap;
+  /**
+   * If true, running jobs whose lock has expired move too, and start again from the beginning. Stop
+   * all BullMQ workers first. Default: false.
+   */
+  readonly stalled?: boolean;
   /**
    * If true, each job's data becomes `{ name, data }`, as with the script that release 0.5.0
    * documented. Required if that script or an earlier call has wrapped data. Default: false.
@@ -29,6 +48,18 @@ export type LeftInRedis = {
   readonly step: string;
 };
 
+/** What to check and to call for a move. */
+export type MovePreview = {
+  /** Whether the backlog fits into the quota. Null if that is unknown, as under a named key. */
+  readonly fits: boolean | null;
+  /** The size of the backlog in rusty-boat. */
+  readonly bytes: number;
+  /** The code that sets the limits, and starts a worker with the backoff. */
+  readonly beforeMove: readonly string[];
+  /** The code of one `repeat` call for each schedule that has an equivalent. */
+  readonly afterMove: readonly string[];
+};
+
 /** The result of `moveQueue`. */
 export type MoveResult = {
   /** The number of jobs and schedules that this call has moved. */
@@ -37,6 +68,8 @@ export type MoveResult = {
   readonly left: readonly LeftInRedis[];
   /** How options without an exact equivalent were translated, and what to set in their place. */
   readonly notes: readonly string[];
+  /** Present with `dryRun`. The other fields then say what the move would do. */
+  readonly preview?: MovePreview;
 };
 
 /**
@@ -44,17 +77,43 @@ export type MoveResult = {
  * Anything that it does not fully understand stays in Redis, and is listed in `left`.
  *
  * BullMQ's producers and workers can keep running, and each job runs in only one of the two
- * systems. If the call fails or its process is killed, call it again. Requires feature level 3.
+ * systems. If the call fails or its process is killed, call it again. The error has the `notes` so
+ * far. Requires feature level 3.
  */
 export async function moveQueue<Data, Result>(
   bullQueue: BullQueue,
   queue: Queue<Data, Result>,
   options: MoveOptions = {},
 ): Promise<MoveResult> {
-  const { wrapData, onProgress = () => undefined } = checkMoveOptions(options);
+  checkMoveOptions(options);
   const redis = await RedisQueue.open(bullQueue);
   if (typeof queue?.startImport !== "function")
     throw moveError("the second argument must be the result of `boat.queue(name)`");
+  const defaultBackoff = options.dryRun
+    ? findBackoff(JSON.stringify(redis.defaultJobOptions))
+    : undefined;
+  const notes = new Notes(defaultBackoff);
+  try {
+    const result = await moveOrPreview({ redis, queue, notes, options });
+    return { ...result, notes: notes.toArray() };
+  } catch (error) {
+    if (error instanceof Error) explainFailure(error, notes.toArray());
+    throw error;
+  }
+}
+
+type Call<Data, Result> = {
+  readonly redis: RedisQueue;
+  readonly queue: Queue<Data, Result>;
+  readonly notes: Notes;
+  readonly options: MoveOptions;
+};
+
+async function moveOrPreview<Data, Result>(
+  call: Call<Data, Result>,
+): Promise<Omit<MoveResult, "notes">> {
+  const { redis, queue, notes } = call;
+  const { dryRun, wrapData, overlap = "allow", onProgress = () => undefined } = call.options;
   const into = queue.startImport();
   const found = await redis.describe();
   if (!found.isUsed)
@@ -70,48 +129,72 @@ export async function moveQueue<Data, Result>(
 
   // Copy each pause only once, so that a later call does not undo the user's `resume`.
   const isPaused = found.meta["paused"] !== undefined;
-  if (isPaused && !found.state["paused"]) await queue.pause();
+  const shouldPause = isPaused && !found.state["paused"];
+  if (shouldPause && !dryRun) await queue.pause();
+  if (shouldPause || (isPaused && (await queue.summary()).isPaused))
+    notes.add(
+      `The queue ${dryRun ? "will be" : "is"} paused, as in BullMQ. Call \`queue.resume()\` to run its jobs`,
+    );
+  const limits = await queue.limits();
+  const missingLimits = describeMissingLimits(found.meta, limits);
+  for (const sentence of missingLimits) notes.add(sentence);
+
+  const parts = {
+    ...call,
+    into,
+    target: { defaults: queue.defaults, wrapsData: wrapData === true },
+  };
+  if (dryRun) return new Preview({ ...parts, found, limits, space: await into.readSpace() }).run();
+
+  if (missingLimits.length > 0)
+    warn(
+      "move-without-limits",
+      `moveQueue: the jobs of queue ${JSON.stringify(queue.name)} will run without BullMQ's limits. ${missingLimits.join(". ")}`,
+    );
   const flags = [isPaused, wrapData].map((flag) => (flag ? "1" : ""));
-  const position = await into.start(await redis.run("saveState", [into.newId(), ...flags]));
+  const source = await redis.run<string>("saveState", [into.newId(), ...flags]);
+  const position = await into.start(source, overlap !== "allow");
   const hasJob = async (id: string): Promise<boolean> => (await queue.get(id)) !== null;
   await undoScriptHolds(found, { redis, into, hasJob });
-
-  const target = { defaults: queue.defaults, wrapsData: wrapData === true };
-  const stateOf = async (id: string): Promise<JobState | undefined> => (await queue.get(id))?.state;
-  const move = new Move({ redis, into, target, stateOf, onProgress }, position);
-  await noteQueueSettings(found.meta, queue, move.notes);
+  const move = new Move({ ...parts, onProgress }, position);
   const left = await move.run();
-  return { moved: move.moved, left, notes: [...move.backoffs.toNotes(), ...move.notes.toArray()] };
+  return { moved: move.moved, left };
 }
 
-function checkMoveOptions(options: MoveOptions): MoveOptions {
+/** Adds the notes to the error, because the next call no longer sees the jobs that they are about. */
+function explainFailure(error: Error, notes: readonly string[]): void {
+  Reflect.set(error, "notes", notes);
+  if (!(error instanceof BoatError)) return;
+  // The usual advice for a full store would delete the only copy of the moved jobs.
+  const text = error.message.replace(
+    /delete keys( \(.*?\))?, or /,
+    "let the workers finish jobs, or ",
+  );
+  error.message = notes.length === 0 ? text : `${text}. Notes: ${toSafeMessage(notes.join(" "))}`;
+  // Node.js prints the stack of an uncaught error, which begins with the original message.
+  error.stack = `${error}${/\n\s+at .*/s.exec(error.stack ?? "")?.[0] ?? ""}`;
+}
+
+const optionTypes: Readonly<Record<string, string>> = {
+  dryRun: "boolean",
+  repeatables: "boolean",
+  overlap: "string",
+  stalled: "boolean",
+  wrapData: "boolean",
+  onProgress: "function",
+};
+
+function checkMoveOptions(options: MoveOptions): void {
   if (typeof options !== "object" || options === null)
     throw moveError("the options must be an object");
-  const types: Readonly<Record<string, string>> = { wrapData: "boolean", onProgress: "function" };
   for (const [name, value] of Object.entries(options)) {
-    if (!Object.hasOwn(types, name))
-      throw moveError(`\`${name}\` is unknown; the options are wrapData and onProgress`);
-    if (value !== undefined && typeof value !== types[name])
-      throw moveError(`\`${name}\` must be a ${types[name]}`);
+    if (!Object.hasOwn(optionTypes, name))
+      throw moveError(
+        `\`${name}\` is unknown; the options are ${Object.keys(optionTypes).join(", ")}`,
+      );
+    if (value !== undefined && typeof value !== optionTypes[name])
+      throw moveError(`\`${name}\` must be a ${optionTypes[name]}`);
   }
-  return options;
-}
-
-async function noteQueueSettings(
-  { paused, concurrency, max, duration }: Fields,
-  queue: Pick<Queue, "summary">,
-  notes: Notes,
-): Promise<void> {
-  if ((paused ?? concurrency ?? max) === undefined) return;
-  const { isPaused, limits } = await queue.summary();
-  if (paused !== undefined && isPaused)
-    notes.add("The queue is paused, as in BullMQ. Call `queue.resume()` to run its jobs");
-  if (concurrency !== undefined && limits?.running === undefined)
-    notes.add(
-      `The global concurrency is not moved. Pass \`running: ${concurrency}\` to \`setLimits\``,
-    );
-  if (max !== undefined && limits?.rate === undefined)
-    notes.add(
-      `The global rate limit is not moved. Pass \`rate: { jobs: ${max}, windowMs: ${duration} }\` to \`setLimits\``,
-    );
+  if (![undefined, "allow", "skip", "wait"].includes(options.overlap))
+    throw moveError('`overlap` must be "allow", "skip" or "wait"');
 }

@@ -66,7 +66,7 @@ import { Reconnection } from "./recipes/reconnection.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
 import type { Tx } from "./recipes/tx.ts";
 import { warn } from "./recipes/warnings.ts";
-import { type ClusterStatus, queryStatus } from "./status.ts";
+import { type ClusterStatus, querySpace, queryStatus } from "./status.ts";
 import { keysOfSecret } from "./target.ts";
 import {
   type Admission,
@@ -139,6 +139,7 @@ export class Boat {
         supports: (feature) => calls.connection.supports(feature),
         unixMs: machine.unixMs ?? Date.now,
         clusterFlags: () => calls.clusterFlags,
+        readSpace: (limitMs) => machine.wait(querySpace(calls.currentTarget(), limitMs)),
         latches: new Latches(),
         workers: { running: new Set(), isDisposing: false },
       };

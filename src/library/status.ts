@@ -1,6 +1,7 @@
 /** Implements `Boat.status` and defines its public result types. */
 
 import { formatAddress } from "../base/address.ts";
+import { type ClusterSpace, clusterSpace } from "../client/status/cluster-space.ts";
 import type { ClientTarget } from "../connection/client.ts";
 import { queryCluster } from "../connection/node-client.ts";
 
@@ -56,17 +57,41 @@ export type ClusterStatus = {
   readonly backup?: BackupStatus;
 };
 
+function queryNodes(target: ClientTarget, timeoutMs: number): ReturnType<typeof queryCluster> {
+  const { cluster: clusterId, keys, machine } = target;
+  const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
+  const query = { nodes, clusterId, keys, machine, lookupMs: timeoutMs, limitMs: timeoutMs };
+  return queryCluster(query, timeoutMs);
+}
+
+/** @internal */
+export type StoreSpace = ClusterSpace & {
+  readonly level: number;
+  /** A named key may have a quota of its own, which only an operator can read. */
+  readonly usesNamedKey: boolean;
+};
+
+/** @internal Returns the store's size and quota, or null if no node reports them. */
+export async function querySpace(
+  target: ClientTarget,
+  timeoutMs: number,
+): Promise<StoreSpace | null> {
+  const statuses = (await queryNodes(target, timeoutMs)).nodes.flatMap(
+    ({ status }) => status ?? [],
+  );
+  const space = clusterSpace(statuses);
+  const level = Math.max(...statuses.map((status) => status.level));
+  return space && { ...space, level, usesNamedKey: target.keys.of("named").length > 0 };
+}
+
 /** @internal */
 export async function queryStatus(
   target: ClientTarget,
   timeoutMs: number,
   backupStatus?: (timeoutMs: number) => Promise<BackupStatus>,
 ): Promise<ClusterStatus> {
-  const { cluster: clusterId, keys, machine } = target;
-  const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
-  const query = { nodes, clusterId, keys, machine, lookupMs: timeoutMs, limitMs: timeoutMs };
   const [status, backup] = await Promise.all([
-    queryCluster(query, timeoutMs),
+    queryNodes(target, timeoutMs),
     backupStatus?.(timeoutMs),
   ]);
   return {

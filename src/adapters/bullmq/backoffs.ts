@@ -9,6 +9,13 @@ export class Backoffs {
   #firstFormula: string | undefined;
   #isUniform = true;
   #hasMoreNames = false;
+  readonly #fallback: string | undefined;
+
+  /** `fallback` is the formula for the job names that are never added. */
+  constructor(fallback?: string) {
+    this.#fallback = fallback;
+    this.#firstFormula = fallback;
+  }
 
   /** `formula` is a JavaScript expression for the delay, in terms of `job` and `error`. */
   add(formula: string, name: string): void {
@@ -24,9 +31,9 @@ export class Backoffs {
       counts.set(formula, (counts.get(formula) ?? 0) + 1);
   }
 
-  /** Returns a single note, or none if no moved job can be retried. */
-  toNotes(): string[] {
-    if (this.#firstFormula === undefined) return [];
+  /** Returns the option for `work` and a note that explains it, or null if no job can be retried. */
+  describe(): Readonly<Record<"option" | "note", string>> | null {
+    if (this.#firstFormula === undefined) return null;
     const namesByFormula = new Map<string, string[]>();
     const mixed: string[] = [];
     for (const [name, counts] of this.#counts) {
@@ -35,11 +42,15 @@ export class Backoffs {
       namesByFormula.set(commonest, [...(namesByFormula.get(commonest) ?? []), literal]);
       if (counts.size > 1) mixed.push(literal);
     }
-    const isCustom = [...namesByFormula.keys()].some((one) => one.startsWith("backoffStrategy"));
+    const fallback = this.#fallback ?? "undefined";
+    const isCustom = [...namesByFormula.keys(), fallback].some((one) =>
+      one.startsWith("backoffStrategy"),
+    );
     const parameters = isCustom ? "job, error" : "job";
-    const body = this.#isUniform ? this.#firstFormula : formatSwitch(namesByFormula);
+    const body = this.#isUniform ? this.#firstFormula : formatSwitch(namesByFormula, fallback);
+    const option = `backoffFor: (${parameters}) => ${body}`;
     const sentences = [
-      `\`backoff\` is not stored with a job. For the same delays, pass \`backoffFor: (${parameters}) => ${body}\` to \`work\`.`,
+      `\`backoff\` is not stored with a job. For the same delays, pass \`${option}\` to \`work\`.`,
       isCustom && "`backoffStrategy` is the function from the `settings` of your BullMQ worker.",
       mixed.length > 0 &&
         `These names had several backoffs, and get their most common one: ${mixed.join(", ")}.`,
@@ -47,13 +58,16 @@ export class Backoffs {
         !this.#isUniform &&
         `Only the first ${limits.names} job names are listed.`,
     ];
-    return [sentences.filter((sentence) => sentence !== false).join(" ")];
+    return { option, note: sentences.filter((sentence) => sentence !== false).join(" ") };
   }
 }
 
-function formatSwitch(namesByFormula: ReadonlyMap<string, readonly string[]>): string {
+function formatSwitch(
+  namesByFormula: ReadonlyMap<string, readonly string[]>,
+  fallback: string,
+): string {
   const cases = [...namesByFormula].map(
     ([formula, names]) => `${names.map((name) => `case ${name}:`).join(" ")} return ${formula};`,
   );
-  return `{ switch (job.name) { ${cases.join(" ")} default: return undefined; } }`;
+  return `{ switch (job.name) { ${cases.join(" ")} default: return ${fallback}; } }`;
 }

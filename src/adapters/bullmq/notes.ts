@@ -1,17 +1,34 @@
 /** Collects the sentences about what a move has translated inexactly, with the jobs that each affects. */
+import { Backoffs } from "./backoffs.ts";
+import type { HeldItem } from "./redis-queue.ts";
 
 /** Limits the result if every job has a different backoff or name. */
 const limits = { notes: 50, names: 5 } as const;
 
 type Affected = { count: number; readonly names: Set<string> };
 
+/** Returns the name under which the notes list an item. */
+export const nameOf = (item: HeldItem): string =>
+  item.kind === "schedule" ? item.id : (item.options.name ?? "");
+
 export class Notes {
+  readonly backoffs: Backoffs;
   readonly #notes = new Map<string, Affected>();
   #hasMore = false;
 
+  constructor(defaultBackoff?: string) {
+    this.backoffs = new Backoffs(defaultBackoff);
+  }
+
+  addItem(item: HeldItem): void {
+    for (const note of item.notes ?? []) this.add(note, nameOf(item));
+    if (item.backoff !== undefined) this.backoffs.add(item.backoff, item.options.name ?? "");
+  }
+
   /** `name` is the name of the job that the note applies to. Omit it for a note about the queue. */
   add(text: string, name?: string): void {
-    if (!this.#notes.has(text) && this.#notes.size >= limits.notes) {
+    // There are only a few notes about the queue, and none of them may be crowded out.
+    if (name !== undefined && !this.#notes.has(text) && this.#notes.size >= limits.notes) {
       this.#hasMore = true;
       return;
     }
@@ -28,6 +45,8 @@ export class Notes {
       const shown = [...names].map((name, at) => (at < limits.names ? JSON.stringify(name) : "…"));
       return `${text}. Affected: ${count} (${shown.join(", ")}).`;
     });
+    const backoff = this.backoffs.describe();
+    if (backoff !== null) notes.unshift(backoff.note);
     return this.#hasMore ? [...notes, `Only the first ${limits.notes} notes are listed.`] : notes;
   }
 }

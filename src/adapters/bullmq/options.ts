@@ -33,6 +33,9 @@ const knownOptions = [
   ...["delay", "jobId", "prevMillis", "repeat", "repeatJobKey", "sizeLimit", "timestamp"],
   // These control logs, stack traces and telemetry.
   ...["keepLogs", "kl", "stackTraceLimit", "telemetry", "tm", "omc"],
+  // Tracing libraries store their headers among the options.
+  ...["traceparent", "tracestate", "baggage", "sentry-trace", "uber-trace-id", "x-amzn-trace-id"],
+  ...["b3", "x-b3-traceid", "x-b3-spanid", "x-b3-parentspanid", "x-b3-sampled", "x-b3-flags"],
   // These matter only in a flow or with deduplication, which the job's fields reveal.
   ...["fpof", "cpof", "idof", "rdof", "de"],
 ];
@@ -97,6 +100,16 @@ function backoffFormula(backoff: unknown): string {
   const longest = type === "fixed" ? `${ms}` : `${ms} * 2 ** (job.attempt - 1)`;
   const factor = jitter ? ` * (1 - ${toNumber("backoff.jitter", jitter)} * Math.random())` : "";
   return longest + factor;
+}
+
+/** Returns the backoff formula in the options of a job that need not be movable, if there is one. */
+export function findBackoff(json: string | undefined): string | undefined {
+  try {
+    const { attempts, backoff } = parseOptions(json);
+    return Number(attempts) > 1 ? backoffFormula(backoff) : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /**

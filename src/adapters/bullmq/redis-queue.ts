@@ -1,6 +1,6 @@
 /** Reads and changes a BullMQ queue through the connection of the application's own `Queue`. */
 import { BoatError } from "../../index.ts";
-import type { ImportBatch, Imported } from "../../library/queue/job-import.ts";
+import type { Imported } from "../../library/queue/job-import.ts";
 import { type ScriptName, scripts } from "./scripts.ts";
 
 /** The members of BullMQ's `Queue` that we use. Version 5 has `client`, version 6 `getBackend`. */
@@ -9,6 +9,7 @@ type BullInternals = {
   readonly toKey?: (suffix: string) => string;
   readonly metaValues?: { readonly version?: string };
   readonly opts?: { readonly settings?: { readonly repeatStrategy?: unknown } };
+  readonly defaultJobOptions?: object;
   readonly client?: Promise<Client>;
   readonly getBackend?: () => { readonly client?: Promise<Client> };
 };
@@ -39,13 +40,26 @@ export type RedisSchedule = {
   readonly nextAt: number | null;
   readonly fields: Fields;
   readonly job: RedisJob;
+  /** True if an earlier call has moved the schedule with a different definition, or may have. */
+  readonly mayBeEdited: boolean;
 };
 
 /** An item with a digest, by which `claim` notices that it has changed. */
 export type Read<Item> = Item & { readonly digest: string };
 
+/** An item takes its notes along, so that the call that finishes its batch can report them. */
+export type HeldItem = Imported & {
+  readonly notes?: readonly string[];
+  readonly backoff?: string | undefined;
+};
+
+export type HeldBatch = { readonly id: string; readonly items: readonly HeldItem[] };
+
 export type Claim = {
-  readonly item: Imported;
+  readonly kind: "job" | "stalled" | "schedule";
+  /** The job's ID, or the result of `scheduleReference`. */
+  readonly reference: string;
+  readonly item: HeldItem;
   readonly digest: string;
   /** How long BullMQ should continue to ignore new jobs with the item's ID. */
   readonly takenMs: number;
@@ -63,6 +77,8 @@ export type Listing = {
   /** The jobs that are neither running nor completed, in the order in which they would run. */
   readonly jobs: readonly string[];
   readonly running: readonly string[];
+  /** The running jobs whose lock has expired, in the order in which they started. */
+  readonly stalled: readonly string[];
   readonly schedules: readonly string[];
   readonly hasHeld: boolean;
 };
@@ -70,7 +86,7 @@ export type Listing = {
 /** Lua encodes an empty array as `{}`. */
 type LuaArray = readonly string[] | Record<string, never>;
 type LuaJob = [string, RedisJob["state"], string | false, LuaArray, boolean, boolean];
-type LuaSchedule = [string, string | false, LuaArray, LuaJob];
+type LuaSchedule = [string, string | false, LuaArray, LuaJob, boolean];
 
 /** Limits for one batch, which is one commit in rusty-boat and blocks Redis while it is claimed. */
 const batchLimits = { items: 200, bytes: 500_000 } as const;
@@ -92,6 +108,10 @@ const toJob = ([id, state, score, fields, isParent, isNextRun]: LuaJob): RedisJo
   isNextRun,
 });
 
+/** `jobId` is needed for the oldest repeatable jobs, where it cannot be derived from `id`. */
+export const scheduleReference = (id: string, jobId: string | undefined): string =>
+  JSON.stringify(jobId === undefined ? [id] : [id, jobId]);
+
 export const moveError = (text: string): BoatError =>
   new BoatError(`${call}: ${text}`, { code: "invalid-argument", applied: "no" });
 
@@ -100,12 +120,14 @@ export class RedisQueue {
   readonly prefix: string;
   readonly majorVersion: number;
   readonly hasRepeatStrategy: boolean;
+  readonly defaultJobOptions: object;
   readonly #client: Client;
 
   private constructor(bull: BullInternals, client: Client, majorVersion: number) {
     this.prefix = bull.toKey!("");
     this.majorVersion = majorVersion;
     this.hasRepeatStrategy = bull.opts?.settings?.repeatStrategy !== undefined;
+    this.defaultJobOptions = bull.defaultJobOptions ?? {};
     this.#client = client;
   }
 
@@ -117,7 +139,7 @@ export class RedisQueue {
     const major = /^bullmq:([56])\./.exec(version ?? "")?.[1];
     if (major === undefined)
       throw moveError(
-        `${version?.replace(":", " ") ?? "this version of BullMQ"} is not supported; use a recent release of BullMQ 5 or 6`,
+        `${version?.replace(":", " ") ?? "this version of BullMQ"} is not supported; use BullMQ 5.20 or later, or BullMQ 6. If your application has an earlier release of BullMQ 5, call \`moveQueue\` from a separate script that has the latest one`,
       );
     const client = await (major === "5" ? bull.client : bull.getBackend?.().client);
     if (typeof client?.defineCommand !== "function")
@@ -152,7 +174,8 @@ export class RedisQueue {
       .filter((id) => !/^0:\d+$/.test(id));
     const others = ["prioritized", "delayed", "failed", "waiting-children"].flatMap(idsIn);
     const jobs = [...new Set([...waiting, ...others])];
-    return { jobs, running: idsIn("active"), schedules: idsIn("schedules"), hasHeld };
+    const stalled = idsIn("stalled").toReversed();
+    return { jobs, running: idsIn("active"), stalled, schedules: idsIn("schedules"), hasHeld };
   }
 
   async *readJobs(ids: readonly string[]): AsyncGenerator<Read<RedisJob>[]> {
@@ -160,13 +183,14 @@ export class RedisQueue {
       yield batch.map(([digest, job]) => ({ ...toJob(job), digest }));
   }
 
-  async *readSchedules(ids: readonly string[]): AsyncGenerator<Read<RedisSchedule>[]> {
-    for await (const batch of this.#read<LuaSchedule>("schedule", ids))
-      yield batch.map(([digest, [id, nextAt, fields, job]]) => ({
+  async *readSchedules(references: readonly string[]): AsyncGenerator<Read<RedisSchedule>[]> {
+    for await (const batch of this.#read<LuaSchedule>("schedule", references))
+      yield batch.map(([digest, [id, nextAt, fields, job, mayBeEdited]]) => ({
         id,
         nextAt: nextAt === false ? null : Number(nextAt),
         fields: fieldsOf(fields),
         job: toJob(job),
+        mayBeEdited,
         digest,
       }));
   }
@@ -181,10 +205,10 @@ export class RedisQueue {
   }
 
   /** Returns the batch that is now on hold, or null if another batch was on hold already. */
-  async claim(id: string, claims: readonly Claim[]): Promise<ImportBatch | null> {
-    const args = claims.flatMap(({ item, digest, takenMs }) => [
-      item.kind,
-      item.id,
+  async claim(id: string, claims: readonly Claim[]): Promise<HeldBatch | null> {
+    const args = claims.flatMap(({ kind, reference, item, digest, takenMs }) => [
+      kind,
+      reference,
       digest,
       `${takenMs}`,
       JSON.stringify(item),
@@ -193,7 +217,7 @@ export class RedisQueue {
     return claimed === false ? null : { id, items: claimed.map((at) => claims[at]!.item) };
   }
 
-  async readHeld(): Promise<ImportBatch | null> {
-    return (await this.run<ImportBatch | false>("readHeld")) || null;
+  async readHeld(): Promise<HeldBatch | null> {
+    return (await this.run<HeldBatch | false>("readHeld")) || null;
   }
 }

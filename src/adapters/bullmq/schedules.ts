@@ -1,10 +1,12 @@
 /**
- * Converts a job scheduler, or explains why it must stay in Redis.
+ * Converts a job scheduler or an old-style repeatable job, or explains why it must stay in Redis.
  *
  * BullMQ adds the job for a scheduler's next run in advance, whereas our workers add it when the run
  * is due. That job is therefore deleted, and its due time becomes the schedule's next run.
  */
-import type { RepeatOptions, ScheduleTiming } from "../../index.ts";
+import { createHash } from "node:crypto";
+import { formatJson } from "../../base/safe-message.ts";
+import type { JobDefaults, Overlap, RepeatOptions, ScheduleTiming } from "../../index.ts";
 import type { ImportedSchedule, JobImport } from "../../library/queue/job-import.ts";
 import { type Conversion, dataOf, type Target } from "./jobs.ts";
 import {
@@ -16,9 +18,21 @@ import {
   translateOptions,
   withoutUndefined,
 } from "./options.ts";
-import type { Fields, RedisJob, RedisQueue, RedisSchedule } from "./redis-queue.ts";
+import type { RedisJob, RedisQueue, RedisSchedule } from "./redis-queue.ts";
 
-type Context = { readonly target: Target; readonly redis: RedisQueue; readonly into: JobImport };
+export type Context = {
+  readonly target: Target;
+  readonly redis: RedisQueue;
+  readonly into: JobImport;
+  /** See `MoveOptions`. */
+  readonly options: {
+    readonly repeatables?: boolean;
+    readonly stalled?: boolean;
+    readonly overlap?: Overlap;
+  };
+};
+
+export type ScheduleConversion = Conversion & { readonly item: ImportedSchedule };
 
 /** Marks a scheduler whose next job the earlier script may have moved. See earlier-script.ts. */
 export const halfMovedField = "halfMoved";
@@ -26,6 +40,7 @@ export const halfMovedField = "halfMoved";
 const timingFields = ["pattern", "every", "tz", "offset", "limit", "startDate", "endDate"];
 const knownFields = [...timingFields, "name", "data", "opts", "ic", halfMovedField];
 const knownRepeatOptions = [...timingFields, "count", "immediately", "prevMillis", "utc"];
+const knownOldStyleOptions = [...knownRepeatOptions, "key", "jobId"];
 
 /** Workers take a run that is more than an interval and this margin away for a wrong clock. */
 const earlyMsMax = 30_000;
@@ -39,12 +54,53 @@ const repeatOf = ({ fields }: RedisJob): Options =>
  * Returns whether the schedule was created by `add(name, data, { repeat })`. Only schedulers start
  * with the run counter `ic` and with `data`, but BullMQ 5 adds both to the others at their first run.
  * From then on, only the ID tells them apart: it is a hash, unless the job has the option `key`.
+ *
+ * Earlier releases, such as 5.34, add only `data`, after which it moves as a scheduler. With
+ * `repeatables`, it must remain old-style, or a run after the preview would change its name.
  */
-function isOldStyle({ id, fields, job }: RedisSchedule): boolean {
-  if (fields["opts"] !== undefined) return false;
-  if (!fields["ic"]) return fields["data"] === undefined;
-  return isHash(id) || repeatOf(job)["key"] !== undefined;
+export function isOldStyle(schedule: RedisSchedule, { options }: Context): boolean {
+  const { id, fields, job } = schedule;
+  try {
+    const hasKey = repeatOf(job)["key"] !== undefined;
+    if (fields["opts"] !== undefined) return false;
+    if (options.repeatables && (hasKey || hasGeneratedId(schedule))) return true;
+    if (!fields["ic"]) return fields["data"] === undefined;
+    return isHash(id) || hasKey;
+  } catch {
+    // The conversion reports the invalid options.
+    return false;
+  }
 }
+
+/**
+ * Returns the schedule name for an old-style repeatable job. An ID that the application chose is
+ * kept, even if it looks like a hash. Several repeatable jobs can have the same job name.
+ */
+function nameOfOldStyle(schedule: RedisSchedule): string {
+  const { id, job } = schedule;
+  return hasGeneratedId(schedule) ? `${job.fields["name"]}/${id.slice(0, 8)}` : id;
+}
+
+/** The usual values of BullMQ's `repeatKeyHashAlgorithm`, by the length of their hashes. */
+const hashAlgorithms: Readonly<Record<number, string>> = {
+  32: "md5",
+  40: "sha1",
+  64: "sha256",
+  96: "sha384",
+  128: "sha512",
+};
+
+/** Returns whether the ID is the hash that BullMQ computes for an old-style repeatable job. */
+function hasGeneratedId({ id, fields, job }: RedisSchedule): boolean {
+  const algorithm = hashAlgorithms[id.length];
+  if (algorithm === undefined) return false;
+  const { jobId, endDate, tz, pattern, every } = { ...repeatOf(job), ...fields };
+  const definition = [job.fields["name"], jobId, endDate, tz, pattern || every].join(":");
+  return createHash(algorithm).update(definition).digest("hex") === id;
+}
+
+/** Returns whether a schedule's name may have come from a key that BullMQ generated. */
+export const isGeneratedName = (name: string): boolean => /\/[0-9a-f]{8}$|(:[^:]*){4}$/.test(name);
 
 /** In BullMQ 5, `utc` overrides `tz`. BullMQ 6 stores `utc`, but ignores it. */
 function timingOf({ pattern, every, tz, utc }: Options, majorVersion: number): ScheduleTiming {
@@ -54,43 +110,37 @@ function timingOf({ pattern, every, tz, utc }: Options, majorVersion: number): S
   return { cron: `${pattern}`, timeZone: zone ? `${zone}` : ownZone };
 }
 
-function removalOf(id: string, { redis }: Context, isOld: boolean): string {
+export function removalOf(id: string, { redis }: Context, isOld: boolean): string {
   const method = isOld && redis.majorVersion === 5 ? "removeRepeatableByKey" : "removeJobScheduler";
   return `await bullQueue.${method}(${JSON.stringify(id)})`;
 }
 
 /** The step for a schedule that has no equivalent. */
-export const replaceByHand = (id: string, context: Context): string =>
-  `replace it by hand, and remove it with: ${removalOf(id, context, false)}`;
+export const replaceByHand = (id: string, context: Context, isOld: boolean): string =>
+  `replace it by hand, and remove it with: ${removalOf(id, context, isOld)}`;
 
-/**
- * `nextJob` is the schedule's next job as found by reading all jobs. It is needed for the oldest
- * repeatable jobs, whose IDs cannot be derived from the schedule.
- */
-export function convertSchedule(
-  schedule: RedisSchedule,
-  nextJob: RedisJob | undefined,
-  context: Context,
-): Conversion {
+export function convertSchedule(schedule: RedisSchedule, context: Context): ScheduleConversion {
   const { id, fields, job } = schedule;
   const { target, redis, into } = context;
   const hasJob = job.fields["opts"] !== undefined;
-  if (isOldStyle(schedule)) throw explainOldStyle(schedule, hasJob ? job : nextJob, context);
+  const isOld = isOldStyle(schedule, context);
+  // An old-style repeatable job has its data only in its next job.
+  const template = isOld ? job.fields : fields;
   const repeat = repeatOf(job);
   checkKnown(fields, knownFields);
-  checkKnown(repeat, knownRepeatOptions, "repeat.");
+  checkKnown(repeat, isOld ? knownOldStyleOptions : knownRepeatOptions, "repeat.");
   const all = { ...repeat, ...fields };
   const now = into.now();
   if (all["limit"] || all["endDate"]) throw new Stays("it has a limit or an end date");
   if (redis.hasRepeatStrategy && all["pattern"])
     throw new Stays("its queue has a `repeatStrategy`");
-  const isHalfMoved = halfMovedField in fields;
+  const isHalfMoved = !isOld && halfMovedField in fields;
   if (!isHalfMoved && (!hasJob || job.fields["finishedOn"] !== undefined))
     throw new Stays("it has no next job, so BullMQ no longer runs it");
-  if (hasJob && job.fields["data"] !== (fields["data"] ?? "{}"))
+  if (hasJob && job.fields["data"] !== (template["data"] ?? "{}"))
     throw new Stays("the data of its next job differs from its template");
 
-  const timing = timingOf(all, redis.majorVersion);
+  const timing = timingOf(all, isOld ? 5 : redis.majorVersion);
   const options = parseOptions((hasJob ? job.fields : fields)["opts"]);
   if (options["de"]) throw new Stays("it uses deduplication");
   const { rules, notes, backoff } = translateOptions(options, { ...target, isSchedule: true });
@@ -99,9 +149,9 @@ export function convertSchedule(
   if (!hasRun) checkNextRun({ dueAt, timing, repeat: all, job }, into);
   const item = withoutUndefined<ImportedSchedule>({
     kind: "schedule",
-    id,
-    data: dataOf(fields, target),
-    options: { ...timing, ...rules, name: fields["name"] || undefined },
+    id: isOld ? nameOfOldStyle(schedule) : id,
+    data: dataOf(template, target),
+    options: { name: template["name"] || undefined, ...timing, ...rules },
     nextAt: hasRun ? into.nextRun(timing, { last: dueAt, now }) : dueAt,
     lastAt: hasRun ? dueAt : undefined,
   });
@@ -142,54 +192,84 @@ function checkNextRun({ dueAt, timing, repeat, job }: NextRun, into: JobImport):
   const isMatch = timing.cron === undefined || isImmediate || firstAfter(dueAt - 1) === dueAt;
   if (isNoneEarlier && isMatch) return;
   const text = `BullMQ runs it next at ${new Date(dueAt).toISOString()}, which does not match ${JSON.stringify(timing)}`;
+  // This happens if the run before it was promoted.
+  if (isMatch) throw new Stays(text, "call `moveQueue` again after that run");
   const isZoneGuessed = timing.cron !== undefined && !repeat["tz"];
   const step = "call `moveQueue` in the time zone of your BullMQ workers, or replace it by hand";
   throw new Stays(text, isZoneGuessed ? step : undefined);
 }
 
-function explainOldStyle(
-  { id, fields }: RedisSchedule,
-  job: RedisJob | undefined,
-  context: Context,
-): Stays {
+/** Explains how to replace an old-style repeatable job by hand. */
+export function explainOldStyle(schedule: RedisSchedule, context: Context): Stays {
+  const { id, job } = schedule;
   const reason = "it is an old-style repeatable job";
   const removal = removalOf(id, context, true);
-  if (job === undefined)
+  if (job.fields["opts"] === undefined)
     return new Stays(`${reason} without a next job`, `replace it by hand, and run: ${removal}`);
   const repeat = repeatOf(job);
   const hasEnd = repeat["limit"] || repeat["endDate"];
   const caveat = hasEnd ? ", and `repeat` has no equivalent of its limit or end date" : "";
   try {
-    const call = replacementOf({ id, fields, job: job.fields, repeat }, context);
-    return new Stays(reason + caveat, `${removal}; ${call}`);
+    return new Stays(reason + caveat, `${removal}; ${replacementOf(schedule, context)}`);
   } catch (error) {
     const problem = (error as Error).message;
     return new Stays(`${reason}, and ${problem}`, `replace it by hand, and run: ${removal}`);
   }
 }
 
-type Repeatable = {
-  readonly id: string;
-  readonly fields: Fields;
-  readonly job: Fields;
-  readonly repeat: Options;
-};
-
 /** Returns the `repeat` call that replaces a repeatable job, whose next job has its data and options. */
-function replacementOf({ id, fields, job, repeat }: Repeatable, { target, into }: Context): string {
-  const { rules } = translateOptions(parseOptions(job["opts"]), { ...target, isSchedule: true });
-  const name = job["name"] || undefined;
-  const options = withoutUndefined<RepeatOptions>({
-    name,
-    // Only BullMQ 5 creates repeatable jobs.
-    ...timingOf({ ...repeat, ...fields }, 5),
-    ...rules,
-    priority: rules.priority || undefined,
+function replacementOf(schedule: RedisSchedule, { target, into }: Context): string {
+  const { fields, job } = schedule;
+  const { rules } = translateOptions(parseOptions(job.fields["opts"]), {
+    ...target,
+    isSchedule: true,
   });
-  // Several repeatable jobs can have the same name.
-  const scheduleName = isHash(id) ? `${name}/${id.slice(0, 8)}` : id;
-  const data = dataOf(job, target);
-  into.check({ kind: "schedule", id: scheduleName, data, options, nextAt: null });
-  const args = [scheduleName, data, options].map((value) => JSON.stringify(value));
-  return `await queue.repeat(${args.join(", ")})`;
+  const options = withoutUndefined<RepeatOptions>({
+    name: job.fields["name"] || undefined,
+    // Only BullMQ 5 creates repeatable jobs.
+    ...timingOf({ ...repeatOf(job), ...fields }, 5),
+    ...rules,
+  });
+  const data = dataOf(job.fields, target);
+  const item = {
+    kind: "schedule",
+    id: nameOfOldStyle(schedule),
+    data,
+    options,
+    nextAt: null,
+  } as const;
+  into.check(item);
+  return formatRepeat(item, target.defaults);
+}
+
+/** Returns the schedule with the given `overlap`, or null if its name or its group rules that out. */
+export function withOverlap(
+  item: ImportedSchedule,
+  overlap: Overlap,
+  into: JobImport,
+): ImportedSchedule | null {
+  const changed = { ...item, options: { ...item.options, overlap } };
+  try {
+    into.check(changed);
+    return changed;
+  } catch {
+    return null;
+  }
+}
+
+export const noOverlapNote =
+  "A schedule with a `group` or a very long name cannot have `overlap`, so its runs can pile up";
+
+/** Returns the call that creates the schedule in a queue with these defaults. */
+export function formatRepeat(
+  { id, data, options }: ImportedSchedule,
+  defaults: JobDefaults,
+): string {
+  const priority = options.priority || defaults.priority ? options.priority : undefined;
+  const args = [id, data, { ...options, priority }].map(formatJson);
+  // In an object literal, a plain `__proto__` would set the prototype.
+  return `await queue.repeat(${args.join(", ")})`.replaceAll(
+    /([{,])"__proto__":/g,
+    '$1["__proto__"]:',
+  );
 }

@@ -2,7 +2,9 @@
  * The Lua scripts that read and change a BullMQ queue. `KEYS[1]` is the prefix of the queue's keys,
  * and every script returns JSON. Besides BullMQ's own keys, the scripts use these:
  *
- *     move:state     a hash: the queue's random `source` ID, and the flags `paused` and `wrapped`
+ *     move:state     a hash: the queue's random `source` ID, and the flags `paused` and `wrapped`.
+ *                    `hasDigests` is missing if release 0.6.0, which wrote no digests, began the move.
+ *     move:digests   a hash: for each moved schedule, the digest of its definition at that time
  *     move:held      a list: the ID of the batch that is on hold, followed by its converted items
  *     move:batch     the batch on hold of the script in the manual of release 0.5.0
  *     move:schedule  the job scheduler on hold of that script
@@ -11,6 +13,7 @@
 const prelude = `
 local call, prefix = redis.call, KEYS[1]
 local held, repeats = prefix .. "move:held", prefix .. "repeat"
+local moveState, digests = prefix .. "move:state", prefix .. "move:digests"
 local sortedSets = { "delayed", "prioritized", "failed", "waiting-children" }
 
 local function readJob(id)
@@ -26,13 +29,43 @@ local function readJob(id)
   return { id, state, score, call("HGETALL", key), isParent, isNextRun }
 end
 
-local function readSchedule(id)
-  local nextAt = call("ZSCORE", repeats, id)
-  local job = readJob("repeat:" .. id .. ":" .. string.format("%.0f", tonumber(nextAt or 0)))
-  return { id, nextAt, call("HGETALL", repeats .. ":" .. id), job }
+-- The digest leaves out what changes from run to run, or when the same schedule is created again.
+local function digestOfDefinition(id, jobId)
+  local parts = {
+    call("HMGET", repeats .. ":" .. id, "pattern", "every", "tz", "startDate"),
+    call("HMGET", prefix .. jobId, "name", "data"),
+  }
+  -- The job may be missing, or have invalid options.
+  pcall(function()
+    local options = cjson.decode(call("HGET", prefix .. jobId, "opts"))
+    -- A worker adds these defaults to the jobs of later runs.
+    options.attempts, options.priority = options.attempts or 0, options.priority or 0
+    for _, name in ipairs({ "attempts", "priority", "removeOnComplete", "removeOnFail" }) do
+      table.insert(parts, options[name] or false)
+    end
+    table.insert(parts, tonumber(options["repeat"].offset) or 0)
+  end)
+  return redis.sha1hex(cjson.encode(parts))
 end
 
-local readers = { job = readJob, schedule = readSchedule }
+local function readSchedule(reference)
+  local id, jobId = unpack(cjson.decode(reference))
+  local nextAt = call("ZSCORE", repeats, id)
+  local job = jobId and readJob(jobId)
+  if not (job and job[6]) then
+    job = readJob("repeat:" .. id .. ":" .. string.format("%.0f", tonumber(nextAt or 0)))
+  end
+  local movedDigest = call("HGET", digests, id)
+  local mayBeEdited = call("HEXISTS", moveState, "source") > call("HEXISTS", moveState, "hasDigests")
+  if movedDigest then mayBeEdited = movedDigest ~= digestOfDefinition(id, job[1]) end
+  return { id, nextAt, call("HGETALL", repeats .. ":" .. id), job, mayBeEdited }
+end
+
+local function isLocked(id)
+  return call("EXISTS", prefix .. id .. ":lock") == 1
+end
+
+local readers = { job = readJob, stalled = readJob, schedule = readSchedule }
 `;
 
 /** Returns everything that is unfinished or failed, in the order in which BullMQ would run it. */
@@ -40,28 +73,32 @@ const list = `
 local ids = {}
 for _, name in ipairs({ "wait", "paused", "active" }) do ids[name] = call("LRANGE", prefix .. name, 0, -1) end
 for _, name in ipairs(sortedSets) do ids[name] = call("ZRANGE", prefix .. name, 0, -1) end
+ids.stalled = {}
+for _, id in ipairs(ids.active) do
+  if not isLocked(id) then table.insert(ids.stalled, id) end
+end
 ids.schedules = call("ZRANGE", repeats, 0, -1)
 return cjson.encode({ ids = ids, hasHeld = call("EXISTS", held) == 1 })`;
 
 const describe = `
 return cjson.encode({
-  isUsed = call("EXISTS", prefix .. "id", repeats, prefix .. "move:state") > 0,
+  isUsed = call("EXISTS", prefix .. "id", repeats, moveState) > 0,
   meta = call("HGETALL", prefix .. "meta"),
-  state = call("HGETALL", prefix .. "move:state"),
+  state = call("HGETALL", moveState),
   scriptBatch = call("GET", prefix .. "move:batch"),
   scriptSchedule = call("GET", prefix .. "move:schedule"),
 })`;
 
 /** Arguments: a new source ID, and the flags. Returns the source ID, which never changes. */
 const saveState = `
-local state = prefix .. "move:state"
-call("HSETNX", state, "source", ARGV[1])
-call("HSET", state, "paused", ARGV[2], "wrapped", ARGV[3])
-return cjson.encode(call("HGET", state, "source"))`;
+if call("HSETNX", moveState, "source", ARGV[1]) == 1 then call("HSET", moveState, "hasDigests", 1) end
+call("HSET", moveState, "paused", ARGV[2], "wrapped", ARGV[3])
+return cjson.encode(call("HGET", moveState, "source"))`;
 
 /**
  * Arguments: "job" or "schedule", a size limit, and IDs. Returns pairs of a digest and an item, for
- * as many IDs as fit in the limit, but at least for one.
+ * as many IDs as fit in the limit, but at least for one. Here and in `claim`, a schedule is
+ * identified by a JSON array of its ID and, if known, the ID of its next job.
  */
 const read = `
 local items, bytes = {}, 0
@@ -86,6 +123,8 @@ local function removeJob(id, state)
   local removed
   if state == "wait" then
     removed = call("LREM", prefix .. "wait", -1, id) > 0 or call("LREM", prefix .. "paused", -1, id) > 0
+  elseif state == "active" then
+    removed = not isLocked(id) and call("LREM", prefix .. "active", -1, id) > 0
   else
     removed = call("ZREM", prefix .. state, id) > 0
   end
@@ -94,18 +133,23 @@ local function removeJob(id, state)
 end
 
 local function removeSchedule(id, job)
+  call("HSET", digests, id, digestOfDefinition(id, job[1]))
   -- A run that has started stays behind. Without its scheduler, it adds no successor.
   if #job[4] > 0 and call("HEXISTS", prefix .. job[1], "processedOn") == 0 then removeJob(job[1], job[2]) end
   call("DEL", repeats .. ":" .. id)
   return call("ZREM", repeats, id) > 0
 end
 
+local function remove(kind, item)
+  if kind == "schedule" then return removeSchedule(item[1], item[4]) end
+  return removeJob(item[1], kind == "stalled" and "active" or item[2])
+end
+
 local claimed = {}
 for at = 2, #ARGV, 5 do
   local kind, id, digest, takenMs, converted = unpack(ARGV, at, at + 4)
   local item = readers[kind](id)
-  if redis.sha1hex(cjson.encode(item)) == digest
-    and (kind == "job" and removeJob(id, item[2]) or kind == "schedule" and removeSchedule(id, item[4])) then
+  if redis.sha1hex(cjson.encode(item)) == digest and remove(kind, item) then
     if #claimed == 0 then call("RPUSH", held, ARGV[1]) end
     call("RPUSH", held, converted)
     table.insert(claimed, (at - 2) / 5)

@@ -5,7 +5,10 @@
  * An import consists of batches, and each batch is one commit. The key `moved/SOURCE` holds the ID
  * of the last batch from a source, so a batch that is sent again after a crash adds nothing.
  */
+import { formatPointer, formatWaiting } from "../../store/operations/queues/queue-keys.ts";
+import { encodeKey, encodeValue, type Value } from "../entry.ts";
 import { hasCode, racesLostError, racesMax } from "../errors.ts";
+import type { StoreSpace } from "../status.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { failedSteps } from "./failed-jobs.ts";
 import { describeThrown } from "./job-errors.ts";
@@ -20,10 +23,10 @@ import {
   type JobRecord,
   type JobRules,
   needsLevel3,
+  needsLevel4,
   type Producer,
   scheduleStep,
 } from "./jobs.ts";
-import { explainFullStore } from "./queue-groups.ts";
 import { checkTiming, nextRun, type ScheduleTiming } from "./schedule-times.ts";
 import { newScheduleSteps, type RepeatOptions } from "./schedules.ts";
 
@@ -73,7 +76,21 @@ export type ImportPosition = {
  */
 export type ImportOutcome = "added" | "existing" | "renamed";
 
+/** @internal A key in the form in which the store holds it. */
+export type ImportedKey = {
+  readonly key: string;
+  readonly value: Uint8Array;
+  readonly hasTtl: boolean;
+};
+
+type StoredSchedule = Pick<ImportedSchedule, "data" | "nextAt"> &
+  Readonly<Record<"timing" | "rules", object>>;
+
 const call = "moveQueue";
+/** The store chooses a job's stamp, but all stamps have this length. */
+const sampleStamp = "000000000000-000000000000-0000";
+/** A member that is down delays `readSpace` by this long. */
+const statusMsMax = 10_000;
 
 /** @internal */
 export class JobImport {
@@ -95,6 +112,50 @@ export class JobImport {
   /** Returns the first run after `last` that is also after `now`. Throws if `timing` is invalid. */
   nextRun(timing: ScheduleTiming, times: Readonly<Record<"last" | "now", number>>): number | null {
     return nextRun(checkTiming(timing, times.now), times);
+  }
+
+  /** Returns `timing` in the form in which a schedule stores it. Throws if it is invalid. */
+  normalize(timing: ScheduleTiming): ScheduleTiming {
+    return checkTiming(timing, this.now());
+  }
+
+  async readSpace(): Promise<StoreSpace | null> {
+    const { host } = this.#producer;
+    return (await host.readSpace?.(Math.min(host.timeoutMs, statusMsMax))) ?? null;
+  }
+
+  /** Returns keys of the same kinds and sizes as those that a commit would add for the item. */
+  keysOf(item: Imported): ImportedKey[] {
+    const encode = (key: string, value: Value, hasTtl = false): ImportedKey => ({
+      key: encodeKey(key),
+      value: encodeValue(value, { call, name: "data" }),
+      hasTtl,
+    });
+    return this.#stepsOf(item).flatMap((step) => {
+      if ("schedule" in step) {
+        const position = { stamp: sampleStamp, rank: step.rank, group: step.group };
+        const key = step.schedule + formatWaiting(position, "later");
+        return [encode(key, step.value), encode(this.#keyOf(item), formatPointer(position))];
+      }
+      const isOwnKey = "put" in step && step.put !== this.#producer.keys.signal;
+      return isOwnKey ? encode(step.put, step.value, "ttlMs" in step) : [];
+    });
+  }
+
+  /**
+   * Returns whether the queue has a schedule with the item's name that adds different jobs, or adds
+   * them at different times. The `overlap` option is not compared.
+   */
+  async hasDifferent(item: ImportedSchedule): Promise<boolean> {
+    const key = this.#keyOf(item);
+    const entry = await this.#producer.host.root.get(key);
+    if (entry === null) return false;
+    const put = this.#stepsOf(item).find((step) => "put" in step && step.put === key);
+    const describe = ({ timing, rules, data, nextAt }: StoredSchedule): string => {
+      const phase = (nextAt ?? 0) % (item.options.everyMs ?? 1);
+      return JSON.stringify([timing, { ...rules, overlap: undefined }, data, phase]);
+    };
+    return describe(entry.json()) !== describe((put as { value: StoredSchedule }).value);
   }
 
   /** Returns whether a key outside the queue starts with `prefix`, or null if we may not know. */
@@ -130,12 +191,16 @@ export class JobImport {
    * Creates the source's key if necessary, and returns the position. Fails if the client may not
    * write to the queue, or if the cluster's feature level is too low.
    */
-  async start(source: string): Promise<ImportPosition> {
+  async start(source: string, needsGroups: boolean): Promise<ImportPosition> {
     const { host, keys } = this.#producer;
-    const key = `${keys.all}moved/${source}`;
-    const guard = needsLevel3(keys);
+    const key = this.sourceKey(source);
+    const guard = needsGroups ? needsLevel4(keys) : needsLevel3(keys);
     await host.root.txn({ if: [{ key, exists: false }], do: [{ put: key, value: "" }, guard] });
     return await this.refresh({ key });
+  }
+
+  sourceKey(source: string): string {
+    return `${this.#producer.keys.all}moved/${source}`;
   }
 
   async refresh({ key }: Pick<ImportPosition, "key">): Promise<ImportPosition> {
@@ -149,7 +214,7 @@ export class JobImport {
    * the batch, or it could add a batch that is older than the last one.
    */
   async commit(batch: ImportBatch, position: ImportPosition): Promise<ImportOutcome[] | null> {
-    const { host, keys } = this.#producer;
+    const { host } = this.#producer;
     const { key, revision } = position;
     // The caller has usually just looked the IDs up, so the first attempt assumes that they are free.
     let outcomes = batch.items.map((): ImportOutcome => "added");
@@ -162,13 +227,8 @@ export class JobImport {
         (item): TxnCondition => ({ key: this.#keyOf(item), exists: false }),
       );
       const steps = [{ put: key, value: batch.id }, ...items.flatMap((one) => this.#stepsOf(one))];
-      try {
-        const change = { if: [{ key, revision }, ...areFree], do: steps };
-        if ((await host.root.txn(change)).succeeded) return outcomes;
-      } catch (error) {
-        await explainFullStore(host, keys, error);
-        throw error;
-      }
+      const change = { if: [{ key, revision }, ...areFree], do: steps };
+      if ((await host.root.txn(change)).succeeded) return outcomes;
       if ((await this.refresh(position)).revision !== revision) return null;
       const found = await Promise.all(batch.items.map((item) => this.lookUp(item)));
       outcomes = found.map((one) => outcomeOfLookup[one]);

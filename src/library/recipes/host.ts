@@ -11,6 +11,7 @@ import type { StorePin } from "../../client/stores/known-store.ts";
 import type { Feature } from "../../connection/features.ts";
 import { addAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";
+import type { StoreSpace } from "../status.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { Workers } from "./disposal.ts";
 import type { Latches } from "./latches.ts";
@@ -62,6 +63,8 @@ export type Host = {
   readonly unixMs: () => number;
   /** Returns the flags that a suggested CLI command needs to reach the cluster. */
   readonly clusterFlags?: () => readonly string[];
+  /** See `querySpace`. */
+  readonly readSpace?: (timeoutMs: number) => Promise<StoreSpace | null>;
   readonly latches: Latches;
   /** The client's queue workers, which `dispose` stops. */
   readonly workers: Workers;

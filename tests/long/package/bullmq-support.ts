@@ -6,6 +6,7 @@ import * as bullmq6 from "bullmq";
 import * as bullmq5 from "bullmq-5";
 import { Redis } from "ioredis";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
+import { moveQueue } from "../../../src/adapters/bullmq.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
@@ -54,6 +55,57 @@ export async function withHook(bull, hook) {
   });
 }
 
+export const AsyncFunction = (async () => undefined).constructor;
+export const yearly = "0 3 1 6 *";
+export const errorOf = (call) =>
+  call.then(
+    () => expect.unreachable(),
+    (error) => error,
+  );
+export const reasonsIn = ({ left }) =>
+  Object.fromEntries(left.map(({ id, reason }) => [id, reason]));
+export const containing = (text) => expect.stringContaining(text);
+
+let queueCount = 0;
+
+/** Returns a function that creates a queue in each system, and functions that work on them. */
+export function queuesOf(s, { Queue, Worker }) {
+  return function newQueues(options = {}) {
+    const name = `q${++queueCount}`;
+    const common = { connection: s.connection, ...options };
+    const bull = closing(new Queue(name, common));
+    const queue = s.boat.queue(name);
+    const startWorker = (handler, own = {}) =>
+      closing(new Worker(name, handler, { ...common, ...own }));
+    return {
+      bull,
+      queue,
+      startWorker,
+      move: (given = undefined) => moveQueue(bull, queue, given),
+      /** Runs the waiting jobs in BullMQ, where they throw, until `isDone`. */
+      async failUntil(isDone, thrown = new Error("the receiver is down"), own = {}) {
+        const worker = startWorker(() => Promise.reject(thrown), { concurrency: 50, ...own });
+        await until("the jobs have failed", isDone);
+        await worker.close();
+      },
+      async moveUntil(point) {
+        const stop = (at) => at === point && Promise.reject(new Error("stopped"));
+        expect((await errorOf(moveQueue(await withHook(bull, stop), queue))).message).toBe(
+          "stopped",
+        );
+      },
+    };
+  };
+}
+
+export function useTimeZone(timeZone) {
+  const { timeZone: original } = Intl.DateTimeFormat().resolvedOptions();
+  onTestFinished(() => {
+    process.env["TZ"] = original;
+  });
+  process.env["TZ"] = timeZone;
+}
+
 const mover = `import { Queue } from "bullmq";
   import { connect } from "rusty-boat";
   import { moveQueue } from "rusty-boat/bullmq";
@@ -93,6 +145,7 @@ export function useServers() {
         PATH: process.env["PATH"],
         REDIS_URL: `redis://127.0.0.1:${servers.connection.port}`,
         RUSTY_BOAT_DATA: cluster.folder,
+        TZ: process.env["TZ"],
         KILL_AT: killAt,
       };
       const words = ["node", "--import", "../killer.mjs", "move.mjs", name];

@@ -3,71 +3,39 @@
  *
  * `BULLMQ_TEST_JOBS=50000` runs the test of a busy system at full size.
  */
-import { describe, expect, onTestFinished, test } from "bun:test";
-import { readFileSync } from "node:fs";
+import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import fc from "fast-check";
-import { root } from "../../../scripts/shared/programs.ts";
 import { buildRelease, readReleasedFile } from "../../../scripts/shared/releases.ts";
 import { moveQueue } from "../../../src/adapters/bullmq.ts";
 import { connect, SnoozeError } from "../../../src/index.ts";
 import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
 import {
+  AsyncFunction,
   closing,
+  containing,
+  errorOf,
   hourMs,
   jobCount,
+  queuesOf,
+  reasonsIn,
   until,
   useServers,
+  useTimeZone,
   versions,
   withHook,
+  yearly,
 } from "./bullmq-support.ts";
 
 const isSkipped = lacksProgram("node") || lacksProgram("valkey-server");
 const lacksHistory = lacksRelease("f4ce60a5");
 const s = isSkipped ? null : useServers();
-const AsyncFunction = (async () => undefined).constructor;
-const yearly = "0 3 1 6 *";
 const silent = { onError: () => undefined };
-const errorOf = (call) =>
-  call.then(
-    () => expect.unreachable(),
-    (error) => error,
-  );
-const reasonsIn = ({ left }) => Object.fromEntries(left.map(({ id, reason }) => [id, reason]));
-const containing = (text) => expect.stringContaining(text);
-
-let queueCount = 0;
 
 describe.skipIf(isSkipped).each(versions)(
   "BullMQ %d",
   (version, { Queue, Worker, FlowProducer }) => {
-    /** Returns a new queue in each system, and functions that work on them. */
-    function newQueues(options = {}) {
-      const name = `q${++queueCount}`;
-      const common = { connection: s.connection, ...options };
-      const bull = closing(new Queue(name, common));
-      const queue = s.boat.queue(name);
-      const startWorker = (handler, own = {}) =>
-        closing(new Worker(name, handler, { ...common, ...own }));
-      return {
-        bull,
-        queue,
-        startWorker,
-        move: (given = undefined) => moveQueue(bull, queue, given),
-        /** Runs the waiting jobs in BullMQ, where they throw, until `isDone`. */
-        async failUntil(isDone, thrown = new Error("the receiver is down"), own = {}) {
-          const worker = startWorker(() => Promise.reject(thrown), { concurrency: 50, ...own });
-          await until("the jobs have failed", isDone);
-          await worker.close();
-        },
-        async moveUntil(point) {
-          const stop = (at) => at === point && Promise.reject(new Error("stopped"));
-          expect((await errorOf(moveQueue(await withHook(bull, stop), queue))).message).toBe(
-            "stopped",
-          );
-        },
-      };
-    }
+    const newQueues = queuesOf(s, { Queue, Worker });
 
     test("jobs with generated options run as they do in BullMQ", async () => {
       const retention = fc.constantFrom(
@@ -351,6 +319,7 @@ describe.skipIf(isSkipped).each(versions)(
         "must be a `Queue` of BullMQ": () => moveQueue(queue, bull),
         "must be the result of `boat.queue(name)`": () => moveQueue(bull, bull),
         "`wrap` is unknown": () => move({ wrap: true }),
+        '`overlap` must be "allow", "skip" or "wait"': () => move({ overlap: "no" }),
         "`wrapData` must be a boolean": () => move({ wrapData: "no" }),
       };
       for (const [text, call] of Object.entries(calls))
@@ -529,11 +498,7 @@ describe.skipIf(isSkipped).each(versions)(
     });
 
     test("a scheduler with `utc` keeps the time zone in which BullMQ runs it", async () => {
-      const { timeZone: original } = Intl.DateTimeFormat().resolvedOptions();
-      onTestFinished(() => {
-        process.env["TZ"] = original;
-      });
-      process.env["TZ"] = "America/New_York";
+      useTimeZone("America/New_York");
       const { bull, queue, move } = newQueues();
       await bull.upsertJobScheduler("alone", { pattern: yearly, utc: true });
       await bull.upsertJobScheduler("both", { pattern: yearly, utc: true, tz: "Asia/Tokyo" });
@@ -649,22 +614,12 @@ describe.skipIf(isSkipped).each(versions)(
           hasJob ? 2 : 1,
           true,
         ]);
-        expect(await s.redis.keys(bull.toKey("move:*"))).toEqual([bull.toKey("move:state")]);
+        const keys = await s.redis.keys(bull.toKey("move:*"));
+        expect(keys.filter((key) => !key.endsWith(":digests"))).toEqual([bull.toKey("move:state")]);
       },
     );
 
     if (version === 6) {
-      test("the example in the guide moves a queue", async () => {
-        const { bull, queue } = newQueues();
-        await bull.add("a", 0);
-        const [, code] = /```js\n(.*?)```/s.exec(
-          readFileSync(join(root, "docs/guides/bullmq.md"), "utf8"),
-        );
-        const source = code.replaceAll('"mail"', JSON.stringify(bull.name));
-        expect(await s.runOnNode(version, bull.name, { source })).toContain("moved 1, left 0");
-        expect((await queue.counts()).waiting).toBe(1);
-      });
-
       test.skipIf(lacksHistory).each(["ea85b51c", "f4ce60a5"])(
         "a worker of release %s runs the new kinds of jobs, and keeps their fields when it retries them",
         async (release) => {

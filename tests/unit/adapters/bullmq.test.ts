@@ -5,7 +5,9 @@
 import { describe, expect, test } from "bun:test";
 import { Backoffs } from "../../../src/adapters/bullmq/backoffs.ts";
 import { convertJob } from "../../../src/adapters/bullmq/jobs.ts";
-import { convertSchedule } from "../../../src/adapters/bullmq/schedules.ts";
+import { describeMissingLimits, translateLimits } from "../../../src/adapters/bullmq/limits.ts";
+import { Notes } from "../../../src/adapters/bullmq/notes.ts";
+import { convertSchedule, formatRepeat } from "../../../src/adapters/bullmq/schedules.ts";
 import { JobImport } from "../../../src/library/queue/job-import.ts";
 
 const minuteMs = 60_000;
@@ -122,13 +124,56 @@ test("the suggested `backoffFor` gives BullMQ's delays for each job name", () =>
   const backoffs = new Backoffs();
   for (const [name, backoff] of Object.entries(byName))
     backoffs.add(convert({ attempts: 4, backoff }).backoff, name);
-  const [, source] = /`backoffFor: (.*?)`/.exec(backoffs.toNotes()[0]);
+  const [, source] = /`backoffFor: (.*?)`/.exec(backoffs.describe().note);
   const backoffFor = new Function(`return ${source}`)();
   const delaysOf = (name) => [1, 2, 3].map((attempt) => backoffFor({ name, attempt }));
   expect(Object.keys(byName).map(delaysOf)).toEqual([
     [0, 0, 0],
     [500, 500, 500],
     [1000, 2000, 4000],
+  ]);
+});
+
+test("a job with tracing headers or an old stall counter is moved", () => {
+  const headers = { traceparent: "a", tracestate: "b", baggage: "c", b3: "d" };
+  expect(convert(headers, { fields: { stalledCounter: "1" } })).toEqual(convert({}));
+});
+
+test.each([
+  [{}, {}],
+  [{ concurrency: "0", max: "0", duration: "1000" }, {}],
+  [{ max: "5", duration: "0" }, {}],
+  [{ concurrency: "2.5" }, { running: 3 }],
+  [{ concurrency: "Infinity" }, { running: 1e9 }],
+  [{ max: "2", duration: "30" }, { rate: { jobs: 8, windowMs: 120 } }],
+])("the global limits %j become %j", (meta, limits) => {
+  expect(translateLimits(meta)).toEqual(limits);
+});
+
+test.each([
+  [{ concurrency: "2" }, { running: 2 }, 0],
+  [{ concurrency: "2" }, { running: 3 }, 1],
+  [{ concurrency: "0" }, {}, 1],
+  [{ max: "0", duration: "1000" }, {}, 1],
+  [{ max: "2", duration: "1000" }, {}, 1],
+  [{ max: "2", duration: "1000" }, { rate: { jobs: 1, windowMs: 500 } }, 0],
+  [{ max: "2", duration: "1000" }, { rate: { jobs: 2, windowMs: 500 } }, 1],
+])("with the global limits %j and our limits %j, %d are missing", (meta, own, count) => {
+  expect(describeMissingLimits(meta, own).length).toBe(count);
+});
+
+test("notes about jobs do not crowd out a note about the queue", () => {
+  const notes = new Notes();
+  for (let at = 0; at < 60; at++) notes.add(`Note ${at}`, "mail");
+  notes.add("It is full");
+  expect(notes.toArray().slice(50)).toEqual(["It is full.", "Only the first 50 notes are listed."]);
+});
+
+test("a `repeat` call states a priority of 0 only if the queue has another default", () => {
+  const item = { id: "a", data: 1, options: { priority: 0 } };
+  expect([{}, { priority: 5 }].map((defaults) => formatRepeat(item, defaults))).toEqual([
+    'await queue.repeat("a", 1, {})',
+    'await queue.repeat("a", 1, {"priority":0})',
   ]);
 });
 
@@ -144,7 +189,7 @@ describe("a scheduler", () => {
       fields: { name: "mail", data: '{"to":1}', ic: "1", ...timing },
       job: stored({ repeat }, { fields }),
     };
-    return convertSchedule(schedule, undefined, { target, into, redis: { majorVersion } }).item;
+    return convertSchedule(schedule, { target, into, redis: { majorVersion }, options: {} }).item;
   }
 
   test("keeps its name, data, time zone and next run", () => {
@@ -162,6 +207,27 @@ describe("a scheduler", () => {
   ])("with `utc` in BullMQ %d runs in %s", (majorVersion, timeZone, nextAt) => {
     const { options } = convertScheduler(daily, nextAt, { repeat: { utc: true }, majorVersion });
     expect(options.timeZone).toBe(timeZone);
+  });
+
+  test("whose last run was promoted can be moved after its next run", () => {
+    const step = "call `moveQueue` again after that run";
+    expect(() => convertScheduler(daily, nineInBerlin + dayMs)).toThrow(
+      expect.objectContaining({ step }),
+    );
+  });
+
+  // BullMQ 5.34 generated this ID, and added the data at the first run.
+  const hash = "96fcb43b30b05efa7825ab3395b87ce1";
+
+  test.each([
+    [hash, true, "oe/96fcb43b"],
+    [hash, false, hash],
+    ["0".repeat(32), true, "0".repeat(32)],
+  ])("with the ID %s and `repeatables: %p` is named %s", (id, repeatables, name) => {
+    const fields = { name: "oe", data: '{"to":1}', every: "2000" };
+    const schedule = { id, nextAt: now, fields, job: stored({}, { fields: { name: "oe" } }) };
+    const context = { target, into, redis: { majorVersion: 5 }, options: { repeatables } };
+    expect(convertSchedule(schedule, context).item.id).toBe(name);
   });
 
   test("does not repeat a run that has started", () => {

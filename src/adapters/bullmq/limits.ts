@@ -1,0 +1,37 @@
+/** Translates the global concurrency and rate limit that BullMQ stores with a queue. */
+import type { QueueLimits } from "../../index.ts";
+import { storeLimits } from "../../store/operations/command.ts";
+import { queueLimitMax } from "../../store/operations/queues/queue-limits.ts";
+import type { Fields } from "./redis-queue.ts";
+
+const toCount = (value: number): number => Math.min(Math.ceil(value), queueLimitMax);
+
+export function translateLimits({ concurrency, max, duration }: Fields): QueueLimits {
+  // A window that is too short for us becomes a multiple of itself, at the same rate.
+  const factor = Math.ceil(storeLimits.leaseMsMin / Number(duration));
+  const rate = {
+    jobs: toCount(factor * Number(max)),
+    windowMs: Math.ceil(factor * Number(duration)),
+  };
+  return {
+    ...(Number(concurrency) > 0 && { running: toCount(Number(concurrency)) }),
+    ...(Number(max) > 0 && Number(duration) > 0 && { rate }),
+  };
+}
+
+/** Returns a sentence for each of BullMQ's limits that a queue with the limits `own` could exceed. */
+export function describeMissingLimits(meta: Fields, own: QueueLimits): string[] {
+  const { running, rate } = translateLimits(meta);
+  const jobsIn = (ms: number): number =>
+    own.rate === undefined ? Infinity : own.rate.jobs * Math.ceil(ms / own.rate.windowMs);
+  return [
+    running !== undefined &&
+      (own.running ?? Infinity) > running &&
+      `The global concurrency is not moved. Pass \`running: ${running}\` to \`setLimits\``,
+    rate !== undefined &&
+      jobsIn(rate.windowMs) > rate.jobs &&
+      `The global rate limit is not moved. Pass \`rate: { jobs: ${rate.jobs}, windowMs: ${rate.windowMs} }\` to \`setLimits\``,
+    (Number(meta["concurrency"]) <= 0 || Number(meta["max"]) <= 0) &&
+      "A global limit of 0 has no equivalent. To keep the jobs from starting, call `queue.pause()`",
+  ].filter((sentence) => sentence !== false);
+}
