@@ -5,7 +5,7 @@
  */
 import type { Address } from "../base/address.ts";
 import type { Network } from "../base/network.ts";
-import type { Steps } from "../base/steps.ts";
+import type { Progress, Steps } from "../base/steps.ts";
 import type { FileDisk } from "../platform/disk.ts";
 import type { ReplicaDriverOptions } from "../platform/replica-driver.ts";
 import type { Machine, SecureSocketOptions } from "../platform/secure-socket.ts";
@@ -31,6 +31,8 @@ const timing = {
    * channels again. The delay spares them that cost during short replays.
    */
   quietMs: 500,
+  /** Interval between the log lines that report the progress. */
+  progressMs: 2000,
 } as const;
 
 /** The options that a node needs to answer requests before its replica exists. */
@@ -67,16 +69,23 @@ export async function runReplay<Result>(
   const isStopped = trackSettled(options.stopRequested);
   const announceAt = systemClock.now() + timing.quietMs;
   let stopAnswering: (() => void) | null = null;
+  let reportAt = systemClock.now() + timing.progressMs;
+  let progress: Progress | undefined;
   try {
     while (!isStopped()) {
       const pauseAt = systemClock.now() + timing.sliceMs;
       do {
         const step = steps.next();
         if (step.done === true) return step.value;
+        progress = step.value;
       } while (systemClock.now() < pauseAt);
       if (stopAnswering === null && systemClock.now() >= announceAt) {
         options.log.info(`n${options.transport.me} is replaying its log`);
         stopAnswering = await startAnswering(options);
+      }
+      if (systemClock.now() >= reportAt) {
+        options.log.info(`n${options.transport.me} is ${formatProgress(progress)}`);
+        reportAt = systemClock.now() + timing.progressMs;
       }
       await nextTurn();
     }
@@ -84,6 +93,11 @@ export async function runReplay<Result>(
   } finally {
     stopAnswering?.();
   }
+}
+
+function formatProgress(progress: Progress | undefined): string {
+  if (progress === undefined) return "still reading its files";
+  return `${progress.activity}: ${Math.floor((100 * progress.done) / progress.total)} %`;
 }
 
 /**

@@ -446,7 +446,7 @@ export function* loadSnapshotInSteps<Content>(
   for (let at = 0; at < source.size; at += chunkBytes) {
     const bytes = source.read(at, Math.min(chunkBytes, source.size - at));
     if (!loader.push(bytes)) break;
-    yield;
+    yield { activity: "loading its snapshot", done: at + bytes.length, total: source.size };
   }
   return loader.finish(id);
 }
