@@ -29,11 +29,25 @@ export const toBinaryString = (bytes: Uint8Array, from = 0, to = bytes.length): 
   latin1Slice.call(bytes, from, to);
 
 /** `Buffer` methods that also work on a plain Uint8Array, in both Bun and Node.js. */
-const { latin1Slice, copy } = Buffer.prototype as unknown as {
+const { latin1Slice, latin1Write, copy } = Buffer.prototype as unknown as {
   /** Maps each byte to the character with the same code. */
   latin1Slice: (this: Uint8Array, from: number, to: number) => string;
+  latin1Write: (this: Uint8Array, text: string, at: number, length: number) => void;
   copy: (this: Uint8Array, target: Uint8Array, at: number, from: number, to: number) => void;
 };
+
+/** Matches a character that a binary string cannot have. */
+export const wideCharacter = /[^\0-\xff]/;
+
+/** Writes a binary string to the start of `target`, three times as fast as a loop for a job's key. */
+export function writeBinaryString(text: string, target: Uint8Array): void {
+  latin1Write.call(target, text, 0, text.length);
+}
+
+export const rangeOf = (bytes: Uint8Array): ByteRange => ({ bytes, from: 0, to: bytes.length });
+
+export const viewOf = ({ bytes, from, to }: ByteRange): Uint8Array =>
+  to - from === bytes.length ? bytes : bytes.subarray(from, to);
 
 export function fromBinaryString(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length);
@@ -50,7 +64,7 @@ const copiedString = new Uint8Array(512);
  */
 export function ownString(text: string): string {
   const bytes = text.length > copiedString.length ? new Uint8Array(text.length) : copiedString;
-  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
+  writeBinaryString(text, bytes);
   return toBinaryString(bytes, 0, text.length);
 }
 

@@ -13,7 +13,7 @@
  */
 import { parseAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
-import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
+import { fromBinaryString, toBinaryString, wideCharacter } from "../base/bytes.ts";
 import {
   type FeatureLevel,
   idLimits,
@@ -162,8 +162,6 @@ export const bytes = (bytesMax: number): Schema<Uint8Array> =>
     { kind: "bytes", bytesMax },
   );
 
-const hasWideCharacter = /[^\0-\xff]/;
-
 /**
  * A binary value that is represented in memory as a string with one character per byte (see
  * base/bytes.ts).
@@ -171,7 +169,7 @@ const hasWideCharacter = /[^\0-\xff]/;
 export const byteString = (bytesMax: number): Schema<string> =>
   new Schema(
     (value) => {
-      assert(!hasWideCharacter.test(value), "a byte string has one character per byte");
+      assert(!wideCharacter.test(value), "a byte string has one character per byte");
       return fromBinaryString(value);
     },
     (field) =>

@@ -36,6 +36,7 @@ import {
   arrivalBytesMax,
   clockAgeMsMax,
   digits,
+  formatArrival,
   formatDue,
   formatRank,
   groupedArrivalBytesMax,
@@ -116,7 +117,10 @@ export function applyScheduleStep(
     const text = [cluster, clusterTime, view.writeRevision].map(formatDue).join(" ");
     view.put(step.clock, fromBinaryString(text), noLease);
   }
-  return { kind: "scheduled", revision: view.revision, ...outcome };
+  const { revision } = view;
+  // A spread is slow, and only "take" has further fields.
+  if (step.kind === "schedule") return { kind: "scheduled", revision, items, nextMs };
+  return { kind: "scheduled", revision, ...outcome };
 }
 
 /** Returns the time at which the keys created by `step` become due. */
@@ -160,10 +164,10 @@ function schedule(view: WritableView, step: Schedule, now: Now): Outcome {
   const due = dueOf(step, now);
   const part = waitMs(due, now) > 0 ? "later" : "ready";
   const keyOf = (stamp: string): string => prefix + formatWaiting({ stamp, rank, group }, part);
-  const stamp = putDue(view, keyOf, { due, value, arrival });
+  const { key, stamp } = putDue(view, keyOf, { due, value, arrival });
   if (unique !== "" && view.rules.hasPausesAndPointers)
     view.put(unique, fromBinaryString(formatPointer({ stamp, rank, group })), noLease);
-  return { items: [{ key: keyOf(stamp), value: null }], nextMs: null };
+  return { items: [{ key, value: null }], nextMs: null };
 }
 
 export function take(view: WritableView, step: Take, now: Now): Outcome {
@@ -186,7 +190,7 @@ export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: 
   const { value } = entry;
   view.delete(entry.key);
   const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry, view.rules) };
-  return { key: into + putDue(view, (stamp) => into + stamp, next), value };
+  return { key: putDue(view, (stamp) => into + stamp, next).key, value };
 }
 
 /**
@@ -337,8 +341,8 @@ export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
 }
 
 /**
- * Writes a key that becomes due at `due`. Returns the key's stamp, the part of the key that encodes
- * its due time and arrival order.
+ * Writes a key that becomes due at `due`. Returns the key and its stamp, the part that encodes the
+ * key's due time and arrival order.
  */
 function putDue(
   view: WritableView,
@@ -348,17 +352,16 @@ function putDue(
     value,
     arrival,
   }: { readonly due: number; readonly value: Uint8Array; readonly arrival?: string | undefined },
-): string {
+): Pick<Scheduled, "key" | "stamp"> {
   const start = formatDue(due);
-  let stamp = arrival === undefined ? null : start + arrival;
+  let position = view.writes.size;
   // Skip any stamp whose key already exists. Such a key may have been imported from another
   // cluster.
-  for (
-    let position = view.writes.size;
-    stamp === null || view.peek(keyOf(stamp)) !== undefined;
-    position++
-  )
-    stamp = `${start}-${formatDue(view.writeRevision)}-${position.toString(16).padStart(4, "0")}`;
-  view.put(keyOf(stamp), value, noLease);
-  return stamp;
+  for (let given = arrival; ; given = undefined) {
+    const stamp = start + (given ?? formatArrival(view.writeRevision, position++));
+    const key = keyOf(stamp);
+    if (view.peek(key) !== undefined) continue;
+    view.put(key, value, noLease);
+    return { key, stamp };
+  }
 }

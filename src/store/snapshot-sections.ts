@@ -148,6 +148,13 @@ import {
 /** Target size of a snapshot block. Blocks are encoded one at a time. */
 const blockBytesDefault = 1 << 15;
 
+/** What is carried from block to block while a snapshot is being loaded. */
+type Loading = {
+  readonly expiries: PendingExpiries;
+  /** The live keys that have a lease, so that attaching them needs no scan of all keys. */
+  readonly leasedKeys: Set<string>;
+};
+
 type SnapshotSection = {
   readonly kind: number;
   /** The section's name, as shown in messages. */
@@ -163,7 +170,7 @@ type SnapshotSection = {
     blockBytes: number,
   ) => Iterator<Uint8Array | SectionBlock, unknown>;
   /** Loads the items of one block into a new store. Returns false if the block is malformed. */
-  readonly deserialize: (store: Store, block: Uint8Array, expiries: PendingExpiries) => boolean;
+  readonly deserialize: (store: Store, block: Uint8Array, loading: Loading) => boolean;
 };
 
 // Store block
@@ -178,7 +185,7 @@ function serializeHead({ time, keys }: Store): Iterator<Uint8Array> {
   return [block].values();
 }
 
-function deserializeHead(store: Store, block: Uint8Array): boolean {
+function deserializeHead(store: Store, block: Uint8Array, { leasedKeys }: Loading): boolean {
   if (block.length !== storeBlockBytes) return false;
   store.time = millis(readU48(block, 0));
   const compactRevision = toRevision(readU48(block, 6));
@@ -187,7 +194,7 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   // Reject revisions close to the 48-bit limit, which no real store reaches. If such a snapshot
   // were loaded, the store's revision would soon overflow.
   if (revision > 2 ** 48 - 2 ** 32) return false;
-  store.keys.beginRestore(compactRevision, revision, createRestoreListener(store));
+  store.keys.beginRestore(compactRevision, revision, createRestoreListener(store, leasedKeys));
   return true;
 }
 
@@ -472,21 +479,25 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
  * also attach each key to its TTL. If that work were left to `finish`, attaching a million keys in
  * one go would stall the node.
  */
-const createRestoreListener = (store: Store): RestoreListener => ({
+const createRestoreListener = (store: Store, leasedKeys: Set<string>): RestoreListener => ({
   onKeyAdded(key, lease) {
     store.keyLengths += key.length;
-    if (lease !== noLease && store.leases.ttls.has(lease)) store.leases.ttls.attach(lease, key);
+    if (lease === noLease) return;
+    const hasTtl = store.leases.ttls.has(lease);
+    if (hasTtl) store.leases.ttls.attach(lease, key);
+    if (!hasTtl || store.leases.byId.has(lease)) leasedKeys.add(key);
   },
   onKeyRemoved(key, lease) {
     store.keyLengths -= key.length;
-    if (lease !== noLease && store.leases.ttls.has(lease))
-      store.leases.ttls.detachAndKeep(lease, key);
+    if (lease === noLease) return;
+    leasedKeys.delete(key);
+    if (store.leases.ttls.has(lease)) store.leases.ttls.detachAndKeep(lease, key);
   },
   valuesPrefix: queuesPrefix,
   onValue: (key, value, by) => store.queues.count(key, value, by),
 });
 
-const deserializeKeys = ({ keys }: Store, block: Uint8Array, expiries: PendingExpiries): boolean =>
+const deserializeKeys = ({ keys }: Store, block: Uint8Array, { expiries }: Loading): boolean =>
   readVersions(block, expiries, (version) => keys.restore(version));
 
 /**
@@ -660,7 +671,7 @@ export class StoreDeserializer implements SectionLoader<Store> {
   readonly store: Store;
   /** Index in `sections` of the most recently added block, or -1 before the first block. */
   #at = -1;
-  readonly #expiries = new PendingExpiries();
+  readonly #loading: Loading = { expiries: new PendingExpiries(), leasedKeys: new Set() };
 
   /** Prepares to load a snapshot into `store`, which must be empty. */
   constructor(store: Store) {
@@ -672,14 +683,14 @@ export class StoreDeserializer implements SectionLoader<Store> {
    * must be discarded.
    */
   add({ kind, bytes }: SectionBlock): "added" | "unknown-section" | "malformed" {
-    if (kind === expiriesKind) return this.#expiries.add(bytes) ? "added" : "malformed";
+    if (kind === expiriesKind) return this.#loading.expiries.add(bytes) ? "added" : "malformed";
     const at = sections.findIndex((section) => section.kind === kind);
     if (at < 0) return "unknown-section";
     // The store section must come first and must consist of exactly one block.
     const isFirst = this.#at < 0;
     if (at < this.#at || isFirst !== (at === 0)) return "malformed";
     this.#at = at;
-    return sections[at]?.deserialize(this.store, bytes, this.#expiries) === true
+    return sections[at]?.deserialize(this.store, bytes, this.#loading) === true
       ? "added"
       : "malformed";
   }
@@ -692,13 +703,15 @@ export class StoreDeserializer implements SectionLoader<Store> {
     const { keys, leases } = this.store;
     if (this.#at >= 0) keys.endRestore();
     if (!restoreTurns(this.store)) return null;
-    if (leases.ttls.isHolding || !this.#expiries.isEmpty) return null;
+    if (leases.ttls.isHolding || !this.#loading.expiries.isEmpty) return null;
     if (leases.byId.size === 0) return this.store;
-    for (const key of keys.keysFrom("")) {
+    const leasedKeys = [...this.#loading.leasedKeys].sort();
+    this.#loading.leasedKeys.clear();
+    for (const key of leasedKeys) {
       const id = keys.leaseOf(key);
       const lease = leases.byId.get(id);
-      if (lease !== undefined) attachKey(leases, lease, key);
-      else if (id !== 0 && !leases.ttls.has(id)) return null;
+      if (lease === undefined) return null;
+      attachKey(leases, lease, key);
     }
     return this.store;
   }

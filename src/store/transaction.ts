@@ -263,15 +263,16 @@ class TransactionView implements QueueView {
   }
 
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
-    if (this.#deletedKeys !== null && this.writes.get(key) === null) this.#deletedKeys.remove(key);
-    const stored = this.committed.peek(key);
-    if (stored === undefined && !this.writes.has(key)) {
+    const earlier = this.writes.get(key);
+    if (earlier === null) this.#deletedKeys?.remove(key);
+    const stored = earlier ?? this.committed.peek(key);
+    if (stored === undefined && earlier === undefined) {
       if (this.#orderedNewKeys === null) this.#unorderedNewKeys.push(key);
       else this.#orderedNewKeys.add(key);
     }
     const revision = this.writeRevision;
-    const { created, version } = stored ?? { created: revision, version: 0 };
-    const written = { value, revision, created, version: nextVersion(version), lease };
+    const version = earlier?.version ?? nextVersion(stored?.version ?? 0);
+    const written = { value, revision, created: stored?.created ?? revision, version, lease };
     const tag = lease === noLease ? undefined : this.#leases.byId.get(lease)?.tag;
     this.writes.set(key, withExpiry(withLeaseTag(written, tag), expiresAt));
     this.hasLease ||= lease !== noLease;

@@ -9,6 +9,10 @@ function latin1Slice(this: Uint8Array, from: number, to: number): string {
   return text;
 }
 
+function latin1Write(this: Uint8Array, text: string, at: number, length: number): void {
+  for (let byte = 0; byte < length; byte++) this[at + byte] = text.charCodeAt(byte);
+}
+
 function copy(this: Uint8Array, target: Uint8Array, at: number, from: number, to: number): void {
   target.set(this.subarray(from, to), at);
 }
@@ -20,7 +24,7 @@ function compare(one: Uint8Array, other: Uint8Array): number {
   return Math.sign(one.length - other.length);
 }
 
-export const Buffer = { prototype: { latin1Slice, copy }, compare };
+export const Buffer = { prototype: { latin1Slice, latin1Write, copy }, compare };
 
 /**
  * Runs `callback` in a later task, using a `MessageChannel`. Browsers delay nested `setTimeout`

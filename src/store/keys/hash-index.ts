@@ -10,7 +10,7 @@
  * a shard are always free.
  */
 import { assert } from "../../base/assert.ts";
-import { type ByteRange, freeBytes } from "../../base/bytes.ts";
+import { type ByteRange, freeBytes, writeBinaryString } from "../../base/bytes.ts";
 import { noRecord, type SlabPointer } from "./slab-allocator.ts";
 
 const shardBits = 8;
@@ -28,11 +28,17 @@ const shrunkWordsMin = 64;
 
 type HasKey = (record: SlabPointer, key: ByteRange) => boolean;
 
+/** A key as a binary string and as bytes, with its `bucketHash`. */
+export type ConvertedKey = ByteRange & { readonly text: string; readonly hash: number };
+
 export class HashIndex {
   readonly #shards = new Array<Int32Array>(1 << shardBits).fill(emptyShard);
   readonly #shardSizes = new Int32Array(1 << shardBits);
   readonly #hasKey: HasKey;
   readonly #seed: number;
+  readonly #scratch = new Uint8Array(4096);
+  /** The last result of `convert`. A key is usually looked up and then written. */
+  #converted: ConvertedKey | null = null;
 
   /**
    * `seed` should be unpredictable, because a client that knows it could choose keys that all
@@ -53,6 +59,23 @@ export class HashIndex {
     for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
     hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b);
     return hash ^ (hash >>> 13);
+  }
+
+  /** The result is valid only until the next call, or the next `findText`. */
+  convert(text: string): ConvertedKey {
+    if (this.#converted !== null && this.#converted.text === text) return this.#converted;
+    const bytes = text.length > this.#scratch.length ? new Uint8Array(text.length) : this.#scratch;
+    writeBinaryString(text, bytes);
+    const key = { bytes, from: 0, to: text.length, text, hash: 0 };
+    key.hash = this.bucketHash(key);
+    this.#converted = key;
+    return key;
+  }
+
+  /** Like `find`, for a binary string. */
+  findText(text: string): SlabPointer {
+    const key = this.convert(text);
+    return this.find(key, key.hash);
   }
 
   /** Returns the key's record, or `noRecord` if the key is not in the index. */

@@ -7,7 +7,8 @@
  * replicated state.
  */
 import { assert, must } from "../../base/assert.ts";
-import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
+import { copyRange, emptyBytes, toBinaryString } from "../../base/bytes.ts";
+import { type Sought, soughtBound, soughtKey } from "./sought.ts";
 
 /**
  * A block is split when the total length of its keys exceeds this size, unless it holds only one
@@ -15,18 +16,11 @@ import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
  */
 const blockBytesMax = 8192;
 
-/**
- * The key currently being searched for. A search reads the key's characters several times, and a
- * typed array is faster to read than a string.
- */
-const sought = { characters: new Uint16Array(256), length: 0 };
+/** The key that is currently being searched for. */
+let sought = soughtKey("");
 
-function seek(key: string): void {
-  sought.length = key.length;
-  if (key.length > sought.characters.length) sought.characters = new Uint16Array(key.length);
-  const { characters } = sought;
-  for (let at = 0; at < key.length; at++) characters[at] = key.charCodeAt(at);
-}
+/** Decides on the key that lies between the positions `from` and `to` of `text`. */
+type KeyTest = (text: string, from: number, to: number) => boolean;
 
 export class OrderedKeys {
   /**
@@ -36,33 +30,36 @@ export class OrderedKeys {
   readonly #blocks: KeyBlock[] = [];
   /** A copy of each block's `count`. Summing this array avoids a cache miss per block. */
   readonly #counts: number[] = [];
+  /** The result of the last `#findBlock`. */
+  #lastFound = 0;
 
   get isEmpty(): boolean {
     return this.#blocks.length === 0;
   }
 
   has(key: string): boolean {
-    return this.keysFrom(key).next().value === key;
+    return this.firstWithPrefix(key) === key;
   }
 
   /** Returns the first key that starts with `prefix`, if there is one. */
   firstWithPrefix(prefix: string): string | undefined {
     if (this.isEmpty) return undefined;
-    const blockAt = this.#findBlock(prefix);
+    const blockAt = this.#findBlock(soughtKey(prefix));
     const block = this.#blocks[blockAt]!;
     const at = block.lowerBound();
-    const first = at < block.count ? block.keyAt(at) : this.#blocks[blockAt + 1]?.keyAt(0);
-    return first?.startsWith(prefix) ? first : undefined;
+    return at < block.count ? block.keyWithPrefix(at) : this.#blocks[blockAt + 1]?.keyWithPrefix(0);
   }
 
   /** Replaces a key in place. The new key must have the same length and the same neighbors. */
   replace(key: string, replacement: string): void {
-    must(this.#blocks[this.#findBlock(key)], "a replaced key is in a block").replace(replacement);
+    must(this.#blocks[this.#findBlock(soughtKey(key))], "a replaced key is in a block").replace(
+      replacement,
+    );
   }
 
   add(key: string): void {
     if (this.isEmpty) this.#blocks.push(new KeyBlock());
-    const blockAt = this.#findBlock(key);
+    const blockAt = this.#findBlock(soughtKey(key));
     const block = this.#blocks[blockAt]!;
     block.add();
     if (block.usedBytes > blockBytesMax && block.count > 1) {
@@ -73,7 +70,7 @@ export class OrderedKeys {
   }
 
   remove(key: string): void {
-    const blockAt = this.#findBlock(key);
+    const blockAt = this.#findBlock(soughtKey(key));
     const block = must(this.#blocks[blockAt], "a removed key is in a block");
     block.remove();
     if (block.count === 0) {
@@ -87,7 +84,7 @@ export class OrderedKeys {
    * iteration.
    */
   *keysFrom(from: string): Generator<string, undefined> {
-    const firstBlock = this.#findBlock(from);
+    const firstBlock = this.#findBlock(soughtBound(from));
     for (let blockAt = firstBlock; blockAt < this.#blocks.length; blockAt++) {
       const block = this.#blocks[blockAt]!;
       const first = blockAt === firstBlock ? block.lowerBound() : 0;
@@ -95,10 +92,30 @@ export class OrderedKeys {
     }
   }
 
+  /**
+   * Iterates over the wanted keys that start with `prefix`, in ascending order. No string is created
+   * for the others. The set must not change during the iteration.
+   */
+  *select(prefix: string, isWanted: KeyTest): Generator<string, undefined> {
+    if (this.isEmpty) return;
+    const firstBlock = this.#findBlock(soughtKey(prefix));
+    const first = this.#blocks[firstBlock]!.lowerBound();
+    const lastBlock = this.#findBlock(soughtKey(prefix, true));
+    const end = this.#blocks[lastBlock]!.lowerBound();
+    for (let at = firstBlock; at <= lastBlock; at++) {
+      const block = this.#blocks[at]!;
+      yield* block.select(
+        at === firstBlock ? first : 0,
+        at === lastBlock ? end : block.count,
+        isWanted,
+      );
+    }
+  }
+
   /** Iterates over the keys < `end` in descending order. */
   *keysBefore(end: string): Generator<string, undefined> {
     if (this.isEmpty) return;
-    const lastBlock = this.#findBlock(end);
+    const lastBlock = this.#findBlock(soughtBound(end));
     for (let blockAt = lastBlock; blockAt >= 0; blockAt--) {
       const block = this.#blocks[blockAt]!;
       const count = blockAt === lastBlock ? block.lowerBound() : block.count;
@@ -112,9 +129,9 @@ export class OrderedKeys {
    */
   countBetween(from: string, end: string): number {
     if (this.isEmpty || from >= end) return 0;
-    const first = this.#findBlock(from);
+    const first = this.#findBlock(soughtBound(from));
     const skipped = this.#blocks[first]!.lowerBound();
-    const last = this.#findBlock(end);
+    const last = this.#findBlock(soughtBound(end));
     let count = this.#blocks[last]!.lowerBound() - skipped;
     for (let blockAt = first; blockAt < last; blockAt++) count += this.#counts[blockAt]!;
     return count;
@@ -122,18 +139,20 @@ export class OrderedKeys {
 
   /**
    * Returns the index of the last block whose first key is <= `key`, or 0 if there is none. As a
-   * side effect, it copies `key` to `sought`, where the `KeyBlock` methods expect to find the
+   * side effect, it stores `key` in `sought`, where the `KeyBlock` methods expect to find the
    * search key.
    */
-  #findBlock(key: string): number {
-    seek(key);
+  #findBlock(key: Sought): number {
+    sought = key;
     let low = 0;
     let high = this.#blocks.length - 1;
     let sharedBelow = 0;
     let sharedAbove = 0;
-    // The search probes the last block first. A snapshot is loaded in key order, so each of its
-    // keys belongs in the last block.
-    for (let middle = high; low < high; middle = (low + high + 1) >>> 1) {
+    // Consecutive searches often end in the same block, so its two borders are probed first.
+    const guess = this.#lastFound;
+    while (low < high) {
+      const isGuessOpen = low <= guess && guess <= high;
+      const middle = isGuessOpen ? Math.max(guess, low + 1) : (low + high + 1) >>> 1;
       const order = this.#blocks[middle]!.compare(0, Math.min(sharedBelow, sharedAbove));
       if (order === 0) return middle;
       if (order < 0) {
@@ -144,6 +163,7 @@ export class OrderedKeys {
         sharedAbove = order - 1;
       }
     }
+    this.#lastFound = low;
     return low;
   }
 }
@@ -166,6 +186,21 @@ class KeyBlock {
     return toBinaryString(this.#bytes, this.#offsets[at], this.#offsets[at + 1]);
   }
 
+  /** Returns the key at `at` if it starts with `sought`. That key must be >= `sought`. */
+  keyWithPrefix(at: number): string | undefined {
+    const order = this.compare(at);
+    return order === 0 || order > sought.to ? this.keyAt(at) : undefined;
+  }
+
+  /** Implements `OrderedKeys.select` for the keys from the index `first` to `end` (exclusive). */
+  *select(first: number, end: number, isWanted: KeyTest): Generator<string, undefined> {
+    const offsets = this.#offsets;
+    const start = offsets[first]!;
+    const text = toBinaryString(this.#bytes, start, offsets[end]);
+    for (let at = first; at < end; at++)
+      if (isWanted(text, offsets[at]! - start, offsets[at + 1]! - start)) yield this.keyAt(at);
+  }
+
   /**
    * Compares the key at index `at` with the `sought` key. The result is negative if the stored key
    * is less, 0 if the two keys are equal, and positive otherwise. The magnitude of a nonzero result
@@ -180,21 +215,21 @@ class KeyBlock {
    */
   compare(at: number, sharedBytes = 0): number {
     const bytes = this.#bytes;
-    const { characters } = sought;
+    const characters = sought.bytes;
     const from = this.#offsets[at]!;
     const length = this.#offsets[at + 1]! - from;
-    const end = Math.min(length, sought.length);
+    const end = Math.min(length, sought.to);
     for (let byte = sharedBytes; byte < end; byte++) {
       const difference = bytes[from + byte]! - characters[byte]!;
       if (difference !== 0) return difference < 0 ? ~byte : byte + 1;
     }
-    if (length === sought.length) return 0;
-    return length < sought.length ? ~end : end + 1;
+    if (length < sought.to || sought.isAfterPrefix === true) return ~end;
+    return length === end ? 0 : end + 1;
   }
 
   /**
-   * Returns the index of the first key that is >= `sought`. As in `#findBlock`, the binary search
-   * starts by checking the last key.
+   * Returns the index of the first key that is >= `sought`. Keys often arrive in order, so the
+   * binary search starts by checking the last key.
    */
   lowerBound(): number {
     let low = 0;
@@ -219,21 +254,19 @@ class KeyBlock {
     const { count, usedBytes } = this;
     const at = this.lowerBound();
     assert(at === count || this.compare(at) !== 0, "a key is added once");
-    this.#reserve(usedBytes + sought.length);
+    this.#reserve(usedBytes + sought.to);
     const offsets = this.#offsets;
     const from = offsets[at]!;
-    this.#bytes.copyWithin(from + sought.length, from, usedBytes);
-    for (let byte = 0; byte < sought.length; byte++)
-      this.#bytes[from + byte] = sought.characters[byte]!;
-    offsets.push(usedBytes + sought.length);
-    for (let moved = count; moved > at; moved--)
-      offsets[moved] = offsets[moved - 1]! + sought.length;
+    if (at < count) this.#bytes.copyWithin(from + sought.to, from, usedBytes);
+    copyRange(sought, this.#bytes, from);
+    offsets.push(usedBytes + sought.to);
+    for (let moved = count; moved > at; moved--) offsets[moved] = offsets[moved - 1]! + sought.to;
   }
 
   replace(replacement: string): void {
     const at = this.lowerBound();
     assert(at < this.count && this.compare(at) === 0, "a replaced key exists");
-    assert(replacement.length === sought.length, "a replaced key keeps its length");
+    assert(replacement.length === sought.to, "a replaced key keeps its length");
     const from = this.#offsets[at]!;
     for (let byte = 0; byte < replacement.length; byte++)
       this.#bytes[from + byte] = replacement.charCodeAt(byte);
@@ -245,8 +278,7 @@ class KeyBlock {
     assert(at < count && this.compare(at) === 0, "a removed key exists");
     const offsets = this.#offsets;
     this.#bytes.copyWithin(offsets[at]!, offsets[at + 1]!, usedBytes);
-    for (let moved = at; moved < count; moved++)
-      offsets[moved] = offsets[moved + 1]! - sought.length;
+    for (let moved = at; moved < count; moved++) offsets[moved] = offsets[moved + 1]! - sought.to;
     offsets.pop();
     if (4 * this.usedBytes < this.#bytes.length) this.#keepFirst(this.count);
   }

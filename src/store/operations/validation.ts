@@ -360,10 +360,10 @@ function validatePart(part: Part, limits: StoreLimits): InvalidOperationReason |
 export function payloadBytes(part: Part, limits: StoreLimits): number {
   if (isTimedStep(part)) {
     const { keys, prefixes } = keysOfTimedStep(part);
-    return [...keys, ...prefixes].reduce(
-      (sum, { length }) => sum + length,
-      "value" in part ? part.value.length : 0,
-    );
+    let bytes = part.kind === "schedule" ? part.value.length : 0;
+    for (const { length } of keys) bytes += length;
+    for (const { length } of prefixes) bytes += length;
+    return bytes;
   }
   if (part.kind === "sweep")
     return part.prefix.length + part.after.length + (part.group ?? "").length;

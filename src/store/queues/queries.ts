@@ -27,8 +27,9 @@ import { queueRulesAt } from "../operations/queues/queue-rules.ts";
 import { formatDue, readClock } from "../operations/queues/timed-steps.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
-import { createGroup, type Group } from "./group-table.ts";
+import { createGroup, type Group, type GroupOutline } from "./group-table.ts";
 import { dueAtOf, type JobIndex } from "./job-index.ts";
+import type { Queue } from "./queue-set.ts";
 import { selectJobs } from "./select-jobs.ts";
 
 /**
@@ -79,23 +80,29 @@ export function answerQueueQuery(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
-/** Returns the first `limit` items in `compare` order, without sorting the whole input. */
+type Best<Item> = { readonly cutoff: Item | undefined };
+
+/**
+ * Returns the first `limit` items in `compare` order, without sorting the whole input. `scan` may
+ * leave out the items that come after the current `cutoff`.
+ */
 function firstOf<Item>(
-  items: Iterable<Item>,
+  scan: (best: Best<Item>) => Iterable<Item>,
   limit: number,
   compare: (a: Item, b: Item) => number,
 ): Item[] {
   let first: Item[] = [];
-  let last: Item | undefined;
-  for (const item of items) {
-    if (last !== undefined && compare(item, last) > 0) continue;
+  const best: { cutoff: Item | undefined } = { cutoff: undefined };
+  for (const item of scan(best)) {
+    if (best.cutoff !== undefined && compare(item, best.cutoff) > 0) continue;
     if (first.push(item) < 2 * limit) continue;
     first = first.sort(compare).slice(0, limit);
-    last = first.at(-1);
+    best.cutoff = first.at(-1);
   }
   return first.sort(compare).slice(0, limit);
 }
 
+/** Breaks ties. Scans run in name order, so they can leave out an item that ties with the cutoff. */
 const byName = (a: { name: string }, b: { name: string }): number => (a.name < b.name ? -1 : 1);
 
 function measureQueues(store: Keyspace, { prefix, limit }: QueueQuery): UsageReply {
@@ -112,17 +119,27 @@ export function largestQueues(
   isWanted: (prefix: string) => boolean,
   limit: number,
 ): UsageReply["items"] {
-  const matching = [...queues.byName.values()].filter((queue) =>
-    isWanted(queuePrefixOf(queue.name)),
-  );
+  function* matching(best: Best<Queue>): Generator<Queue> {
+    const candidates = queues.byName.inOrder(
+      ({ bytes }) => best.cutoff === undefined || bytes > totalBytes(best.cutoff),
+    );
+    for (const queue of candidates) if (isWanted(queuePrefixOf(queue.name))) yield queue;
+  }
   const largest = firstOf(matching, limit, (a, b) => totalBytes(b) - totalBytes(a) || byName(a, b));
   return largest.map(({ name, open, failed, completed, other }) => {
     return { queue: name, open, failed, completed, other };
   });
 }
 
-const byBacklog = (a: Group, b: Group): number =>
-  b.ready + b.later - a.ready - a.later || b.failed - a.failed || byName(a, b);
+type Backlog = Pick<Group, "ready" | "later" | "failed">;
+
+const compareBacklogs = (a: Backlog, b: Backlog): number =>
+  b.ready + b.later - a.ready - a.later || b.failed - a.failed;
+
+const byBacklog = (a: Group, b: Group): number => compareBacklogs(a, b) || byName(a, b);
+
+const hasLargerBacklog = (group: Backlog, { cutoff }: Best<Group>): boolean =>
+  cutoff === undefined || compareBacklogs(group, cutoff) < 0;
 
 function countJobs(index: JobIndex | null, group: Group, time: number): GroupCounts {
   const { name, ready, later, running, failed, isPaused } = group;
@@ -141,15 +158,20 @@ export function measureGroups(
   const hasLimit = "bytesPerGroup" in decodeLimits(keys.peek(queueKeysOf(queue).limits)?.value);
   const bytesOf = ({ name, bytes }: Group): number => bytes + (completedGroups?.get(name) ?? 0);
   const bySize = (a: Group, b: Group): number => bytesOf(b) - bytesOf(a) || byName(a, b);
-  function* allGroups(): Generator<Group> {
-    for (const group of index?.namedGroups() ?? []) if (!isGroupOfSchedule(group.name)) yield group;
+  function* allGroups(best: Best<Group>): Generator<Group> {
+    const isCandidate = (group: GroupOutline): boolean =>
+      topic === "largest-groups"
+        ? completedGroups !== null || group.bytes > (best.cutoff?.bytes ?? -1)
+        : hasLargerBacklog(group, best);
+    for (const group of index?.namedGroups(isCandidate) ?? [])
+      if (!isGroupOfSchedule(group.name)) yield group;
     // A group that has only completed jobs is of interest only if they can fill its limit.
     for (const name of (hasLimit && completedGroups?.keys()) || [])
       if (index?.group(name) === undefined) yield createGroup(name, "");
   }
   const groups =
     wanted === ""
-      ? firstOf(allGroups(), limit, topic === "largest-groups" ? bySize : byBacklog)
+      ? firstOf(allGroups, limit, topic === "largest-groups" ? bySize : byBacklog)
       : [index?.group(wanted) ?? createGroup(wanted, "")];
   const items = groups.map((one) => ({ ...countJobs(index, one, time), bytes: bytesOf(one) }));
   return { kind: "groups-measured", items, hasLimit };
@@ -181,7 +203,11 @@ export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
       if (group.state !== "idle" && (group.state === "open") === (state === "open")) yield group;
   }
   const groups = groupsOf(index.namedGroups());
-  const oldest = firstOf(groups, limit, (a, b) => dueAtOf(a) - dueAtOf(b) || byName(a, b));
+  const oldest = firstOf(
+    () => groups,
+    limit,
+    (a, b) => dueAtOf(a) - dueAtOf(b) || byName(a, b),
+  );
   const items = oldest.map((group) => {
     const turn = dueAtOf(group);
     const key = index.keys.turns + formatTurn({ state, order: 0, turn, group: group.name });
@@ -203,15 +229,15 @@ function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): Groups
   index.refresh();
   const states = { ...index.states };
   let oldest = time;
-  // Each pass unpacks every group, so one pass finds both the oldest job and the largest groups.
-  function* visitGroups(all: Iterable<Group>): Generator<Group> {
-    for (const group of all) {
-      const dueAt = group.state === "idle" ? 0 : dueAtOf(group);
-      if (dueAt > 0) oldest = Math.min(oldest, dueAt);
-      if (!isGroupOfSchedule(group.name)) yield group;
-    }
+  // One scan finds both the oldest job and the largest groups.
+  function* visitGroups(best: Best<Group>): Generator<Group> {
+    const candidates = index!.namedGroups((group) => {
+      if (group.dueAt > 0) oldest = Math.min(oldest, group.dueAt);
+      return hasLargerBacklog(group, best);
+    });
+    for (const group of candidates) if (!isGroupOfSchedule(group.name)) yield group;
   }
-  const items = firstOf(visitGroups(index.namedGroups()), query.limit, byBacklog).map(countsOf);
+  const items = firstOf(visitGroups, query.limit, byBacklog).map(countsOf);
   let sampled = 0;
   for (const { at, group } of index.timers()) {
     if (at > time || ++sampled > sampledTimersMax) break;

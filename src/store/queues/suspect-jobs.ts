@@ -3,9 +3,9 @@
  * can find them without scanning the queues. The list is used only to answer reads. It therefore
  * does not have to be complete, or the same on every node.
  */
-import { ownString } from "../../base/bytes.ts";
+import { type ByteRange, ownString, viewOf } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { RecordFields } from "../operations/queues/job-record.ts";
+import { RecordFields, startsLikeNewJob } from "../operations/queues/job-record.ts";
 import { type QueueKeyKind, queueNameOf } from "../operations/queues/queue-keys.ts";
 import type { QueueQuery, SuspectsReply } from "../operations/queues/queue-operations.ts";
 
@@ -42,11 +42,12 @@ export class SuspectJobs {
   readonly #keys = new Set<string>();
 
   /** Accounts for a queue's key that is added (`by` is 1) or removed (`by` is -1). */
-  count(kind: QueueKeyKind | null, key: string, value: Uint8Array, by: 1 | -1): void {
+  count(kind: QueueKeyKind | null, key: string, value: ByteRange, by: 1 | -1): void {
     const keys = this.#keys;
     if (by < 0 && keys.size > 0) keys.delete(key);
     if (by < 0 || !unfinishedKinds.has(kind) || key.length > keyBytesMax) return;
-    const { crashes, interruptions } = countsOf(new RecordFields(value));
+    if (startsLikeNewJob(value)) return;
+    const { crashes, interruptions } = countsOf(new RecordFields(viewOf(value)));
     if (crashes + interruptions < endedRunsMin) return;
     keys.add(ownString(key));
     if (keys.size > keysMax) keys.delete(keys.values().next().value!);

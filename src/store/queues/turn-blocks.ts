@@ -23,8 +23,7 @@ const groupsPerBlock = 500;
  */
 export function serializeTurns({ queues }: { readonly queues: QueueTable }): Iterator<Uint8Array> {
   const blocks: Uint8Array[] = [];
-  const indexed = [...queues.byName.values()].filter(({ index }) => index !== null);
-  for (const { name: queue, index } of indexed.sort((a, b) => (a.name < b.name ? -1 : 1))) {
+  for (const { name: queue, index } of queues.byName.inOrder(({ hasTurns }) => hasTurns)) {
     const { dueUntil, lastStarts: all } = index!.turns;
     const lastStarts: { group: string; stamp: string }[] = [];
     let hasState = dueUntil !== "";

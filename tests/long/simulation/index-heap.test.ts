@@ -9,5 +9,9 @@ test("the charges cover the heap with every shape of jobs", async () => {
   const child = Bun.spawn([process.execPath, join(import.meta.dir, "index-heap.ts")], { env });
   const shares = await child.stdout.json();
   expect(shares).toHaveLength(8);
-  for (const [name, share] of shares) expect(share, name).toBeWithin(0.6, 1.1);
+  for (const [name, share] of shares) {
+    // The charges are part of a feature level, and count each queue as if it were not packed.
+    const [min, max] = name.startsWith("a queue for each") ? [0.15, 0.6] : [0.6, 1.1];
+    expect(share, name).toBeWithin(min, max);
+  }
 });

@@ -1,5 +1,6 @@
 /** Prints the heap that the queues take as a share of their charges, for index-heap.test.ts. */
 import { heapStats } from "bun:jsc";
+import { rangeOf } from "../../../src/base/bytes.ts";
 import { KeyTable } from "../../../src/store/keys/key-table.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
 import { QueueTable } from "../../../src/store/queues/queue-table.ts";
@@ -33,8 +34,9 @@ const shapes = [
 
 function indexQueues(table, items) {
   const queues = new QueueTable(table);
-  for (const { key, value } of items) queues.count(key, value, 1);
-  for (const { index } of queues.byName.values()) {
+  for (const { key, value } of items) queues.count(key, rangeOf(value), 1);
+  for (const queue of [...queues.byName.inOrder()]) {
+    const index = queues.indexOf(queue.name);
     index?.advance(hex(2e12), Number.POSITIVE_INFINITY);
     for (const { name } of [{ name: "" }, ...(index?.namedGroups() ?? [])])
       index?.onStarted(name, stamp(0));

@@ -74,7 +74,7 @@ test("raising the level recounts every size in slices, and gives the sizes of a 
       store: usedBytes(bench.store),
       locks: keys.sizes.bytesIn(lockIntervals),
       namedKey: keys.sizes.bytesIn(access.byName.get("web")!.quota!.intervals),
-      queues: [...queues.byName.values()].map(({ open, failed }) => [open, failed]),
+      queues: [...queues.byName.inOrder()].map(({ open, failed }) => [open, failed]),
       prefixes: readStore(bench.store, { kind: "sizes", prefix: "", from: "", to: "", after: "" }),
     };
   };

@@ -111,6 +111,7 @@ test.each([
 ])("%s lets the node collect garbage while it unpacks the groups", (_, work) => {
   const queue = new Queue();
   queue.add(times(5000, (id) => ({ id, group: `g${id}` })));
+  queue.take(1);
   let reports = 0;
   new StoreMachine(queue.store, { onWork: () => (reports += 1) });
   work(queue);

@@ -1,15 +1,16 @@
 /** Reads from a queue's key and its value what the in-memory metadata needs to know about them. */
-import { droppableBytesIn, finishedAtOf, isCompletedRecord, RecordFields } from "./job-record.ts";
+import { type ByteRange, viewOf } from "../../../base/bytes.ts";
+import { droppableBytesIn, finishedAtOf, isCompletedRange, RecordFields } from "./job-record.ts";
 import {
   formatGroup,
-  isLaterKey,
+  nameEnd,
+  parseRanked,
   parseRunning,
-  parseWaiting,
   type QueueKeyKind,
   queueKeysOf,
+  queuesPrefix,
   timedNameKey,
 } from "./queue-keys.ts";
-import { formatRank } from "./timed-steps.ts";
 
 /** The group name used for jobs that do not belong to a group. */
 export const noGroup = "";
@@ -41,29 +42,27 @@ export function parseIndexedKey(
   queue: string,
   kind: QueueKeyKind | null,
   key: string,
-  value: Uint8Array,
+  value: ByteRange,
 ): IndexedKey | CompletedKey | null {
   if (kind === "id") {
-    if (!isCompletedRecord(value)) return null;
-    const record = new RecordFields(value);
+    if (!isCompletedRange(value)) return null;
+    const record = new RecordFields(viewOf(value));
     const name = record.text("group");
     const group = name ? formatGroup(name) : noGroup;
     return { kind: "completed", group, record, droppableBytes: droppableBytesIn(record) };
   }
   if (kind === "ranked" || kind === "grouped") {
-    const keys = queueKeysOf(queue);
-    const position = parseWaiting(keys, key);
-    if (position === null) return null;
-    const { group = noGroup, rank, stamp } = position;
-    const part = isLaterKey(keys, key) ? "later" : "ready";
-    return { kind: "queued", group, rank: formatRank(rank!), stamp, part };
+    const job = parseRanked(key, kind, queuesPrefix.length + queue.length + nameEnd.length);
+    if (job === null) return null;
+    const { group = noGroup, rank, stamp, part } = job;
+    return { kind: "queued", group, rank, stamp, part };
   }
   if (kind === "groupedRunning") {
     const { group } = parseRunning(queueKeysOf(queue), key);
     return group === undefined ? null : { kind: "running", group };
   }
   if (kind === "failed") {
-    const record = new RecordFields(value);
+    const record = new RecordFields(viewOf(value));
     const group = record.text("group");
     if (!group) return null;
     const id = key.slice(queueKeysOf(queue).failed.length);

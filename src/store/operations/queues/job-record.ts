@@ -6,6 +6,7 @@
  * nodes.
  */
 import {
+  type ByteRange,
   concat,
   decodeUtf8,
   encodeUtf8,
@@ -196,6 +197,32 @@ export class RecordFields {
  * to an unfinished job.
  */
 export const isCompletedRecord = (value: Uint8Array): boolean => value[0] === openBrace;
+
+export const isCompletedRange = ({ bytes, from, to }: ByteRange): boolean =>
+  from < to && bytes[from] === openBrace;
+
+const idStart = fromBinaryString('{"id":"');
+const zeroCounts = fromBinaryString('","failures":0,"expiries":0,"');
+const interruptionsName = fromBinaryString("interruptions");
+
+/**
+ * Returns true if a record starts as the library writes it for a job that has had no failure, crash
+ * or interruption. Nearly all records do, and this check is much faster than reading their fields.
+ */
+export function startsLikeNewJob(record: ByteRange): boolean {
+  const { bytes, from, to } = record;
+  if (!hasBytesAt(record, from, idStart)) return false;
+  let at = from + idStart.length;
+  while (at < to && bytes[at] !== quote && bytes[at] !== backslash) at += 1;
+  if (!hasBytesAt(record, at, zeroCounts)) return false;
+  return !hasBytesAt(record, at + zeroCounts.length, interruptionsName);
+}
+
+function hasBytesAt({ bytes, to }: ByteRange, start: number, expected: Uint8Array): boolean {
+  if (start + expected.length > to) return false;
+  for (let at = 0; at < expected.length; at++) if (bytes[start + at] !== expected[at]) return false;
+  return true;
+}
 
 /**
  * If a full store has no space for a completed job's record, its `id/ID` key holds an *end note*:

@@ -163,15 +163,12 @@ export const keyAfterQueue = (name: string): string => `${queuesPrefix}${name}/;
  * The entries of `paths`, sorted so that the longest path is matched first. This keeps
  * `waiting/!paused` from being mistaken for a waiting job.
  */
-const pathsByLength = (Object.entries(paths) as [QueueKeyKind, string][]).toSorted(
-  ([, a], [, b]) => b.length - a.length,
-);
+const pathsByLength = (Object.entries(paths) as [QueueKeyKind, string][])
+  .map(([kind, path]) => ({ kind, path, isPrefix: path.endsWith("/") }))
+  .sort((a, b) => b.path.length - a.path.length);
 
-const pathsByInitial = new Map(
-  pathsByLength.map(([, { 0: initial = "" }]) => [
-    initial.charCodeAt(0),
-    pathsByLength.filter(([, path]) => path.startsWith(initial)),
-  ]),
+const pathsByInitial = Array.from({ length: 128 }, (_, code) =>
+  pathsByLength.filter(({ path }) => path.charCodeAt(0) === code),
 );
 
 export type QueueKey = { readonly queue: string; readonly kind: QueueKeyKind };
@@ -212,9 +209,11 @@ export function parseQueueKey(key: string): QueueKey | null {
  * `queue/NAME/:` prefix.
  */
 export function queueKindOf(key: string, at: number): QueueKeyKind | null {
-  for (const [kind, path] of pathsByInitial.get(key.charCodeAt(at)) ?? [])
-    if (key.startsWith(path, at) && (path.endsWith("/") || key.length === at + path.length))
-      return kind;
+  for (const { kind, path, isPrefix } of pathsByInitial[key.charCodeAt(at)] ?? []) {
+    const end = at + path.length;
+    const endsAlike = isPrefix ? end <= key.length && key[end - 1] === "/" : end === key.length;
+    if (endsAlike && key.startsWith(path, at)) return kind;
+  }
   return null;
 }
 
@@ -341,7 +340,6 @@ export const pointerBytesMax = 40 + groupBytesMax;
 
 const stampSource = "[0-9a-f]{12}-[0-9a-f]{12}-[0-9a-f]{4}";
 const pointerPattern = new RegExp(`^(${stampSource})(?:-([0-9a-f]{8})(?:~([^~]+))?)?$`);
-const readyPattern = new RegExp(`^(?:([^~]+)~)?([0-9a-f]{8})-(${stampSource})$`);
 
 export function parsePointer(text: string): JobPosition | null {
   const [, stamp, rank, group] = pointerPattern.exec(text) ?? [];
@@ -372,15 +370,48 @@ export const waitingKey = (
 /** Parses the key of a waiting or delayed job. Returns null for any other key. */
 export function parseWaiting(keys: QueueKeys, key: string): JobPosition | null {
   if (key.startsWith(keys.waiting)) return { stamp: key.slice(keys.waiting.length) };
-  const prefix = key.startsWith(keys.grouped) ? keys.grouped : keys.ranked;
-  const rest = key.slice(prefix.length + rankedLater.length);
-  let position: JobPosition | null = null;
-  if (key.startsWith(prefix + rankedLater)) position = parsePointer(rest);
-  else if (key.startsWith(prefix + rankedReady)) {
-    const [, group, rank, stamp] = readyPattern.exec(rest) ?? [];
-    if (stamp !== undefined) position = { stamp, rank: hex(rank!), group };
-  }
-  return position !== null && waitingPrefix(keys, position) === prefix ? position : null;
+  const kind = key.startsWith(keys.grouped) ? "grouped" : "ranked";
+  const job = key.startsWith(keys[kind]) ? parseRanked(key, kind, keys.all.length) : null;
+  return job && { stamp: job.stamp, rank: hex(job.rank), group: job.group };
+}
+
+/** The parts of the key of a waiting or delayed job that has a rank. */
+type RankedKey = {
+  readonly part: "later" | "ready";
+  readonly group: string | undefined;
+  readonly rank: string;
+  readonly stamp: string;
+};
+
+const rankLength = 8;
+const stampLength = 30;
+const laterSource = `${stampSource}-[0-9a-f]{8}`;
+const readySource = `[0-9a-f]{8}-${stampSource}`;
+const rankedPatterns = {
+  ranked: new RegExp(`(?:later/${laterSource}|ready/${readySource})$`, "y"),
+  grouped: new RegExp(`(?:later/${laterSource}~[^~]+|ready/[^~]+~${readySource})$`, "y"),
+} as const;
+
+/**
+ * Parses a key of the given kind, or returns null if it is malformed. `at` is the length of its
+ * `queue/NAME/:` prefix.
+ */
+export function parseRanked(key: string, kind: "ranked" | "grouped", at: number): RankedKey | null {
+  const partAt = at + paths[kind].length;
+  const pattern = rankedPatterns[kind];
+  pattern.lastIndex = partAt;
+  if (!pattern.test(key)) return null;
+  const start = partAt + rankedLater.length;
+  const isLater = key.startsWith(rankedLater, partAt);
+  const stampAt = isLater ? start : key.length - stampLength;
+  const rankAt = isLater ? stampAt + stampLength + 1 : stampAt - 1 - rankLength;
+  const group = isLater ? key.slice(rankAt + rankLength + 1) : key.slice(start, rankAt - 1);
+  return {
+    part: isLater ? "later" : "ready",
+    group: kind === "grouped" ? group : undefined,
+    rank: key.slice(rankAt, rankAt + rankLength),
+    stamp: key.slice(stampAt, stampAt + stampLength),
+  };
 }
 
 export const isLaterKey = (keys: QueueKeys, key: string): boolean =>

@@ -218,7 +218,7 @@ export const groupBytesMax = 256;
 export const groupedArrivalBytesMax = arrivalBytesMax + groupBytesMax + 1;
 export const rankMax = 2 ** 32 - 1;
 export const plainRank = 2 ** 31;
-export const formatRank = (rank: number): string => formatHex(rank, 8);
+export const formatRank = hexFormat(8);
 /**
  * The subprefixes for ranked keys. A key is under "later/" until it is due, and then moves to
  * "ready/". Both subprefixes have the same length, so the move uses no extra space and works even
@@ -232,14 +232,15 @@ export const rankedReady = "ready/";
  */
 export const pauseMark = "!paused";
 
-const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): readonly string[] =>
+const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): string[] =>
   clock === "" && time !== undefined ? [] : [clock];
 
 /** Returns the keys and key prefixes that a step may read and write. */
 export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", readonly string[]> {
   switch (step.kind) {
     case "schedule": {
-      const keys = step.unique === "" ? clockKeys(step) : [...clockKeys(step), step.unique];
+      const keys = clockKeys(step);
+      if (step.unique !== "") keys.push(step.unique);
       return { keys, prefixes: [step.prefix] };
     }
     case "take": {
@@ -269,8 +270,27 @@ export const clockAgeMsMax = 30_000;
 export const digits = 12;
 const clockBytes = 3 * digits + 2;
 const clockPattern = /^[0-9a-f]{12} [0-9a-f]{12} [0-9a-f]{12}$/;
-export const formatDue = (time: number): string =>
-  formatHex(Math.min(time, idLimits.uint48Max), digits);
+const formatTime = hexFormat(digits);
+const formatRevision = hexFormat(digits);
+export const formatDue = (time: number): string => formatTime(Math.min(time, idLimits.uint48Max));
+
+/** Returns the part of a stamp that follows its due time. */
+export const formatArrival = (revision: Revision, position: number): string =>
+  `-${formatRevision(revision)}-${formatHex(position, 4)}`;
+
+/**
+ * Returns a `formatHex` for one length that remembers its last result. The jobs of one transaction
+ * have the same revision, and usually the same due time and rank.
+ */
+function hexFormat(length: number): (number: number) => string {
+  let last = Number.NaN;
+  let text = "";
+  return (number) => {
+    if (number !== last) text = formatHex(number, length);
+    last = number;
+    return text;
+  };
+}
 
 const lowDigits = 6;
 const lowRange = 16 ** lowDigits;
@@ -299,7 +319,8 @@ export function readClock(
   clusterTime: number,
 ): ClockReading {
   const text = stored?.value.length === clockBytes ? toBinaryString(stored.value) : "";
-  if (!clockPattern.test(text)) return { now: clusterTime, ageMs: Number.POSITIVE_INFINITY };
+  if (text === "" || !clockPattern.test(text))
+    return { now: clusterTime, ageMs: Number.POSITIVE_INFINITY };
   const [now = 0, writtenAt = 0, revision] = text.split(" ").map((hex) => Number.parseInt(hex, 16));
   const ageMs = clusterTime - writtenAt;
   const isRestored = revision !== stored?.revision || ageMs < 0;

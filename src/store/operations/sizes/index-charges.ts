@@ -8,6 +8,7 @@
  * job. Working through a backlog therefore does not raise the charges, even if every job fails.
  */
 import { unreachable } from "../../../base/assert.ts";
+import { rangeOf } from "../../../base/bytes.ts";
 import { quotaBytesOf, type StateCapacity } from "../../../machine/quota.ts";
 import {
   type IndexedKey,
@@ -157,7 +158,7 @@ export class IndexGrowth {
   add({ name, key, value }: NewKey, queue: ExistingQueue | undefined): number {
     const prefix = queuePrefixOf(name);
     let bytes = queue === undefined ? this.#once("queue", prefix, name.length) : 0;
-    const indexed = parseIndexedKey(name, queueKindOf(key, prefix.length), key, value);
+    const indexed = parseIndexedKey(name, queueKindOf(key, prefix.length), key, rangeOf(value));
     if (indexed === null) return bytes;
     const { group } = indexed;
     if (indexed.kind === "completed") {
