@@ -161,7 +161,7 @@ describe.skipIf(lacksLinux() || lacksProgram("flock"))("in a shell", () => {
     ["its input is a file", lock],
     ["--tty finds no terminal", `setsid --wait ${lock} --tty`],
   ])("a lost lock stops the command's orphans if %s", async (_, start) => {
-    const command = `(sleep 300 & echo $! > orphan); "$RB" client del $RUSTY_BOAT_LOCK_KEY; sleep 300`;
+    const command = `(sleep 300 & echo $! > orphan); "$RB" client del $RUSTY_BOAT_LOCK_KEY --timeout 60s; sleep 300`;
     const script = `${start} --ttl 10s -- nohup sh -c '${command}' < input > /dev/null 2>&1; echo $?`;
     expect(await runOnTerminal(script)).toBe("124");
     await waitForExit(Number(readFileSync(join(folder, "orphan"), "utf8")));

@@ -120,6 +120,7 @@ async function site() {
       "restore",
       backup,
       "--dry-run",
+      "--timeout=60s",
       "--json",
       ...flagsFor(id),
     ]);

@@ -24,6 +24,8 @@ function hideStalls(undo: DisposableStack): void {
   };
   const scheduleAt = (time, callback) => {
     let cancel = real.scheduleAt(time + hiddenMs, () => {
+      // A timer that outlives its file could set another one on a later file's simulated clock.
+      if (undo.disposed) return;
       if (now() >= time) callback();
       else cancel = scheduleAt(time, callback);
     });

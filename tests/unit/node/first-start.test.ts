@@ -12,7 +12,10 @@ import { startNode } from "../../../src/node/start-node.ts";
 import * as localHosts from "../../../src/platform/local-hosts.ts";
 import { receivesAt } from "../../../src/platform/local-hosts.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
+import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
+
+useFastMachine();
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 afterAll(() => rmSync(folder, { recursive: true }));

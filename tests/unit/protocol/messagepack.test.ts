@@ -64,7 +64,8 @@ test("decoding random bytes never throws", () => {
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 12 }), (tail) => {
       if (unpackValue(new Uint8Array([0x91, ...tail])) !== undefined) accepted += 1;
     }),
-    { numRuns: sweep({ sample: 5000, whole: 20_000 }) },
+    // About 6% are accepted. With far fewer runs, the count could miss its minimum by chance.
+    { numRuns: 20_000 },
   );
   expect(accepted).toBeGreaterThan(300);
 });
