@@ -117,16 +117,16 @@ test.each([false, true])(
     const { cluster, boat, writer, mirror } = await mirrored(2);
     await using _ = cluster;
     const seen = [];
-    mirror.onChange(() => seen.push(mirror.isCurrent));
+    mirror.onChange(() => seen.push(mirror.isCurrent, mirror.error?.code));
     cluster.partition([boat], [1, 2, 3]);
-    await cluster.advance("6s");
+    await cluster.advance("20s");
     await writer.put("config/a", "new");
     const { revision } = await writer.put("elsewhere", "");
     if (isCompacted) await writer.compact(revision);
     await cluster.advance("1s");
     cluster.heal();
     await cluster.advance("3s");
-    expect(seen).toEqual([true]);
+    expect([seen, mirror.error]).toEqual([[true, isCompacted ? "compacted" : undefined], null]);
   },
 );
 
@@ -142,7 +142,7 @@ test("a listener delays the last update of a partition only briefly", async () =
   await cluster.advance("3s");
   cluster.heal();
   await watched.next();
-  await cluster.advance(35);
+  await cluster.advance(8);
   expect(mirror.get("config/a").text()).toBe("new");
 });
 
@@ -171,6 +171,20 @@ test("a mirror still reports a change if no node can confirm that it is the last
   resume();
   await cluster.advance("3100ms");
   expect(seen).toEqual([false]);
+});
+
+test("a process that keeps freezing does not prolong a mirror's wait for confirmation", async () => {
+  const { cluster, boat, writer, mirror } = await mirrored(180);
+  await using _ = cluster;
+  mirror.onChange(() => {});
+  for (let round = 0; round < 3; round++) {
+    const resume = cluster.freeze(boat, 10);
+    if (round === 0) await writer.put("config/a", "new");
+    await cluster.advance("2s");
+    resume();
+    await cluster.advance(5);
+  }
+  expect(mirror.get("config/a").text()).toBe("new");
 });
 
 test("a mirror stays current under load, and through a pause that is shorter than its timeout", async () => {

@@ -37,9 +37,10 @@ export type MirrorUpdate = { readonly revision: number; readonly changes: readon
 /**
  * An update waits up to 3 s for a node to confirm that it is the latest. That is long enough for an
  * election and a switch to another node. Without a leader, the confirmation would never come.
- * The first `requestsMax` polls also ask the node, which usually knows after one round trip.
+ * The first `requestsMax` polls also ask the node, which usually knows after one round trip. The
+ * interval between polls therefore starts at 1 ms, and doubles up to `pollMsMax`.
  */
-const confirmation = { pollMs: 10, pollsMax: 300, requestsMax: 3 } as const;
+const confirmation = { waitMsMax: 3000, pollMsMax: 10, requestsMax: 6 } as const;
 
 /**
  * An in-process copy of the keys under a prefix, returned by `mirror`. Its contents always match
@@ -249,6 +250,8 @@ export class Mirror<T = unknown> {
     for (const key of gone) changes.push({ type: "delete", key, revision });
     const watch = boat.watch({ prefix, after: revision, signal: this.#closed.signal });
     await this.#apply({ revision, changes }, watch);
+    // The listeners have run by now, so they could see which error had caused the reload.
+    this.#error = null;
     return watch;
   }
 
@@ -263,28 +266,30 @@ export class Mirror<T = unknown> {
     return !isCurrentAt(watch, revision) && !watch.hasUpdateAfter(revision);
   }
 
+  async #waitForConfirmation(update: MirrorUpdate, watch: Watch): Promise<void> {
+    const host = this.#host;
+    const deadline = host.clock.now() + confirmation.waitMsMax;
+    for (let polls = 0; host.clock.now() < deadline; polls++) {
+      if (polls < confirmation.requestsMax) watch.askForProgress();
+      const pollMs = Math.min(2 ** polls, confirmation.pollMsMax);
+      // The revision tells a test cluster that this client has not reported the change yet.
+      await host.wait(sleep(host, pollMs, {}), () => toRevision(update.revision));
+      if (!this.#needsConfirmation(update, watch)) return;
+    }
+  }
+
   /**
    * Applies an update atomically. A schema can be asynchronous, so all values are validated before
    * any of them becomes visible.
    */
   async #apply(update: MirrorUpdate, watch: Watch): Promise<void> {
-    const host = this.#host;
     const { revision, changes } = update;
     const entries = await Promise.all(
       changes.map((change) => (change.type === "put" ? toTypedEntry(change, this.#schema) : null)),
     );
-    for (
-      let polls = 0;
-      polls < confirmation.pollsMax && this.#needsConfirmation(update, watch);
-      polls++
-    ) {
-      if (polls < confirmation.requestsMax) watch.askForProgress();
-      // The revision tells a test cluster that this client has not reported the change yet.
-      await host.wait(sleep(host, confirmation.pollMs, {}), () => toRevision(revision));
-    }
+    if (this.#needsConfirmation(update, watch)) await this.#waitForConfirmation(update, watch);
     if (this.#closed.signal.aborted) return;
     this.#watch = watch;
-    this.#error = null;
     changes.forEach(({ key }, at) => {
       const entry = entries[at];
       if (entry) this.#entries.set(key, entry);
