@@ -124,7 +124,7 @@ const levelTooLowError = (folder: string, node: NodeId): OperatorError =>
     reason: "they are below feature level 2, so an earlier release may be using them",
     suggestions: [
       `if the folder was created by \`cluster up\`, run \`rusty-boat cluster up ${dataFlag(folder)}\` once with this release to raise the level`,
-      "otherwise start `rusty-boat node` from this release with the node's previous flags, run `rusty-boat cluster upgrade --nodes HOST:PORT`, and stop the node",
+      "otherwise start `rusty-boat node` from this release with the node's previous flags, run `rusty-boat cluster upgrade --nodes HOST:PORT --secret-file FILE`, and stop the node",
     ],
     exitCode: exitCodes.environment,
   });

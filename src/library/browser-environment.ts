@@ -12,7 +12,7 @@ export const noConnectionHint =
   ". If the server is running, check that its --http-origin includes this site";
 
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
-Pass the text that \`rusty-boat cluster client-secret\` prints as the secret option`;
+Pass the text that \`rusty-boat cluster client-secret --secret-file CLUSTER_SECRET_FILE\` prints as the secret option`;
 
 export const readVariables = (): Record<string, string> => ({});
 

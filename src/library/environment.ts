@@ -20,7 +20,7 @@ export const hasUdp: boolean = true;
 export const noConnectionHint = "";
 
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
-Pass the file that \`rusty-boat cluster client-secret\` prints as secretFile, or in RUSTY_BOAT_SECRET_FILE`;
+Pass the file that \`rusty-boat cluster client-secret --secret-file CLUSTER_SECRET_FILE\` prints as secretFile, or in RUSTY_BOAT_SECRET_FILE`;
 
 export const readVariables = (): Readonly<Record<string, string | undefined>> => process.env;
 

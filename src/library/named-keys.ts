@@ -211,7 +211,7 @@ export async function childKey(scope: Scope, options: KeyOptions): Promise<strin
   const parents = scope.calls.currentTarget().keys.of("named");
   if (parents[0]?.keyInfo?.child !== null) {
     const rule =
-      "only a named key can have child keys; connect with a key from `cluster key create`";
+      "only a named key can have child keys; connect with a key from `rusty-boat cluster key create NAME --write PREFIX --nodes HOST:PORT --secret-file OPERATOR_KEY_FILE`";
     throw argumentError(rule, call, "not-permitted");
   }
   const { name, grants } = await keys.readSelf(sender(scope.calls, options));

@@ -196,7 +196,7 @@ export function keysOfSecret(secret: string): RoleKeys {
   const secrets = typeof secret === "string" ? parseSecrets(secret) : null;
   if (secrets !== null) return keysOf(...secrets);
   throw new BoatError(
-    "the secret option is not a valid key; pass the output of `rusty-boat cluster key create` or `cluster client-secret`",
+    "the secret option is not a valid key; pass the output of `rusty-boat cluster key create NAME --write PREFIX --nodes HOST:PORT --secret-file OPERATOR_KEY_FILE` or `rusty-boat cluster client-secret --secret-file CLUSTER_SECRET_FILE`",
     { code: "bad-secret", applied: "no" },
   );
 }

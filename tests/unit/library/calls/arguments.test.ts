@@ -305,7 +305,7 @@ test.each(
     [`${quotaRule} ${2 ** 44 + 1}`, quota(2 ** 44 + 1)],
     ["childKey: `ttlMs` is required", () => boat.childKey({ read: "" })],
     [
-      "childKey: only a named key can have child keys; connect with a key from `cluster key create`",
+      "childKey: only a named key can have child keys; connect with a key from `rusty-boat cluster key create NAME --write PREFIX --nodes HOST:PORT --secret-file OPERATOR_KEY_FILE`",
       () => boat.childKey({ read: "", ttlMs: 1000 }),
       "not-permitted",
     ],

@@ -66,7 +66,9 @@ test("the error hint explains how to start a cluster only if none runs at the de
   expect(hint(reports("refused"))).toMatch(
     /because data has no cluster.json and RUSTY_BOAT_URL is not set.\n.*cluster up 3$/,
   );
-  expect(hint(reports("other-secret"))).toContain("cluster client-secret");
+  expect(hint(reports("other-secret"))).toContain(
+    "cluster client-secret --secret-file CLUSTER_SECRET_FILE",
+  );
   for (const kind of ["other-secret", "other-cluster"])
     expect(hint(reports(kind))).not.toContain("cluster up");
   expect(hint(reports("refused", 1))).not.toContain("cluster up");
