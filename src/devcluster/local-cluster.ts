@@ -139,13 +139,14 @@ export class LocalCluster {
   }
 
   /**
-   * True if the data folder has been deleted, moved or replaced. No command can find this supervisor
-   * any more, and the path may already belong to another cluster. The cluster survives the loss of
-   * the lock file alone, which a program that cleans up old files can cause.
+   * True if the data folder has been deleted or replaced. Commands no longer find this supervisor
+   * there, and the path may already belong to another cluster. The supervisor survives the loss of
+   * the lock file alone, which a program that cleans up old files can cause. It also survives a
+   * move, because commands can find it in the new place, and the folder may be moved back.
    */
   get isFolderLost(): boolean {
     const { claim, plan } = this.#options;
-    if (claim.hasSupervisorLock) return false;
+    if (claim.hasSupervisorLock || claim.isMoved) return false;
     try {
       return readClusterFile(plan.dataFolder)?.supervisor?.token !== this.#token;
     } catch (error) {
@@ -441,6 +442,7 @@ export class LocalCluster {
 
   #writeFile(): void {
     const { plan, claim } = this.#options;
+    if (claim.isMoved) return;
     if (this.isFolderLost) throw clusterFolderLostError(plan);
     const control = this.#phase === "running" ? this.#control : null;
     writeClusterFile(claim.folder, {

@@ -14,7 +14,15 @@
  * with the same name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
-import { closeSync, existsSync, openSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  fstatSync,
+  openSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { basename, join } from "node:path";
 import { errorCode, exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -36,6 +44,7 @@ import {
   isOnSharedFileSystem,
   type LockResult,
   type RemovableLock,
+  type SupervisorLock,
 } from "./socket-lock.ts";
 
 /**
@@ -106,8 +115,20 @@ async function lockSocket(
  * Takes the supervisor lock for a data folder. Without it, two supervisors would each start some of
  * the nodes.
  */
-export const lockSupervisor = (folder: string): RemovableLock =>
-  acquireLock(folder, "cluster", (holder) => clusterLockedError(folder, holder));
+export function lockSupervisor(folder: string): SupervisorLock {
+  const lock = acquireLock(folder, "cluster", (holder) => clusterLockedError(folder, holder));
+  // Closing any descriptor of this file would release the lock, so it stays open until `release`.
+  let descriptor: number | null = openSync(join(folder, "cluster.lock.sqlite"), "r");
+  return {
+    isInPlace: lock.isInPlace,
+    isMoved: () => descriptor !== null && !existsSync(folder) && fstatSync(descriptor).nlink > 0,
+    release() {
+      lock.release();
+      if (descriptor !== null) closeSync(descriptor);
+      descriptor = null;
+    },
+  };
+}
 
 const exclusiveWithoutWaiting = 2 | 4;
 

@@ -55,6 +55,9 @@ export type FileLock = { readonly release: () => void };
 /** A lock that can tell whether its file has been deleted, moved or replaced. */
 export type RemovableLock = FileLock & { readonly isInPlace: () => boolean };
 
+/** A supervisor's lock. `isMoved` is true if its folder exists elsewhere, and the old path is free. */
+export type SupervisorLock = RemovableLock & { readonly isMoved: () => boolean };
+
 export type LockHolder =
   | { readonly kind: "running"; readonly pid: number | null }
   /**

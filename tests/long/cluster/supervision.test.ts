@@ -3,7 +3,7 @@
  * supervisor has been killed.
  */
 import { beforeAll, expect, test } from "bun:test";
-import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -50,16 +50,17 @@ test("if the supervisor is killed, all nodes exit, even paused ones, and a new s
   rmSync(folder, { recursive: true });
 });
 
-test("if its folder is moved away, the supervisor exits with its nodes, even paused ones", async () => {
+test("if its folder is replaced, the supervisor exits with its nodes, even paused ones", async () => {
   const parent = temporaryFolder();
   const [folder, moved] = [join(parent, "data"), join(parent, "moved")];
   await runExecutable(["cluster", "up", "1", ...inFolder(folder, basePort), "--detach"]);
   const { supervisor, nodes } = readClusterFile(folder)!;
   await runExecutable(["cluster", "pause", "1", "--data", folder]);
   renameSync(folder, moved);
+  mkdirSync(folder);
   for (const { pid } of [supervisor!, ...nodes]) await waitForExit(pid!);
   expect(readFileSync(join(moved, "cluster.txt"), "utf8")).toContain("error[folder-lost]");
-  expect(readdirSync(parent)).toEqual(["moved"]);
+  expect(readdirSync(folder)).toEqual([]);
   rmSync(parent, { recursive: true });
 });
 

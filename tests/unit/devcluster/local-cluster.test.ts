@@ -3,7 +3,7 @@
  * fakes.
  */
 import { afterEach, expect, onTestFinished, test } from "bun:test";
-import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import * as nodeClients from "../../../src/connection/node-client.ts";
@@ -14,7 +14,7 @@ import { LocalCluster } from "../../../src/devcluster/local-cluster.ts";
 import * as processes from "../../../src/devcluster/node-process.ts";
 import { FolderClaim } from "../../../src/node/data-folder.ts";
 import { executableLocks } from "../../../src/node/executable-claim.ts";
-import { posixTest } from "../../support/harness/skip.ts";
+import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
 import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
@@ -127,6 +127,23 @@ for (const names of [[], ["cluster.json", "cluster.lock.sqlite"]]) {
     },
   );
 }
+
+test.skipIf(lacksPosix()).each([
+  ["deleted", ({ moved }) => rmSync(moved, { recursive: true }), "folder-lost"],
+  ["replaced", ({ folder }) => mkdirSync(folder), "folder-lost"],
+  ["moved back", ({ folder, moved }) => renameSync(moved, folder), undefined],
+])("the supervisor survives a move of its folder, which is then %s", async (_, change, code) => {
+  const { cluster, folder, time } = await startCluster();
+  const stop = track(cluster.stopRequested);
+  const moved = join(temporaryFolder(), "moved");
+  renameSync(folder, moved);
+  await cluster.execute({ kind: "remove", node: 3 });
+  await time.advance(400);
+  expect(stop.isSettled).toBe(false);
+  change({ folder, moved });
+  await time.advance(400);
+  expect(stop.value?.details.code).toBe(code);
+});
 
 for (const name of ["cluster.json", "cluster.lock.sqlite"]) {
   posixTest(`the cluster keeps running if only ${name} is deleted`, async () => {
