@@ -1,19 +1,23 @@
 /** Compiles the files in docs/guides/nestjs.md, and runs them on Node.js with the real packages. */
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
-import { mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
+import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import { examplesIn } from "../../support/harness/examples.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
+  eventually,
   RealCluster,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
+import { startExample } from "../../support/harness/running-example.ts";
 import { lacksPosix, lacksProgram } from "../../support/harness/skip.ts";
 
 const folder = temporaryFolder();
+const quiet = { timeoutMs: 60_000, log() {} };
 
 /** An application that receives SIGTERM while a job runs. The job then still needs the client. */
 const main = `// main.ts
@@ -29,6 +33,14 @@ const main = `// main.ts
     await app.get(BOAT).put(subject, to);
   };
   await app.get(SignupService).signUp("ann");`;
+
+/** An application that only starts, and then works until it receives SIGTERM. */
+const server = `// server.ts
+  import { NestFactory } from "@nestjs/core";
+  import { MailModule } from "./mail.module.js";
+  const app = await NestFactory.createApplicationContext(MailModule, { logger: ["error"] });
+  app.enableShutdownHooks();
+  console.log("started");`;
 
 const compilerOptions = {
   module: "nodenext",
@@ -56,7 +68,7 @@ describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => 
     symlinkSync(join(root, "dist/library"), join(folder, "node_modules/rusty-boat"));
     for (const scope of ["@nestjs", "@types"])
       symlinkSync(join(root, "node_modules", scope), join(folder, "node_modules", scope));
-    for (const code of [...(await examplesIn("guides/nestjs.md")), main])
+    for (const code of [...(await examplesIn("guides/nestjs.md")), main, server])
       writeFileSync(join(folder, /^\/\/ (\S+)/.exec(code)[1]), code);
     writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
     writeFileSync(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions }));
@@ -83,5 +95,40 @@ describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => 
     expect((await boat.get("Welcome")).text()).toBe("ann");
     const counts = { waiting: 0, delayed: 1, running: 0, failed: 0 };
     expect(await boat.queue("mail").counts()).toEqual(counts);
+  });
+
+  test("the application starts and stops while the store is down, and works once it is up", async () => {
+    const listen = `127.0.0.1:${await freePorts()}`;
+    const [app, stopped] = [1, 2].map(() =>
+      startExample(["node", "server.js"], folder, { RUSTY_BOAT_URL: listen }),
+    );
+    await stopped.prints("started");
+    stopped.child.kill();
+    expect(await stopped.child.exited).toBe(143);
+    await app.prints("started");
+    await app.prints("no node answered");
+    await using boat = await open({ data: temporaryFolder(), listen, insecure: true, ...quiet });
+    const mail = boat.queue("mail");
+    const { data } = await eventually(
+      "the schedule",
+      async () => (await mail.schedules())[0] ?? null,
+    );
+    await mail.add(data, { name: "report" });
+    await app.prints("Report to sales@example.org");
+  });
+
+  test("with `open`, a running job finishes before the embedded node stops", async () => {
+    const guide = readFileSync(join(root, "docs/guides/nestjs.md"), "utf8");
+    const [, from, before, after] = /`open` from `(.*?)`, and replace `(.*?)` with `(.*?)`/.exec(
+      guide,
+    );
+    const path = join(folder, "jobs.module.js");
+    const original = readFileSync(path, "utf8");
+    onTestFinished(() => writeFileSync(path, original));
+    writeFileSync(path, `import { open } from "${from}";\n${original.replace(before, after)}`);
+    expect(await run(["node", "main.js"])).toMatchObject({ status: "SIGTERM" });
+    await using boat = await open({ data: join(folder, "state"), ...quiet });
+    expect((await boat.get("Welcome")).text()).toBe("ann");
+    expect(await boat.queue("mail").schedules()).toHaveLength(1);
   });
 });
