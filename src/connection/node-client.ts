@@ -323,6 +323,8 @@ type AdminRequestOptions = {
   /** Overrides the timeout of the first attempt, for callers that know that the link is slow. */
   readonly firstAttemptMs?: number;
   readonly onWaiting?: (reason: AdminPendingReason) => void;
+  /** Aborting this signal ends the request as if it had timed out. */
+  readonly signal?: AbortSignal;
 };
 
 const adminTiming = { firstAttemptMs: 300, retryMs: 50 } as const;
@@ -374,7 +376,8 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
   let expected: ExpectedVersion = noVersion;
   const transfer = options.action.kind === "transfer" ? new TransferAttempts() : null;
   let reason: AdminPendingReason | null = null;
-  while (!patience.isOver) {
+  const isAborted = (): boolean => options.signal?.aborted === true;
+  while (!patience.isOver && !isAborted()) {
     const nodes = options.nodes();
     const target: Address | undefined = leader ?? nodes[attempt % nodes.length];
     const outcome =
@@ -409,7 +412,7 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
         leader = null;
         attempt += 1;
     }
-    await sleep(adminTiming.retryMs);
+    if (!isAborted()) await sleep(adminTiming.retryMs);
   }
   return { kind: "timed-out", reason };
 }
@@ -437,7 +440,7 @@ function withExpectedVersion(action: AdminAction, expected: ExpectedVersion): Ad
 
 async function sendOnce(
   to: Address,
-  { action, clusterId, keys, machine }: AdminRequestOptions,
+  { action, clusterId, keys, machine, signal }: AdminRequestOptions,
   { expected, patience }: { readonly expected: ExpectedVersion; readonly patience: Patience },
 ): Promise<AdminOutcome | null> {
   const command = withExpectedVersion(action, expected);
@@ -446,12 +449,13 @@ async function sendOnce(
     { cluster: clusterId, keys, machine },
     patience.remainingMs,
   );
-  const response = await node?.ask(
-    { kind: "admin", command },
-    patience.attemptMs,
-    patience.limitMs,
-  );
+  const close = (): void => node?.close();
+  signal?.addEventListener("abort", close);
+  const response = signal?.aborted
+    ? null
+    : await node?.ask({ kind: "admin", command }, patience.attemptMs, patience.limitMs);
+  signal?.removeEventListener("abort", close);
   if (response === null && node?.reachability.kind === "silent") patience.onSilence();
-  node?.close();
+  close();
   return response?.kind === "admin" ? response.outcome : null;
 }

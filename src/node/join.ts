@@ -129,8 +129,10 @@ async function retryUntilAnswered(
       clusterId: replica.cluster,
       keys,
       timeoutMs: membershipTiming.roundMs,
+      signal,
     });
     if (result.kind !== "timed-out") return result;
+    if (signal.aborted) break;
     // The response may have been lost. If our own log shows the promotion as committed, the request
     // succeeded.
     if (changes[0]?.kind === "promote" && isPromoted(config, replica.state))
