@@ -173,6 +173,17 @@ test("a mirror still reports a change if no node can confirm that it is the last
   expect(seen).toEqual([false]);
 });
 
+test("a mirror without a listener applies a change without waiting for confirmation", async () => {
+  const { cluster, boat, writer, mirror } = await mirrored(180);
+  await using _ = cluster;
+  const resume = cluster.freeze(boat, 10);
+  await writer.put("config/a", "new");
+  await cluster.advance("2s");
+  resume();
+  await cluster.advance(5);
+  expect([mirror.get("config/a").text(), mirror.isCurrent]).toEqual(["new", false]);
+});
+
 test("a process that keeps freezing does not prolong a mirror's wait for confirmation", async () => {
   const { cluster, boat, writer, mirror } = await mirrored(180);
   await using _ = cluster;

@@ -300,6 +300,11 @@ test("a suggested command gets the addresses and a key exactly if it connects to
 
 test.skipIf(lacksPosix()).each([
   [{ command: "client ls" }, { "secret-file": "/dev/fd/63" }, "ls --secret-file FILE"],
+  [
+    { command: "cluster replace 2" },
+    {},
+    "--join MEMBER:PORT --replaces 2\nthe same under `cluster up`: rusty-boat cluster replace 2",
+  ],
   [{ command: "cluster status" }, { listen: "db:1" }, "status --nodes MEMBER:PORT"],
   [
     { command: "cluster client-secret" },

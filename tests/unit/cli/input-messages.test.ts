@@ -4,6 +4,7 @@ import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import { guardFileName } from "../../../src/backup/backup-file.ts";
+import { describeSyntaxError, recordCharactersMax } from "../../../src/backup/json-records.ts";
 import { findJsonError, parseJson } from "../../../src/base/json-text.ts";
 import { readSecrets } from "../../../src/platform/secret-file.ts";
 import { client } from "./client-support.ts";
@@ -22,6 +23,7 @@ test.each([
   ['[\r\n {\r\n  "key": "a",\r\n }\r\n]', '"}" at line 4, column 2'],
   [`{"key":"a","value":"1"\n${record}\n`, '"{" at line 2, column 1'],
   ['{"key":"C:\\dir"}', '"\\\\" at line 1, column 11'],
+  ['{\r"key":x}', '"x" at line 2, column 7'],
   [`${record}\n  7`, '"7" at line 2, column 3'],
   ['{"key":"a"\n\n', "end of the input at line 1, column 11"],
   ['{"kvs":[\n{"key":"Zm9v"}\n ],"count":x}', '"x" at line 3, column 12'],
@@ -78,6 +80,11 @@ test("a secret file is called empty if it is, whatever its permissions", () => {
   for (const path of [fileWith(""), fileWith(" \n"), fileWith("", { mode: 0o644 })])
     expect(() => readSecrets(path)).toThrow("the file is empty");
   expect(() => readSecrets(fileWith("x".repeat(5000)))).toThrow("must contain one line");
+});
+
+test("a record that is cut off at the size limit has no syntax error", () => {
+  const text = '{"key":'.padEnd(recordCharactersMax + 1);
+  expect(describeSyntaxError({ text, anchors: [{ offset: 0, line: 1, column: 1 }] })).toBeNull();
 });
 
 test("an empty secret file that every user can read is still reported as exposed", () => {

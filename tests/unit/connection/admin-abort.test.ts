@@ -1,5 +1,6 @@
 /** Tests that an aborted membership request, such as that of a stopped node, leaves no timer. */
 import { afterEach, expect, onTestFinished, test } from "bun:test";
+import { getEventListeners } from "node:events";
 import { runAdminRequest } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
@@ -28,5 +29,6 @@ test.each([false, true])(
     if (isSent) await received.promise;
     stop.abort();
     expect([await request, time.timerCount()]).toEqual([{ kind: "timed-out", reason: null }, 0]);
+    expect(getEventListeners(stop.signal, "abort")).toEqual([]);
   },
 );
