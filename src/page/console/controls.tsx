@@ -87,7 +87,8 @@ export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
   return (
     <p class="notice" data-state="broken" role="alert">
       <strong>{value === null ? "This could not be loaded." : "This may be out of date."}</strong>{" "}
-      {upperFirst(error)}.{loaded.isRejected === true ? "" : " Retrying automatically."}
+      <WithCommands text={upperFirst(error)} />.
+      {loaded.isRejected === true ? "" : " Retrying automatically."}
     </p>
   );
 }
