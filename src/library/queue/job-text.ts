@@ -1,7 +1,7 @@
 /**
- * A job's data as the JSON text that an operator types, copies or corrects on the command line or in
- * the web UI. Text that cannot be stored exactly is refused, because rounding could silently change
- * an ID or an amount.
+ * A job's data as the JSON text that an operator types, copies or corrects on the command line or
+ * in the web UI. Text that cannot be stored exactly is refused, because rounding could silently
+ * change an ID or an amount.
  */
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { errorMessage } from "../../base/error.ts";
@@ -34,9 +34,9 @@ const digitsOf = (number: string): string =>
 /**
  * @internal Parses a job's data, and refuses numbers above 2^53.
  *
- * For a copy or a correction, `original` is the data of the existing job. The large numbers that the
- * application put there may stay, but no number may lose a digit. A new job's long fractions are
- * rounded, because scripts pass them to `client queue add`.
+ * For a copy or a correction, `original` is the data of the existing job. The large numbers that
+ * the application put there may stay, but no number may lose a digit. A new job's long fractions
+ * are rounded, because scripts pass them to `client queue add`.
  */
 export function parseDataText(text: string, original?: string): unknown {
   let data: unknown;

@@ -488,8 +488,8 @@ export const jobOfSchedule = (
 });
 
 /**
- * @internal Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of
- * a schedule belong to one group, and that group runs only one job at a time. An earlier job
+ * @internal Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs
+ * of a schedule belong to one group, and that group runs only one job at a time. An earlier job
  * occupies the group's only slot while it is running or delayed.
  */
 export function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {

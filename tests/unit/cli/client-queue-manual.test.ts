@@ -166,7 +166,9 @@ test("corrected data must fit in its group, unless it has not grown", async () =
   const { queue, run } = await start();
   for (const id of ["a", "b"]) await queue.add(1, { id, group: "g", failedWith });
   await queue.setLimits({ bytesPerGroup: (await queue.groups())[0].bytes + 1 });
-  expect(await run("retry q a --value 100")).toMatchObject(error(1, /group-full.*bytesPerGroup/s));
+  const isFull = error(1, /group-full.*`bytesPerGroup` limit of.*nothing was/s);
+  for (const line of ["retry q a --value 100", "add q --from a"])
+    expect(await run(line)).toMatchObject(isFull);
   expect((await run("retry q a --value 10")).exit).toBe(0);
   await queue.setLimits({ bytesPerGroup: 1 });
   expect((await run("retry q b --value 2")).exit).toBe(0);
@@ -186,11 +188,15 @@ test("usage errors change nothing", async () => {
     ["retry q a --all --value 1", /both were given/],
     ["retry q a --if-revision 1", /needs --value/],
     ['retry q a --data {"to":1}', /with --value/],
+    ["discard q", /discard needs either/],
     ["jobs q", /needs STATE/],
     ["jobs q failed --state waiting", /conflicting-flags/],
   ])
     expect(await run(line)).toMatchObject(error(2, reason));
   expect(await queue.counts()).toEqual({ ...none, failed: 1 });
+  // The name of a folder can resemble JSON.
+  for (const folder of ["2030", "[old]"])
+    expect((await run(`retry q --all --data ${folder} --nodes 127.0.0.1:7101`)).exit).toBe(0);
 });
 
 test("`jobs` accepts the state as a flag", async () => {

@@ -138,7 +138,7 @@ export const dataTypeOf = (check: (text: string) => unknown): ValueType<string> 
   example: `'{"to":"ann"}'`,
 });
 
-/** Any JSON. The numbers of a copy or a correction can only be checked once the job has been read. */
+/** Any JSON. The numbers of a copy or a correction are checked once the job has been read. */
 export const dataType: ValueType<string> = dataTypeOf(JSON.parse);
 
 const namedQueuesMax = 5;
