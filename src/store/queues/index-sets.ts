@@ -45,6 +45,7 @@ export class IndexSets {
    */
   createScope(): string {
     writeU48(this.#scopeBytes, 0, this.#scopes++);
-    return toBinaryString(this.#scopeBytes);
+    // In big-endian order, a new scope sorts last, which is the cheapest place to add entries.
+    return toBinaryString(this.#scopeBytes.reverse());
   }
 }
