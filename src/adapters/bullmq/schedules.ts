@@ -55,7 +55,7 @@ const repeatOf = ({ fields }: RedisJob): Options =>
  * with the run counter `ic` and with `data`, but BullMQ 5 adds both to the others at their first run.
  * From then on, only the ID tells them apart: it is a hash, unless the job has the option `key`.
  *
- * Earlier releases, such as 5.34, add only `data`, after which it moves as a scheduler. With
+ * Earlier releases, such as 5.34, add only `data`, so such a job then moves as a scheduler. With
  * `repeatables`, it must remain old-style, or a run after the preview would change its name.
  */
 export function isOldStyle(schedule: RedisSchedule, { options }: Context): boolean {

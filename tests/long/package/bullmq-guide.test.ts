@@ -220,6 +220,25 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
     ).toEqual([5, 6, 700]);
   });
 
+  test("a preview counts the TTLs of a failed job, but not a job that completes meanwhile", async () => {
+    const queues = newQueues();
+    const { bull, queue } = queues;
+    await bull.add("a", 0, { removeOnFail: { age: 3600 } });
+    await (await startJob(queues)).moveToFailed(new Error("down"), "token");
+    await bull.add("a", 0);
+    const complete = async (at) =>
+      at === "after list 1" && (await startJob(queues)).moveToCompleted(null, "token", false);
+    const dry = await moveQueue(await withHook(bull, complete), queue, { dryRun: true });
+
+    await queues.move();
+    const entries = await s.boat.list({ prefix: `queue/${queue.name}/` });
+    // These are the charges for a key and its TTL in docs/reference/limits.md.
+    const bytes = entries
+      .filter(({ expiresAt }) => expiresAt !== undefined)
+      .reduce((sum, entry) => sum + entry.key.length + entry.bytes.length + 72 + 80, 0);
+    expect(dry).toMatchObject({ moved: 1, left: [], preview: { bytes } });
+  });
+
   test("a move warns before the first job moves, unless the preview's limits are set", async () => {
     const { bull, queue, move } = newQueues();
     await bull.add("a", 0);
