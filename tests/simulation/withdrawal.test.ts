@@ -78,6 +78,47 @@ test("a retry keeps the lock while the failed attempt is withdrawn", async () =>
   expect((await world.other.txn({ if: [(await retry).isHeld], do: [] })).succeeded).toBe(true);
 });
 
+describe("a call with `waitMs: 0` at the end of an outage", () => {
+  const options = { ttlMs, waitMs: 0 };
+  const outcomeOf = (call) =>
+    call.then(
+      () => "held",
+      ({ message }) => message,
+    );
+
+  test.each([
+    [1, 0, "held"],
+    [2, 1, "held"],
+    [1, 1, "other clients hold"],
+    [2, 2, "other clients hold"],
+  ])(
+    "counts only real holders, with a limit of %d and %d of them",
+    async (limit, held, outcome) => {
+      using world = await start();
+      const { cluster, boat, other } = world;
+      const acquire = (client) => outcomeOf(client.semaphore("a", limit, options));
+      for (let count = 0; count < held; count++) await acquire(other);
+      cluster.pause(1);
+      await Promise.all([acquire(boat), acquire(boat)]);
+      const retry = acquire(boat);
+      expect(await world.heal()).toEqual([limit, limit]);
+      expect(await retry).toContain(outcome);
+    },
+  );
+
+  test("is not blocked by an overlapping call that was aborted", async () => {
+    using world = await start();
+    const stop = new AbortController();
+    world.cluster.pause(1);
+    void outcomeOf(world.boat.lock("a", { ...options, signal: stop.signal }));
+    await world.cluster.advance("1s");
+    const second = outcomeOf(world.boat.lock("a", options));
+    await world.cluster.advance("1s");
+    stop.abort();
+    expect([await world.heal(), await second]).toEqual([[1, 1], "held"]);
+  });
+});
+
 test("a lock that is released during an outage is free after it", async () => {
   using world = await start();
   const lock = await world.boat.lock("a", { ttlMs });

@@ -33,9 +33,9 @@ export type Waiter = {
   readonly token: number;
   /**
    * Called when the position first becomes known and whenever it changes. Never called
-   * synchronously from `add`.
+   * synchronously from `add`. `entries` is the whole queue.
    */
-  readonly onPosition: (position: QueuePosition) => void;
+  readonly onPosition: (position: QueuePosition, entries: readonly KeyVersion[]) => void;
 };
 
 export type QueueWatchListener = {
@@ -307,7 +307,7 @@ class QueueFollower {
       if (position.kind !== "behind") this.#waiting.delete(waiter);
       if (!isSamePosition(known, position)) {
         this.#positions.set(waiter, position);
-        waiter.onPosition(position);
+        waiter.onPosition(position, entries);
       }
       if (this.#waiting.has(waiter)) firstPlace = Math.min(firstPlace, place!);
     }

@@ -290,3 +290,25 @@ describe("a lock holder", () => {
     expect(released().at(900).respond("lease-revoke", expired).client.wasGone).toBe(false);
   });
 });
+
+test("a client that does not wait ignores an abandoned entry in an outdated copy of the queue", () => {
+  const harness = new Harness(false).step().respond("put", unknown);
+  const { services } = harness;
+  harness.client.withdraw();
+  harness.respond("noop", written);
+  const options = { prefix, nonce: 18, value: encodeUtf8("me"), ttlMs: 1200, shouldWait: false };
+  harness.client = new LockClient({ ...options, services, onChange: () => harness.step() });
+  harness.step().respond("put", committed({ kind: "written", revision: 8, lease: 8 }));
+  harness.respond("delete", committed({ kind: "deleted" }));
+  expect(services.abandoned.keysIn(prefix)).toEqual([]);
+  expect(harness.list(7, 8).client.state.kind).toBe("waiting");
+});
+
+test.each([
+  ["was never requested", (harness) => harness],
+  ["was rejected", (harness) => harness.step().respond("put", rejected)],
+])("a withdrawn entry that %s is forgotten at once", (_, prepare) => {
+  const { client, services, pending } = prepare(new Harness());
+  client.withdraw();
+  expect([services.abandoned.keysIn(prefix), pending]).toEqual([[], []]);
+});
