@@ -60,6 +60,8 @@ export const clientTiming = {
   timeoutCheckMsMin: 5,
   /** A node that has not responded for this long is reported as silent. */
   silentMs: 100,
+  /** If a node is not asked for this long, the client no longer knows that it is still silent. */
+  unaskedMs: 5_000,
   /**
    * If the client hears only from nodes of a different cluster or store for this long, it concludes
    * that its store has been replaced.

@@ -181,3 +181,16 @@ test("a distant node is reported as silent only after twice its usual delay", ()
     "silent",
   ]);
 });
+
+test("a node counts as silent only for the time in which the client has kept asking it", () => {
+  const { nodes } = finderOf(1);
+  const node = nodes.all[0]!;
+  const silenceAt = (ms: number) => nodes.reports(at(ms))[0]!.reachability.forMs;
+  nodes.onRequestSent(node, at(0));
+  expect(silenceAt(600_000)).toBe(clientTiming.unaskedMs);
+  for (let ms = 600_000; ms < 620_000; ms += 1000) nodes.onRequestSent(node, at(ms));
+  expect(silenceAt(620_000)).toBe(20_000);
+  nodes.onDatagram(node, nodeId(1), at(620_000));
+  nodes.onRequestSent(node, at(621_000));
+  expect(silenceAt(623_000)).toBe(2000);
+});
