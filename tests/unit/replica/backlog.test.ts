@@ -180,6 +180,19 @@ test("a follower with a stuck snapshot stops accepting entries and throttles the
   trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
 });
 
+test("the backlog stays within its limit while a follower receives a snapshot and the writes after it", () => {
+  const trio = new Trio({ chunkBytes: 1000 });
+  const { leader, follower } = trio;
+  follower.kill();
+  trio.cluster.clock.advance(2000);
+  for (let at = 0; at < keyCount; at++) trio.run(trio.overwrite());
+  follower.start();
+  const { counters } = replicaOf(leader);
+  const seen = trio.flood(() => counters.get("journal-entries-sent") * value.length > roomBytes, 1);
+  expect(seen.peakBytes).toBeLessThan(roomBytes);
+  expect(counters.get("snapshot-sends")).toBe(1);
+});
+
 test("writes are not throttled if the backlog fits in space that the store has freed or is not using", () => {
   const trio = new Trio({ sliceBytes: 1000, stateBytesMax: 1.02 * keyCount * value.length });
   trio.startSlowSnapshot(trio.leader);
