@@ -17,7 +17,7 @@ import {
 } from "../../client/status/quorum-problems.ts";
 import { conflictJson, formatConflict, storeIdJson } from "../../client/stores/store-conflict.ts";
 import { findSplit, type StoreFacts } from "../../client/stores/store-facts.ts";
-import { isDisputed } from "../../client/stores/store-verdict.ts";
+import { findDispute } from "../../client/stores/store-verdict.ts";
 import { combineLostCommits, type LostCommits } from "../../protocol/lost-commits.ts";
 import type { TargetFlags } from "../args/target.ts";
 import { withClusterFlags } from "./format-error.ts";
@@ -206,7 +206,7 @@ const conflictLines = (status: ClusterStatus): readonly string[] =>
 
 function isLeaderDisputed({ conflict, nodes, leader }: ClusterStatus): boolean {
   const status = nodes.find((node) => node.id === leader && node.status?.role === "leader")?.status;
-  return conflict !== undefined && status != null && isDisputed(conflict, status);
+  return conflict !== undefined && status != null && findDispute(conflict, status) !== null;
 }
 
 /** Returns a warning line for each removed node that is still running. */

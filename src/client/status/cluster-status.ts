@@ -6,7 +6,7 @@ import { addressesEqual } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import type { NodeAddress } from "../nodes.ts";
 import { findSplit, type StoreReport } from "../stores/store-facts.ts";
-import { type Conflict, displaces, judgeStores } from "../stores/store-verdict.ts";
+import { type Conflict, judgeStores } from "../stores/store-verdict.ts";
 import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-status.ts";
 
 /** The result of a status request to one node. */
@@ -101,8 +101,7 @@ export type ClusterStatus = {
 /**
  * Judges the stores that the nodes hold. If a store at one of the `given` addresses has superseded
  * another, the result omits the nodes of that predecessor, which then only gets a note. A
- * predecessor that has a leader is kept, because clients may still use it, and so is one that runs
- * in the place of a member.
+ * predecessor that has a leader is kept, because clients may still use it.
  */
 export function judgeReports(
   reports: readonly NodeStatusReport[],
@@ -123,10 +122,7 @@ export function judgeReports(
   const isGiven = (node: NodeTarget): boolean =>
     given.some(({ address }) => address === node.address);
   const isReplaced =
-    conflict.kind === "superseded" &&
-    conflict.earlier.leader === null &&
-    later.some(isGiven) &&
-    !displaces(conflict.earlier, conflict.later);
+    conflict.kind === "superseded" && conflict.earlier.leader === null && later.some(isGiven);
   return { conflict, nodes: reports.filter((node) => !isReplaced || !earlier.includes(node)) };
 }
 

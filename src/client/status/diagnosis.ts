@@ -10,7 +10,7 @@ import { combineLostCommits, explainLostCommits } from "../../protocol/lost-comm
 import { explainRestore } from "../restore-mark.ts";
 import { formatConflict } from "../stores/store-conflict.ts";
 import { findSplit, findStores } from "../stores/store-facts.ts";
-import { isDisputed, judgeStores, type Verdict } from "../stores/store-verdict.ts";
+import { findDispute, judgeStores, type Verdict } from "../stores/store-verdict.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
@@ -86,12 +86,20 @@ export function diagnoseCluster(
     const text = quorum === "unknown" ? explainUnreachedLeader(nodes, earlier) : null;
     return text === null ? broken(explainNoLeader(nodes)) : { state: "degraded", text };
   }
-  if (stores.kind !== "single" && isDisputed(stores, leader.status))
-    return { state: "degraded", text: formatConflict(stores) };
   const { voters, learners } = leader.status.members;
   const members = nodes.filter(({ id }) => voters.includes(id) || learners.includes(id));
   const problem = findProblem(leader.status, members, earlier) ?? findRemovedNode(statuses);
   const leads = `Node ${leader.id} is the leader`;
+  if (stores.kind !== "single") {
+    const dispute = findDispute(stores, leader.status);
+    if (dispute === "listed") return { state: "degraded", text: formatConflict(stores) };
+    // Probes rely on the state, so a displaced member changes only the text.
+    if (dispute === "displaced")
+      return {
+        state: problem === null ? "well" : "degraded",
+        text: `${leads}, but another store runs in the place of a member. ${formatConflict(stores)}`,
+      };
+  }
   if (problem !== null) return { state: "degraded", text: `${leads}, but ${problem}.` };
   const followers = members.filter(({ id }) => id !== leader.id).map(({ id }) => id);
   const others =

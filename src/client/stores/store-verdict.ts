@@ -129,7 +129,7 @@ function judgeOrdered(direction: Direction): Conflict {
 }
 
 /** Returns true if a node of `store` runs at the present address of another store's member. */
-export function displaces(store: StoreFacts, { newest, nodes }: StoreFacts): boolean {
+function displaces(store: StoreFacts, { newest, nodes }: StoreFacts): boolean {
   const taken = store.nodes.flatMap(({ addresses }) => addresses);
   const missing = newest.addresses.filter(({ id }) => !nodes.some((node) => node.id === id));
   return missing.some(({ address }) => taken.includes(formatAddress(address)));
@@ -177,13 +177,13 @@ function claimOn(store: StoreFacts, claimant: StoreFacts): Claim | null {
 }
 
 /**
- * Returns true if the cluster that `leader` leads is not healthy, because another store runs in the
- * place of one of its members, or lists one of its nodes without being its predecessor.
+ * Returns "listed" if a node of the cluster that `leader` leads is claimed by a store that is not its
+ * predecessor, and otherwise "displaced" if another store runs in the place of one of its members.
  */
-export function isDisputed(conflict: Conflict, leader: NodeStatus): boolean {
+export function findDispute(conflict: Conflict, leader: NodeStatus): "listed" | "displaced" | null {
   const { kind, claim, earlier, later } = conflict;
   const own = (leader.identity?.id ?? noStore) === later.id ? later : earlier;
-  if (displaces(otherThan(own, conflict), own)) return true;
-  if (kind === "superseded" || claim === null || claim.kind === "address") return false;
-  return claim.kind === "member" || own === later;
+  const hasClaim = kind !== "superseded" && claim !== null && claim.kind !== "address";
+  if (hasClaim && (claim.kind === "member" || own === later)) return "listed";
+  return displaces(otherThan(own, conflict), own) ? "displaced" : null;
 }

@@ -26,7 +26,7 @@ function answersOf(store) {
   return running.map((node) => ({
     machine: machines[node] ?? node,
     cluster,
-    text: `(node ${node} (role ${node === leader ? "leader" : "follower"}) (term 4) (commit 9)
+    text: `(node ${node} (role ${node === leader ? "leader" : "follower"}) (term ${store.term ?? 4}) (commit 9)
       (leader ${leader ?? "none"}) (log (last 9)) (addresses ${listed(voters)}) (store (revision 9))
       (members (voters ${voters.join(" ")}) ${hasGrown ? "(member-info)" : ""} (former ${former.join(" ")}))
       (space (used ${bytes}) (capacity (memory 1000000) (disk 1000000000)))
@@ -410,7 +410,7 @@ describe("a client's choice", () => {
 });
 
 describe("status and doctor", () => {
-  async function examine(stores, { given = [1, 2], clusterId = 0 } = {}) {
+  async function examine(stores, { given = [1, 2], clusterId = 0, silent = [] } = {}) {
     const answers = stores.flatMap(answersOf);
     const query = async ({ nodes }) =>
       nodes.map(({ host }) => {
@@ -429,14 +429,22 @@ describe("status and doctor", () => {
         ? []
         : { node: id, error: null, activity: { status: snapshot, links: [], durations: {} } },
     );
-    const { state } = diagnoseCluster(messages, [], status.conflict);
+    const observed = [...messages, ...silent];
+    const { state, text: diagnosis } = diagnoseCluster(observed, [], status.conflict);
     let error = null;
     try {
       throwWithoutQuorum(status, {});
     } catch ({ details }) {
       error = details;
     }
-    return { state, error, nodes: status.nodes, text: result.text(), json: result.json() };
+    return {
+      state,
+      diagnosis,
+      error,
+      nodes: status.nodes,
+      text: result.text(),
+      json: result.json(),
+    };
   }
 
   test.each([0, 2])(
@@ -534,15 +542,29 @@ describe("status and doctor", () => {
     },
   );
 
-  test.each([0, 2])(
-    "name the predecessor in the place of a member, with the cluster ID %d",
-    async (clusterId) => {
+  test.each([
+    [0, "well", []],
+    [2, "degraded", [{ node: 2, error: "silent for 500 ms", activity: null }]],
+  ])(
+    "name the predecessor in the place of a member, with the cluster ID %d and the state %s as in 0.6.0",
+    async (clusterId, expected, silent) => {
       const successor = { ...restored, voters: [1, 2, 3], running: [1, 3] };
-      const { state, text, nodes } = await examine([leftover, successor], { clusterId });
-      expect([state, nodes.length]).toEqual(["degraded", 3]);
+      const { state, diagnosis, text, json } = await examine([leftover, successor], {
+        clusterId,
+        silent,
+      });
+      expect([state, json.cluster]).toEqual([expected, "000000000002"]);
+      expect(diagnosis).toContain("another store runs in the place of a member");
       expect(text).toContain("in conflict with another store");
     },
   );
+
+  test("ignore the term and the leader of a predecessor in the place of a member", async () => {
+    const successor = { ...recovered, voters: [1, 2, 3], running: [1, 3] };
+    const predecessor = { ...leftover, voters: [2, 4, 5], leader: 4, term: 9 };
+    const { error, json } = await examine([predecessor, successor]);
+    expect([error, json.leader, json.term]).toEqual([null, 1, 4]);
+  });
 
   test("point out a node that is alone among addresses that do not respond", async () => {
     const { nodes } = await examine([newer], { given: [1, 2, 3] });
