@@ -105,18 +105,6 @@ describe("a call with `waitMs: 0` at the end of an outage", () => {
       expect(await retry).toContain(outcome);
     },
   );
-
-  test("is not blocked by an overlapping call that was aborted", async () => {
-    using world = await start();
-    const stop = new AbortController();
-    world.cluster.pause(1);
-    void outcomeOf(world.boat.lock("a", { ...options, signal: stop.signal }));
-    await world.cluster.advance("1s");
-    const second = outcomeOf(world.boat.lock("a", options));
-    await world.cluster.advance("1s");
-    stop.abort();
-    expect([await world.heal(), await second]).toEqual([[1, 1], "held"]);
-  });
 });
 
 test("a lock that is released during an outage is free after it", async () => {

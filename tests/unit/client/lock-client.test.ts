@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, noDeadline, revision as toRevision } from "../../../src/base/ids.ts";
 import { LockClient } from "../../../src/client/locks/lock-client.ts";
+import { LockHolder } from "../../../src/client/locks/lock-holder.ts";
 import {
   isWaiterKey,
   lockTiming,
@@ -311,4 +312,13 @@ test.each([
   const { client, services, pending } = prepare(new Harness());
   client.withdraw();
   expect([services.abandoned.keysIn(prefix), pending]).toEqual([[], []]);
+});
+
+test("a client that does not wait ignores an entry that a cancelled call has abandoned since", () => {
+  const harness = new Harness(false).enqueue();
+  const options = { prefix, limit: 1, ttlMs: 1200, waitMs: 0, requestTimeoutMs: 5000 };
+  const cancelled = new LockHolder({ ...options, random: { below: () => 13 } }, harness, 100);
+  cancelled.step(100);
+  cancelled.release(100);
+  expect(harness.list(3, 7).client.state.kind).toBe("waiting");
 });

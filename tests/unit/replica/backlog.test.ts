@@ -188,8 +188,9 @@ test("the backlog stays within its limit while a follower receives a snapshot an
   for (let at = 0; at < keyCount; at++) trio.run(trio.overwrite());
   follower.start();
   const { counters } = replicaOf(leader);
-  const seen = trio.flood(() => counters.get("journal-entries-sent") * value.length > roomBytes, 1);
+  const seen = trio.flood(() => replicaOf(follower).applied >= replicaOf(leader).applied - 5, 1);
   expect(seen.peakBytes).toBeLessThan(roomBytes);
+  expect(counters.get("journal-entries-sent") * value.length).toBeGreaterThan(roomBytes);
   expect(counters.get("snapshot-sends")).toBe(1);
 });
 

@@ -79,6 +79,21 @@ test.each(seeds)("a cursor returns the compacted entries and no others (seed %i)
   expect(sent).toEqual(log.entriesFrom(from, Infinity).slice(0, -1));
 });
 
+test("a cursor stops reading once a chunk of entries is waiting to be sent", () => {
+  const { disk, index, log, terms, bodyBytesMax } = writeJournal(1);
+  const reader = new ChunkReader(() => 1);
+  const counters = new Counters();
+  const cursor = new JournalCursor(1, { index, terms, log: { base: log.last }, reader, counters });
+  const chunkBytes = 2 * bodyBytesMax;
+  for (let turn = 0; turn < 100; turn++) {
+    cursor.readAhead(chunkBytes);
+    for (const read of reader.drainDiskEffects())
+      reader.onRead(1, performDiskEffect(disk, read).bytes);
+  }
+  const bytes = cursor.entriesFrom(1, Infinity).reduce((sum, { body }) => sum + body.length, 0);
+  expect(bytes).toBeWithin(1, 2 * chunkBytes);
+});
+
 test.each([
   ["length", 6],
   ["contents", 20],
