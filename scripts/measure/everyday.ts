@@ -5,9 +5,8 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
-import { ensureSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import { createApplication, findRuntimes, packLibrary } from "../shared/application.ts";
-import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
+import { temporaryFolder, temporarySecretFile, usualBasePort } from "../shared/cluster.ts";
 import { integer, parseCommandLine, pattern } from "../shared/command-line.ts";
 import { etcdWords } from "../shared/etcd-servers.ts";
 import { prepareEtcd } from "../shared/go-programs.ts";
@@ -49,8 +48,7 @@ const tickMs = 10;
 await buildExecutable();
 const application = await createApplication(await packLibrary(), programs);
 const runtimes = await findRuntimes();
-const secretFile = secretPath(temporaryFolder());
-ensureSecretFile(secretFile);
+const secretFile = temporarySecretFile();
 
 function spawn(words: readonly string[]) {
   const child = Bun.spawn([...words], { cwd: application, stdin: "pipe", stderr: "ignore" });

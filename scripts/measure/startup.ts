@@ -11,7 +11,7 @@ import {
   packLibrary,
   type Runtime,
 } from "../shared/application.ts";
-import { temporaryFolder } from "../shared/cluster.ts";
+import { temporaryFolder, temporarySecretFile } from "../shared/cluster.ts";
 import { integer, parseCommandLine, pattern, text, toggle } from "../shared/command-line.ts";
 import { Program } from "../shared/processes.ts";
 import { buildExecutable, executable, machine, say, watchLoad } from "../shared/programs.ts";
@@ -41,6 +41,7 @@ const fewJobs = 1000;
  */
 const furtherJobsMax = 4000;
 const address = "127.0.0.1:17791";
+const secretFile = temporarySecretFile();
 
 const programs = {
   // This program's arguments are a data folder or node address, the number of jobs, and how to
@@ -50,7 +51,8 @@ const programs = {
     import { open } from "rusty-boat/embedded";
     const [target, jobs, stop] = process.argv.slice(2);
     const timeoutMs = 120_000;
-    const boat = target === "${address}" ? await connect({ nodes: target, timeoutMs }) : await open({ data: target, timeoutMs });
+    const secretFile = ${JSON.stringify(secretFile)};
+    const boat = target === "${address}" ? await connect({ nodes: target, secretFile, timeoutMs }) : await open({ data: target, timeoutMs });
     if ((await boat.count({ prefix: "key/" })) < ${liveKeys})
       await Promise.all(Array.from({ length: ${liveKeys} }, (_, at) => boat.put("key/" + at, "v".repeat(64))));
     const queue = boat.queue("jobs", { defaults: { keepIdMs: 0 } });
@@ -103,7 +105,7 @@ const embeddedHost = ({ name, path }: Runtime): Host => ({
 });
 
 async function startNode(data: string): Promise<Program> {
-  const options = ["--id", "1", "--listen", address, "--data", data, "--insecure"];
+  const options = ["--id", "1", "--listen", address, "--data", data, "--secret-file", secretFile];
   const node = new Program(application, [executable, "node", ...options]);
   // `Program.printed` polls too slowly for an accurate measurement.
   while (!node.text.includes("listens on")) {
@@ -123,7 +125,7 @@ const nodeHost: Host = {
   async timeStart(data) {
     const startedAt = performance.now();
     const node = await startNode(data);
-    const boat = await connect({ nodes: address, timeoutMs: 120_000 });
+    const boat = await connect({ nodes: address, secretFile, timeoutMs: 120_000 });
     await boat.put("key/0", "started");
     const ms = performance.now() - startedAt;
     await boat.dispose();

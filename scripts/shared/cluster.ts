@@ -3,11 +3,21 @@ import { rmSync } from "node:fs";
 import { must } from "../../src/base/assert.ts";
 import type { ClientTarget } from "../../src/connection/client.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
-import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
+import { ensureSecretFile, followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import { temporaryFolder } from "./leftovers.ts";
 import { executable, output, outputOf, stopAtExit } from "./programs.ts";
 
 export { temporaryFolder };
+
+/**
+ * Creates a cluster secret in a temporary folder, and returns its path. Prefer it to `--insecure`,
+ * because a client that is not given a secret uses the one in ./data, if there is one.
+ */
+export function temporarySecretFile(): string {
+  const path = secretPath(temporaryFolder());
+  ensureSecretFile(path);
+  return path;
+}
 
 /** The default base port, chosen to avoid commonly used ports. */
 export const usualBasePort = 17_700;

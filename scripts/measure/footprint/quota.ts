@@ -16,7 +16,7 @@ import {
   packLibrary,
   type Runtime,
 } from "../../shared/application.ts";
-import { temporaryFolder } from "../../shared/cluster.ts";
+import { temporaryFolder, temporarySecretFile } from "../../shared/cluster.ts";
 import { executable, output, say, stopAtExit } from "../../shared/programs.ts";
 import { number } from "../table.ts";
 import { type Cgroup, createCgroup } from "./cgroup.ts";
@@ -39,7 +39,9 @@ const backupFolder = "backup";
  */
 const turnoverShare = 1 / 4;
 
-type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "data", string>>;
+type Member = { readonly id: number } & Readonly<
+  Record<"peers" | "listen" | "data" | "secretFile", string>
+>;
 
 type Site = {
   readonly name: string;
@@ -63,9 +65,9 @@ const standalone = (memoryMib: number): Site => ({
   limitBytes: memoryMib * mib,
   longLogBytes: (3 * memoryMib * mib) / 8,
   prepare: async () => ({
-    words: ({ id, peers, listen, data }) => [
-      ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data, "--insecure"],
-      ...["--listen", listen, "--memory-max", `${memoryMib}MiB`],
+    words: ({ id, peers, listen, data, secretFile }) => [
+      ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data],
+      ...["--listen", listen, "--secret-file", secretFile, "--memory-max", `${memoryMib}MiB`],
     ],
     bareBytes: 0,
     barePrivateBytes: 0,
@@ -100,7 +102,7 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
       const backupKeyFile = join(temporaryFolder(), "key");
       if (hasBackup) await output([executable, "cluster", "backup-key", backupKeyFile]);
       const optionsOf = (member: Member): object => ({
-        ...{ ...member, insecure: true, memoryBytes },
+        ...{ ...member, memoryBytes },
         ...(hasBackup && { backup: join(dirname(member.data), backupFolder), backupKeyFile }),
       });
       return {
@@ -153,6 +155,7 @@ class Run {
   readonly #shape: Shape;
   readonly #addresses: readonly string[];
   readonly #folder = temporaryFolder();
+  readonly #secretFile = temporarySecretFile();
   readonly #processes = new Map<number, Bun.Subprocess>();
   readonly #cgroups = new Map<number, Cgroup | null>();
   /** The numbers of the batches that were added, oldest first. */
@@ -185,7 +188,11 @@ class Run {
         this.#cgroups.set(id, createCgroup(`node${id}`, this.#allowedBytes + barePrivateBytes));
       if (this.#cgroups.get(1) === null) say("  without cgroups, which need root and cgroup v1");
       for (const id of ids) this.#start(id);
-      await using boat = await connect({ nodes: this.#addresses, ...callOptions });
+      await using boat = await connect({
+        nodes: this.#addresses,
+        secretFile: this.#secretFile,
+        ...callOptions,
+      });
       await boat.put("first", "", callOptions);
       await this.#readQuota();
       if (withPeaks) await Promise.race([this.#measurePeaks(boat), this.#failure.promise]);
@@ -231,8 +238,14 @@ class Run {
       await this.#lengthenLog(boat);
       child.kill("SIGCONT");
       await Promise.all([this.#replace(boat), this.#catchUp(boat)]);
-      const show = [executable, "cluster", "show", `${follower}`, "--full", "--nodes"];
-      const state = await output([...show, this.#addresses.join(","), "--timeout", "20s"]);
+      const state = await this.#run([
+        "cluster",
+        "show",
+        `${follower}`,
+        "--full",
+        "--timeout",
+        "20s",
+      ]);
       if (!/snapshot-receives [1-9]/.test(state)) throw new Error("no snapshot was transferred");
     });
     await this.#peak("at a start", async () => {
@@ -256,7 +269,7 @@ class Run {
   #start(id: number): void {
     const peers = this.#addresses.map((address, at) => `${ids[at]}=${address}`).join(",");
     const [listen, data] = [this.#addresses[id - 1]!, join(this.#folder, `${id}`)];
-    const words = this.#program.words({ id, peers, listen, data });
+    const words = this.#program.words({ id, peers, listen, data, secretFile: this.#secretFile });
     const child = Bun.spawn(this.#cgroups.get(id)?.enclose(words) ?? words, {
       stdout: "ignore",
       stderr: Bun.file(`${data}.log`),
@@ -269,11 +282,17 @@ class Run {
     this.#processes.set(id, child);
   }
 
+  /** Runs a command of the executable against these nodes, and returns its output. */
+  #run(command: readonly string[], nodes: readonly string[] = this.#addresses): Promise<string> {
+    const target = ["--nodes", nodes.join(","), "--secret-file", this.#secretFile];
+    return output([executable, ...command, ...target]);
+  }
+
   /** Waits until the cluster enforces a quota, and records its size. */
   async #readQuota(): Promise<void> {
-    const status = [executable, "cluster", "status", "--json", "--timeout", "20s", "--nodes"];
+    const status = ["cluster", "status", "--json", "--timeout", "20s"];
     for (; ; await Bun.sleep(200)) {
-      const { space } = JSON.parse(await output([...status, this.#addresses.join(",")]));
+      const { space } = JSON.parse(await this.#run(status));
       if (space?.isEnforced !== true) continue;
       say(`  quota: ${sized(space.quotaBytes)}`);
       return void this.#rows.push(row("quota", sized(space.quotaBytes)));
@@ -352,10 +371,7 @@ class Run {
     while (Math.min(...(await applied())) < target) await Bun.sleep(300);
     // A node reports a snapshot's index while still loading it, so also wait for a read from each.
     for (const address of this.#addresses)
-      await output([
-        ...[executable, "client", "get", "first", "--nodes", address],
-        ...["--stale", "--timeout", "60s"],
-      ]);
+      await this.#run(["client", "get", "first", "--stale", "--timeout", "60s"], [address]);
   }
 
   async #peak(when: string, work: () => Promise<void>): Promise<void> {
