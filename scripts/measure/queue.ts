@@ -1,11 +1,9 @@
 /**
  * `bun run measure queue`: compares completed jobs per second with BullMQ or an earlier release.
  */
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
 import { choice, integer, parseCommandLine, toggle } from "../shared/command-line.ts";
-import { cache } from "../shared/go-programs.ts";
 import {
   ethernetMtu,
   type Host,
@@ -18,7 +16,6 @@ import {
   buildLibrary,
   fail,
   machine,
-  output,
   root,
   say,
   stopAtExit,
@@ -28,8 +25,8 @@ import { buildRelease, releaseNames } from "../shared/releases.ts";
 import { median } from "./statistics.ts";
 import { clientHostId, startBoat } from "./systems.ts";
 import { markdownTable, number } from "./table.ts";
+import { bullmqPackage, prepareBullmq, valkeyWords } from "./valkey.ts";
 
-const packages = ["bullmq@6.9.0", "ioredis@6.2.0"];
 /**
  * The lowest passing ratios when comparing with a release. They allow for noise, because even
  * identical builds differ by a few percent between rounds.
@@ -43,7 +40,7 @@ const farLimits = {
 
 const { flags } = parseCommandLine({
   name: "measure queue",
-  description: `Workers with an empty handler empty a queue: on three nodes, and with ${packages[0]} on one Valkey server with
+  description: `Workers with an empty handler empty a queue: on three nodes, and with ${bullmqPackage} on one Valkey server with
 appendfsync always. The two take turns, in a network namespace with an MTU of ${ethernetMtu}. One producer also adds a fifth
 of the jobs, one after the other. Needs npm, and valkey-server on the PATH (Debian, conda-forge).
 With --release, that release takes the place of BullMQ, and the queue is also measured with limits that it does not reach.
@@ -60,6 +57,7 @@ Exit code 1: the other workers are faster. Against a release, a ratio of ${relea
 
 const problem = await namespaceProblem();
 if (problem !== null) fail(problem);
+if (flags.node && Bun.which("node") === null) fail("node is not on the PATH");
 await buildExecutable();
 await buildLibrary();
 
@@ -114,20 +112,12 @@ function startLoad(host: Host, settings: object): (load: object) => Promise<numb
 
 /** Installs BullMQ, starts Valkey, and returns the settings to pass to queue-load.ts. */
 async function startValkey(host: Host): Promise<object> {
-  const missing = ["valkey-server", "npm", "node"].find((name) => Bun.which(name) === null);
-  if (missing !== undefined) fail(`${missing} is not on the PATH`);
-  const folder = join(cache, packages.join("-"));
-  if (!existsSync(join(folder, "node_modules", "bullmq"))) {
-    say(`installing ${packages.join(" ")} in ${folder}`);
-    await output(["npm", "install", "--prefix", folder, "--ignore-scripts", ...packages]);
-  }
+  const bullmq = await prepareBullmq();
+  if (bullmq.kind === "unavailable") fail(bullmq.reason);
   const port = usualBasePort + 50;
-  host.start([
-    ...["valkey-server", "--bind", "127.0.0.1", "--port", `${port}`, "--dir", temporaryFolder()],
-    ...["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--loglevel", "warning"],
-  ]);
+  host.start(valkeyWords("127.0.0.1", port));
   const connection = { host: "127.0.0.1", port };
-  return { system: "bullmq", module: join(folder, "package.json"), connection };
+  return { system: "bullmq", module: bullmq.module, connection };
 }
 
 async function startBuild(network: Network, tree: string): Promise<object> {

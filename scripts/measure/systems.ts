@@ -2,14 +2,19 @@
  * Starts the systems that `bench` and `network` compare. Each system runs on three hosts, and its
  * load generator runs on a fourth.
  */
-import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { ensureSecretFile, secretPath } from "../../src/platform/secret-file.ts";
-import { type Load, loadFlags, temporaryFolder, usualBasePort } from "../shared/cluster.ts";
+import {
+  type Load,
+  loadFlags,
+  temporaryFolder,
+  temporarySecretFile,
+  usualBasePort,
+} from "../shared/cluster.ts";
 import { etcdWords } from "../shared/etcd-servers.ts";
 import { etcdVersion, prepareEtcd, prepareGoProgram } from "../shared/go-programs.ts";
 import type { Child, Host, Network } from "../shared/hosts.ts";
 import { outputOf, say } from "../shared/programs.ts";
+import { valkeyProblem, valkeyWords } from "./valkey.ts";
 
 const serverIds = [1, 2, 3];
 export const clientHostId = 4;
@@ -116,8 +121,7 @@ export async function startBoat(
   const { program, isOtherBuild = false, nodeFlags = [] } = options;
   const firstPort = isOtherBuild ? ports.otherBuild : ports.boat;
   const folder = temporaryFolder();
-  const secretFile = secretPath(folder);
-  ensureSecretFile(secretFile);
+  const secretFile = temporarySecretFile();
   const folderOf = (id: number): string => join(folder, `node${id}`);
   const startNode = (id: number, host: Host, flags: readonly string[]): Child =>
     startServer(host, [
@@ -185,20 +189,14 @@ export async function etcdPeer({ isLeaderOnly = false } = {}): Promise<Peer> {
 
 /** Returns a peer that runs a Valkey primary and two replicas, all of which sync every write. */
 export async function valkeyPeer(): Promise<Peer> {
-  const program = Bun.which("valkey-server");
-  if (program === null) {
-    const reason = "valkey-server is not on the PATH; install the package valkey-server";
-    return { kind: "unavailable", reason: `${reason} (Debian, conda-forge)` };
-  }
+  const reason = valkeyProblem();
+  if (reason !== null) return { kind: "unavailable", reason };
   return withLoadProgram((network) => {
-    const folder = temporaryFolder();
     const servers = serverIds.map((id) => {
       const host = network.host(id);
-      mkdirSync(join(folder, `${id}`));
       return startServer(host, [
-        ...[program, "--bind", host.ip, "--port", `${ports.valkey + id - 1}`],
-        ...["--protected-mode", "no", "--dir", join(folder, `${id}`), "--save", ""],
-        ...["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"],
+        ...valkeyWords(host.ip, ports.valkey + id - 1),
+        ...["--protected-mode", "no", "--repl-diskless-sync-delay", "0"],
         ...(id === 1 ? [] : ["--replicaof", network.host(1).ip, `${ports.valkey}`]),
       ]);
     });

@@ -48,7 +48,7 @@ function keys(
 }
 
 /** A webhook job with about 100 bytes of data. */
-const jobData = (at: number): object => ({
+export const jobData = (at: number): object => ({
   tenant: `tenant-${at % 50}`,
   url: "https://example.org/hooks/orders",
   body: { order: at, event: "order.paid" },
