@@ -4,7 +4,7 @@ import type { KeyChange } from "./live-keys.ts";
 
 /**
  * Maximum total size of the keys and values in a batch. A single key-value pair that exceeds this
- * size is sent in a batch of its own.
+ * size is sent in a separate batch.
  */
 export const batchBytesMax = 256 * 1024;
 

@@ -67,7 +67,7 @@ function queryNodes(target: ClientTarget, timeoutMs: number): ReturnType<typeof 
 /** @internal */
 export type StoreSpace = ClusterSpace & {
   readonly level: number;
-  /** A named key may have a quota of its own, which only an operator can read. */
+  /** A named key may have its own quota, which only an operator can read. */
   readonly usesNamedKey: boolean;
 };
 

@@ -63,7 +63,7 @@ export function findConflicts(stores: readonly StoreFacts[]): readonly Conflict[
     .sort((a, b) => conflictKinds.indexOf(a.kind) - conflictKinds.indexOf(b.kind));
 }
 
-/** Returns the most serious conflict. With `isOwn`, only those of the observer's stores count. */
+/** Returns the most serious conflict. With `isOwn`, it must involve a store of the observer. */
 export function judgeStores(
   reports: readonly StoreReport[],
   isOwn: (store: StoreFacts) => boolean = () => true,

@@ -1,4 +1,4 @@
-/** Tests that an aborted membership request, such as that of a stopped node, leaves no timer. */
+/** Tests that an aborted membership request, for example from a stopped node, leaves no timer. */
 import { afterEach, expect, onTestFinished, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { runAdminRequest } from "../../../src/connection/node-client.ts";

@@ -129,7 +129,7 @@ export class Site {
     return this.#addStore(kind, this.#isEmbedded ? this.#randomId() : this.cluster.clusterId);
   }
 
-  /** Prepares an empty folder for a trial restore, on a machine of its own. */
+  /** Prepares an empty folder for a trial restore, on a separate machine. */
   prepareTrial(): TrueStore {
     return this.#addStore("trial", this.#randomId(), trialId);
   }
