@@ -166,3 +166,17 @@ test("if a named key's quota is full, `add` reports which queue is using the spa
   expect(stderr).toContain('Queue "web/hooks" uses');
   expect(stderr).toContain("`rusty-boat client queue cancel web/hooks --group acme` deletes those");
 });
+
+test.each([0, 3_600_000])(
+  "the commands in a `store-full` error free the space of jobs with a delay of %d ms",
+  async (delayMs) => {
+    const secret = await t.boat.createKey("web", { write: "web/", quotaBytes: 100_000 });
+    await t.boat.queue("web/hooks").add("x".repeat(200_000), { delayMs });
+    const run = await queueCommands(t, { secret });
+    const { stderr } = await run("add web/hooks 1");
+    expect(stderr).toContain("error[store-full]");
+    for (const [, line] of stderr.matchAll(/`rusty-boat client queue (.*?)`/g))
+      await run(`${line} --yes`);
+    expect((await run("add web/hooks 1")).exit).toBe(0);
+  },
+);

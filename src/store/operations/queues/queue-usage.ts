@@ -65,9 +65,11 @@ export function explainUsage(measured: MeasuredQueue): {
     return {
       content: "mostly waiting and delayed jobs",
       remedy: [
-        "more workers would clear them, and ",
+        "more workers would clear the waiting ones, and ",
         run("cancel", { state: "waiting" }),
-        " deletes them",
+        " deletes them; ",
+        run("cancel", { state: "delayed" }),
+        " deletes the delayed ones",
       ],
     };
   return {
