@@ -49,13 +49,17 @@ const { isRawJSON } = JSON as { readonly isRawJSON?: (value: unknown) => boolean
 /**
  * @internal Serializes a value as JSON, or throws a BoatError if data would be lost or the limit is
  * exceeded. As in `JSON.stringify`, undefined fields are omitted. Methods are omitted too, as long
- * as the object also has data fields.
+ * as the object also has data fields. `onBuffer` is called if the value contains a Buffer.
  */
-export function toJson(root: unknown, argument: Argument, limit: JsonLimit): string {
+export function toJson(
+  root: unknown,
+  argument: Argument,
+  limit: JsonLimit,
+  onBuffer?: () => void,
+): string {
   const writer = new JsonWriter(argument, limit, "refuse");
   try {
     writer.writeRoot(root);
-    return writer.text;
   } catch (cause) {
     if (cause instanceof BoatError) throw cause;
     // A getter or a `toJSON` method threw, or the value is nested too deeply.
@@ -63,6 +67,8 @@ export function toJson(root: unknown, argument: Argument, limit: JsonLimit): str
     const text = `${call}: \`${name}\` cannot be converted to JSON: ${shorten(`${cause}`)}`;
     throw new BoatError(text, { code: "value-not-json", applied: "no", cause });
   }
+  if (writer.hasBuffer) onBuffer?.();
+  return writer.text;
 }
 
 /**
@@ -81,6 +87,7 @@ export function previewJson(root: unknown): string {
 
 class JsonWriter {
   text = "";
+  hasBuffer = false;
   readonly #argument: Argument;
   readonly #limit: JsonLimit;
   readonly #onLoss: "refuse" | "describe";
@@ -119,8 +126,12 @@ class JsonWriter {
     if (typeof toJSON !== "function") return value;
     // Check the size first, because `toJSON` on a Buffer (or a Buffer polyfill) allocates an array
     // with one number per byte.
-    if (ArrayBuffer.isView(value) && "readUInt8" in value) this.#checkRoom(value.byteLength);
+    const isBuffer = ArrayBuffer.isView(value) && "readUInt8" in value;
+    if (isBuffer) this.#checkRoom(value.byteLength);
     const converted: unknown = toJSON.call(value, `${key}`);
+    // An application may have replaced `toJSON` with one that returns base64.
+    if (isBuffer && (converted as { type?: unknown } | null)?.type === "Buffer")
+      this.hasBuffer = true;
     return converted === null && tagOf(value) === "Date" ? invalidDate : converted;
   }
 

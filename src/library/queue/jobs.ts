@@ -373,12 +373,10 @@ export function checkGroup(
 
 /** @internal Validates a job's data and returns it as JSON. */
 export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
-  const json = toJson(data, { call, name: "data" }, jobLimit);
-  if (json.includes('{"type":"Buffer","data":[')) {
+  return toJson(data, { call, name: "data" }, jobLimit, () => {
     const text = `a job in queue ${JSON.stringify(keys.name)} contains a Buffer. Jobs are stored as JSON, so the handler will receive { type: "Buffer", data: [numbers] }; pass buffer.toString("base64") instead`;
     warnOnce("buffer-in-job", text);
-  }
-  return json;
+  });
 }
 
 /** @internal */

@@ -10,7 +10,7 @@ import { gate, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
 
 const t = useBench();
-useWarnings();
+const warnings = useWarnings();
 
 const failedWith = { message: "no route" };
 const hourly = { everyMs: 3_600_000 };
@@ -96,6 +96,15 @@ test("`add --from` copies the data and the options, and flags override them", as
     group: "g",
   });
   expect(await run("add q --from c")).toMatchObject(error(1, /no-such-job/));
+});
+
+test("copying or correcting the JSON of a Buffer gives no warning", async () => {
+  const { run } = await start();
+  const json = JSON.stringify(Buffer.of(1));
+  await t.boat.queue("files").add(1, { id: "a", failedWith });
+  for (const line of [`retry files a --value ${json}`, "add files --from a"])
+    expect((await run(line)).exit).toBe(0);
+  expect(warnings).toEqual([]);
 });
 
 test("a named job and its copy can still be looked up after they have completed", async () => {
