@@ -30,7 +30,7 @@ export class OrderedKeys {
   readonly #blocks: KeyBlock[] = [];
   /** A copy of each block's `count`. Summing this array avoids a cache miss per block. */
   readonly #counts: number[] = [];
-  /** The result of the last `#findBlock`. */
+  /** The block in which a recent search ended. It is only a hint, and may be out of range. */
   #lastFound = 0;
 
   get isEmpty(): boolean {

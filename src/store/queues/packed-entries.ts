@@ -9,8 +9,8 @@
  */
 
 /**
- * The maximum number of groups that are objects, and likewise of queues. They take about 0.5 MiB
- * each.
+ * The maximum number of groups that are objects, and likewise of queues. That many objects take
+ * about 0.5 MiB.
  */
 export const unpackedMax = 1250;
 

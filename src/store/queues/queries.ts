@@ -112,19 +112,18 @@ function measureQueues(store: Keyspace, { prefix, limit }: QueueQuery): UsageRep
 
 /**
  * Returns the `limit` largest queues for which `isWanted` returns true. `isWanted` is called with
- * each queue's key prefix.
+ * a queue's key prefix.
  */
 export function largestQueues(
   { queues }: Keyspace,
   isWanted: (prefix: string) => boolean,
   limit: number,
 ): UsageReply["items"] {
-  function* matching(best: Best<Queue>): Generator<Queue> {
-    const candidates = queues.byName.inOrder(
+  const matching = (best: Best<Queue>): Iterable<Queue> =>
+    queues.byName.inOrder(
       ({ bytes }) => best.cutoff === undefined || bytes > totalBytes(best.cutoff),
+      (name) => isWanted(queuePrefixOf(name)),
     );
-    for (const queue of candidates) if (isWanted(queuePrefixOf(queue.name))) yield queue;
-  }
   const largest = firstOf(matching, limit, (a, b) => totalBytes(b) - totalBytes(a) || byName(a, b));
   return largest.map(({ name, open, failed, completed, other }) => {
     return { queue: name, open, failed, completed, other };

@@ -65,6 +65,7 @@ export class QueueSet {
     if (found !== undefined) return found;
     const entry = this.#packed.firstWithPrefix(packName(name));
     if (entry === undefined) return undefined;
+    this.onWork?.(entry.length);
     const queue = { ...this.#unpack(entry) };
     this.#packed.remove(entry);
     this.#completedGroups.delete(name);
@@ -92,8 +93,14 @@ export class QueueSet {
     this.#unpacked.delete(name);
   }
 
-  /** Yields copies of the wanted queues in name order. The set must not be used meanwhile. */
-  *inOrder(isWanted: (queue: QueueOutline) => boolean = () => true): Generator<Queue, undefined> {
+  /**
+   * Yields copies of the wanted queues in name order. The set must not be used meanwhile. Names are
+   * tested separately, because creating a string for each would double the time of a scan.
+   */
+  *inOrder(
+    isWanted: (queue: QueueOutline) => boolean = () => true,
+    isNameWanted: (name: string) => boolean = () => true,
+  ): Generator<Queue, undefined> {
     this.#packAll();
     const entries = this.#packed.select("", (text, from, to) => {
       this.onWork?.(to - from);
@@ -102,7 +109,8 @@ export class QueueSet {
       const bytes = reader.count() + reader.count() + reader.count() + reader.count();
       reader.count(); // keyCount
       reader.count(); // oldIndexKeys
-      return isWanted({ bytes, hasTurns: reader.at < to && reader.count() === 1 });
+      const hasTurns = reader.at < to && reader.count() === 1;
+      return isWanted({ bytes, hasTurns }) && isNameWanted(new EntryReader(text, from).name());
     });
     for (const entry of entries) yield this.#unpack(entry);
   }
