@@ -1,6 +1,6 @@
 /** Tests that a node that is replaying its log reports this to clients and can be stopped. */
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
 import type { Steps } from "../../../src/base/steps.ts";
 import { connect } from "../../../src/index.ts";
@@ -9,14 +9,15 @@ import { processHost } from "../../../src/node/process-host.ts";
 import { runReplay } from "../../../src/node/replay-runner.ts";
 import { deferred } from "../../../src/platform/deferred.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
+import { systemClock } from "../../../src/platform/system.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { temporaryFolder } from "../../support/harness/real-cluster.ts";
 
-/** Starts a replay that runs until `finish` or `stop` is called. */
-async function startReplay() {
+/** Starts a replay. By default, it runs until `finish` or `stop` is called. */
+async function startReplay(givenSteps?: Steps<string>) {
   const me = nodeId(1);
   const definition = storeDefinition();
   const disk = new FileDisk(temporaryFolder(), () => {});
@@ -29,8 +30,13 @@ async function startReplay() {
     return "replayed";
   }
   const announced = deferred<string>();
+  const lines: string[] = [];
+  const info = (line: string): void => {
+    lines.push(line);
+    announced.resolve(line);
+  };
   const stopRequest = deferred<string>();
-  const result = runReplay(steps(), {
+  const result = runReplay(givenSteps ?? steps(), {
     disk,
     definition,
     listen,
@@ -38,13 +44,13 @@ async function startReplay() {
     isMtuFixed: false,
     transport: { me, addresses: new Map([[me, listen]]), datagramBytesMax: 1200 },
     keys: wellKnownKeys,
-    log: { ...createLogger("silent"), info: announced.resolve },
+    log: { ...createLogger("silent"), info },
     stopRequested: stopRequest.promise,
   }).finally(() => disk.close());
   const finish = () => {
     isFinished = true;
   };
-  return { listen, result, announced: announced.promise, finish, stop: stopRequest.resolve };
+  return { listen, result, lines, announced: announced.promise, finish, stop: stopRequest.resolve };
 }
 
 test("clients are told that the node is replaying its log, and the port is released afterwards", async () => {
@@ -71,4 +77,24 @@ test("a stop request aborts the replay", async () => {
   const { result, stop } = await startReplay();
   stop("SIGTERM");
   expect(await result).toBe("stopped");
+});
+
+test("a long replay logs its progress every two seconds", async () => {
+  let now = Math.ceil(systemClock.now());
+  using _ = spyOn(systemClock, "now").mockImplementation(() => now);
+  function* steps(): Steps<string> {
+    for (let done = 1; done <= 7; done++) {
+      now += 1000;
+      yield done === 4 ? undefined : { activity: "applying its log", done, total: 7 };
+    }
+    return "replayed";
+  }
+  const { result, lines } = await startReplay(steps());
+  expect(await result).toBe("replayed");
+  expect(lines).toEqual([
+    "n1 is replaying its log",
+    "n1 is applying its log: 28 %",
+    "n1 is still reading its files",
+    "n1 is applying its log: 85 %",
+  ]);
 });

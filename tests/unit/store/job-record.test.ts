@@ -1,7 +1,11 @@
 /** Compares the store's parser for job records with JSON.parse. */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { parseStrings, RecordFields } from "../../../src/store/operations/queues/job-record.ts";
+import {
+  parseStrings,
+  RecordFields,
+  startsLikeNewJob,
+} from "../../../src/store/operations/queues/job-record.ts";
 
 const tricky = ['a"b', "\\", '\\"', ',"id":"x"}', "ü\n\u{1f600}", "[{", ""];
 const binary = (text: string) => toBinaryString(encodeUtf8(text));
@@ -36,4 +40,16 @@ test("data is skipped however deeply it is nested, and a truncated field is trea
   const short = '{"failures":1,"id":"a\\"b"}';
   for (let length = 0; length < short.length; length++)
     expect(fieldsOf(short.slice(0, length)).text("id")).toBeUndefined();
+});
+
+test.each([
+  ['{"id":"a","failures":0,"expiries":0,"data":1}', true],
+  ['{"id":"a","failures":0,"expiries":2,"data":1}', false],
+  ['{"id":"a","failures":0,"expiries":0,"interruptions":2}', false],
+  ['{"id":"a\\","failures":0,"expiries":0,"data":1}', false],
+  ['{"expiries":2}', false],
+])("whether %s starts like a new job is %p", (text, expected) => {
+  const bytes = encodeUtf8(`key${text}`);
+  expect(startsLikeNewJob({ bytes, from: 3, to: bytes.length })).toBe(expected);
+  expect(startsLikeNewJob({ bytes, from: 3, to: 20 })).toBe(false);
 });

@@ -6,9 +6,10 @@ import { expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { storeLimits } from "../../../src/store/operations/limits.ts";
 import { admissionsMax, admit } from "../../../src/store/operations/rate-window.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { payloadBytes, validateOperation } from "../../../src/store/operations/validation.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text)).operation;
 
@@ -60,4 +61,11 @@ test("a sliding window with more calls than it can record never exceeds its limi
     value = result.value;
   }
   expect(new TextDecoder().decode(value!).split(" ").length).toBe(admissionsMax);
+});
+
+test.each([
+  ['(schedule "w/" "clock" "v" (unique "id"))', 2 + 5 + 1 + 2],
+  ['(take "w/" "clock" "r/")', 2 + 5 + 2],
+])("the keys, prefixes and value of %s count as %d bytes of a request", (text, bytes) => {
+  expect(payloadBytes(parse(text), storeLimits)).toBe(bytes);
 });
