@@ -6,6 +6,6 @@ export function snapshotBlocks(machine: Pick<StateMachine, "snapshot">): Section
   const blocks: SectionBlock[] = [];
   for (let block = reader.next(); block !== null; block = reader.next())
     if (block.bytes.length > 0) blocks.push({ ...block, bytes: new Uint8Array(block.bytes) });
-  reader.end();
+  reader.end?.();
   return blocks;
 }

@@ -1,15 +1,14 @@
 /** Writes the data of other applications, which makes a simulated store as full as it can get. */
 import type { Boat } from "../../../../src/index.ts";
-import { storeOf } from "../../../../src/simulator/server.ts";
 import { freeIndexBytes } from "../../../../src/store/operations/sizes/index-charges.ts";
 import type { Store } from "../../../../src/store/store.ts";
-import type { Testbed } from "./testbed.ts";
+import { machineOf, type Testbed } from "./testbed.ts";
 
 /** The prefix of all keys that `addGroups` and `useUpJobReserve` write. */
 export const ballastPrefix = "queue/ballast";
 
 export const leaderStore = ({ cluster }: Testbed): Store =>
-  storeOf(cluster.leadersByTerm()[0]!.replica!);
+  machineOf(cluster.leadersByTerm()[0]!).store;
 
 /** Adds job groups until the queues' index exceeds its free part. Long names need fewer jobs. */
 export function addGroups(testbed: Testbed, boat: Boat): void {

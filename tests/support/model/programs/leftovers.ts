@@ -1,9 +1,9 @@
 /** Leak checks for the end of a program: no lease, watch, timer or collection entry may remain. */
 
 import { fieldsOf } from "../../../../scripts/shared/private-fields.ts";
-import { storeOf } from "../../../../src/simulator/server.ts";
+import { snapshotBlocks } from "../../harness/snapshot-blocks.ts";
 import { demand } from "../reference/replies.ts";
-import type { Testbed } from "./testbed.ts";
+import { machineOf, type Testbed } from "./testbed.ts";
 
 /**
  * Classes and fields that the leak check skips. New fields are checked unless they are listed here.
@@ -67,12 +67,20 @@ export function checkClients(testbed: Testbed, roots: readonly object[], fresh: 
 
 export function checkNodes(testbed: Testbed): void {
   demandNone(testbed, "a node keeps", () =>
-    testbed.servers.flatMap(({ replica }) => {
-      const { byId, ttls } = storeOf(replica!).leases;
-      const hasWatch = /\(filters [1-9]/.test(replica!.describe());
+    testbed.servers.flatMap((server) => {
+      const { byId, ttls } = machineOf(server).store.leases;
+      const hasWatch = /\(filters [1-9]/.test(server.replica!.describe());
       return [...(byId.size + ttls.size > 0 ? ["a lease"] : []), ...(hasWatch ? ["a watch"] : [])];
     }),
   );
+}
+
+/** Checks that all nodes reach the same state, including the history of the keys. */
+export function checkSameState(testbed: Testbed): void {
+  demandNone(testbed, "the first node's state differs from that of", () => {
+    const states = testbed.servers.map((server) => snapshotBlocks(machineOf(server)));
+    return states.flatMap((state, at) => (Bun.deepEquals(state, states[0]) ? [] : `n${at + 1}`));
+  });
 }
 
 export function checkClosed(testbed: Testbed): void {

@@ -25,7 +25,7 @@ import { addGroups, ballastPrefix, useUpJobReserve } from "./ballast.ts";
 import { Crew, leaseMs } from "./crew.ts";
 import { type Feature, featuresIn } from "./features.ts";
 import { Follower, Stuck, spanning, type Waiter } from "./follower.ts";
-import { checkClients, checkClosed, checkNodes } from "./leftovers.ts";
+import { checkClients, checkClosed, checkNodes, checkSameState } from "./leftovers.ts";
 import { pairsOf, perform, queueOf, replyOf } from "./library.ts";
 import type { Program, Setup, Step } from "./program.ts";
 import { heartbeatMs, type Machine, Testbed, upkeepMs } from "./testbed.ts";
@@ -655,6 +655,7 @@ class Player {
     for (const worker of this.#state.workers.keys()) this.#crew.stop(worker);
     checkClients(testbed, [...boats, ...workers], this.#operator);
     checkNodes(testbed);
+    if (this.#setup.releasedNodes !== undefined) checkSameState(testbed);
     for (const boat of [...boats, this.#operator]) boat.close();
     checkClosed(testbed);
   }

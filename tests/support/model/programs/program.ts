@@ -47,6 +47,8 @@ export type Setup = {
   /** The simulator's random seed. */
   readonly seed: number;
   readonly nodes: 1 | 3;
+  /** The number of nodes that run the store of the latest release (released.ts). */
+  readonly releasedNodes?: number;
   readonly syncMs: number;
   /** If set, the program uses a named key with this quota. */
   readonly quotaBytes?: number;

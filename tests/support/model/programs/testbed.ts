@@ -21,10 +21,12 @@ import { defaultRaftTiming } from "../../../../src/raft/state.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import { randomDelays } from "../../../../src/simulator/network.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
+import type { StoreMachine } from "../../../../src/store/machine.ts";
+import { chooseStoreId } from "../../../../src/store/operations/revision-jump.ts";
 import { memoryTarget } from "../memory-target.ts";
 import { demand } from "../reference/replies.ts";
 import type { Setup } from "./program.ts";
-import { type Build, ownBuild } from "./released.ts";
+import { type Build, ownBuild, releasedBuild } from "./released.ts";
 
 /** The call timeout. It is longer than any fault, so every call gets a reply. */
 const callMsMax = 30_000;
@@ -38,6 +40,9 @@ export const upkeepMs = 100;
  * the run time.
  */
 export const heartbeatMs = 200;
+
+/** Unlike `storeOf`, this also accepts a node that runs the store of another release. */
+export const machineOf = ({ replica }: SimServer): StoreMachine => replica!.machine as StoreMachine;
 
 export class Machine {
   /** The timers that are scheduled and have not fired yet. */
@@ -113,7 +118,7 @@ export class Testbed {
   readonly machines: Machine[] = [];
   readonly servers: readonly SimServer[];
 
-  constructor({ seed, nodes, syncMs }: Setup, level?: number) {
+  constructor({ seed, nodes, releasedNodes = 0, syncMs }: Setup, level?: number) {
     const timing = { ...defaultRaftTiming, heartbeatMs };
     this.cluster = new SimCluster({
       seed,
@@ -124,6 +129,14 @@ export class Testbed {
     this.servers = [...this.cluster.servers.values()];
     if (level !== undefined)
       for (const server of this.servers) server.changeRelease(featureLevel(level));
+    for (const server of this.servers.slice(0, releasedNodes)) {
+      const definition = releasedBuild().storeDefinition({
+        capacity: () => server.capacity,
+        chooseId: () => chooseStoreId(this.cluster.random, server.unixMs()),
+        unixMs: server.unixMs,
+      });
+      Object.assign(server, { definition });
+    }
     this.cluster.start();
   }
 
