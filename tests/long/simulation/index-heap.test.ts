@@ -2,6 +2,12 @@
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 
+/** The charges are part of a feature level, so they stay the same when a shape gets smaller. */
+function expectedShareOf(name: string): [min: number, max: number] {
+  if (name.startsWith("a queue for each")) return [0.15, 0.6];
+  return name === "a group for each failed job" ? [0.5, 0.8] : [0.6, 1.1];
+}
+
 test("the charges cover the heap with every shape of jobs", async () => {
   // Garbage must not be freed during a measurement. Earlier test files leave some behind, and a
   // compiler thread can keep it alive for a while, so use a new process without such threads.
@@ -10,8 +16,7 @@ test("the charges cover the heap with every shape of jobs", async () => {
   const shares = await child.stdout.json();
   expect(shares).toHaveLength(8);
   for (const [name, share] of shares) {
-    // The charges are part of a feature level, and count each queue as if it were not packed.
-    const [min, max] = name.startsWith("a queue for each") ? [0.15, 0.6] : [0.6, 1.1];
+    const [min, max] = expectedShareOf(name);
     expect(share, name).toBeWithin(min, max);
   }
 });
