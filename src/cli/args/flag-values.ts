@@ -31,6 +31,8 @@ export type ValueType<Value> = {
    * of these words instead of showing `example`.
    */
   readonly words?: readonly string[];
+  /** The word to suggest for each term that other products use. */
+  readonly synonyms?: ReadonlyMap<string, string>;
   /** Set if the value is a path, so that shells complete it with file names. */
   readonly isPath?: true;
   /** Set if the flag may be given more than once. See `repeated`. */
@@ -109,7 +111,7 @@ export function parseValue<Value>(
 ): Value {
   const parsed = type.parse(value);
   if (parsed !== null) return parsed;
-  const valid = closestMatch(value, type.words ?? []) ?? type.example;
+  const valid = type.synonyms?.get(value) ?? closestMatch(value, type.words ?? []) ?? type.example;
   const example = source.startsWith("--") ? `${source} ${valid}` : valid;
   const problem = type.explain?.(value) ?? null;
   throw invalidValue({ source, value, expected: type.expected, problem, example });

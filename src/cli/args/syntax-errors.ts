@@ -111,11 +111,15 @@ export function invalidChoice(
   return invalidValue({ source, value, expected: `one of ${options.join(", ")}`, example });
 }
 
-export function missingArgument(name: string, command: NamedCommand): OperatorError {
+export function missingArgument(
+  name: string,
+  command: NamedCommand,
+  expected?: string,
+): OperatorError {
   return usageError({
     code: "missing-argument",
     message: `${command.name} needs ${name.toUpperCase()}`,
-    reason: "a required argument is missing",
+    reason: expected === undefined ? "a required argument is missing" : `expected ${expected}`,
     suggestions: [usageLine(command), helpCommand(command)],
   });
 }

@@ -59,10 +59,19 @@ const job = argument("Job id");
 const selectedGroup = ({ group }: { readonly group?: string | undefined }) =>
   group === undefined ? {} : { group };
 
+const bullMqStates: readonly (readonly [string, JobState])[] = [
+  ["active", "running"],
+  ["wait", "waiting"],
+  ["prioritized", "waiting"],
+  ["paused", "waiting"],
+];
+
 export const stateTypeOf = (states: readonly JobState[]): ValueType<JobState> => ({
   valueHint: "state",
   parse: (given) => states.find((state) => state === given) ?? null,
   expected: `one of ${states.join(", ")}`,
+  words: states,
+  synonyms: new Map(bullMqStates.filter(([, state]) => states.includes(state))),
   example: states.includes("delayed") ? "delayed" : "failed",
 });
 
@@ -196,7 +205,8 @@ const jobsCommand = command({
   },
   run(call) {
     const { STATE: positional, state = positional } = call.args;
-    if (state === undefined) throw missingArgument("state", call.context.line.command);
+    if (state === undefined)
+      throw missingArgument("state", call.context.line.command, stateTypeOf(jobStates).expected);
     if (state !== (positional ?? state)) throw conflictingFlags(["STATE", "--state"]);
     return withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;
@@ -208,8 +218,13 @@ const jobsCommand = command({
         ...selectedGroup(call.args),
       });
       const { next = null } = jobs;
-      if (jobs.length === 0 && output.format === "text")
-        return await messages.printLine(`no ${state} jobs`);
+      if (jobs.length === 0 && output.format === "text") {
+        const where =
+          after === undefined
+            ? ""
+            : " after this position; --after takes a position that `client queue jobs` printed, not a job id";
+        return await messages.printLine(`no ${state} jobs${where}`);
+      }
       await output.print({
         text: () => formatJobs(jobs, columnsOf(call.context, output)),
         json: () => ({ ok: true, name: queue, jobs: jobs.map(withUserJson), next }),
