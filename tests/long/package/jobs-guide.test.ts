@@ -87,6 +87,28 @@ posixTest(
   },
 );
 
+posixTest("two processes share the outbox, and skip the rows that can never be added", async () => {
+  const data = temporaryFolder();
+  const listen = `127.0.0.1:${await freePorts()}`;
+  await using boat = await open({ data, listen, insecure: true, timeoutMs, log() {} });
+  const cwd = temporaryFolder();
+  const start = (TO) =>
+    startExample([process.execPath, join(folder, "app.mjs")], cwd, { RUSTY_BOAT_URL: listen, TO });
+  expect(await Promise.all(["a", "b"].map((to) => start(to).child.exited))).toEqual([0, 0]);
+
+  using db = new Database(join(cwd, "app.db"));
+  const large = JSON.stringify("x".repeat(2_000_000));
+  db.run("INSERT INTO outbox (id, data) VALUES ('large', ?), ('invalid', '{')", [large]);
+  const app = start("c");
+  await app.prints("skipping outbox row large");
+  expect(await app.child.exited).toBe(0);
+  expect(db.query("SELECT id, error IS NOT NULL FROM outbox").values()).toEqual([
+    ["large", 1],
+    ["invalid", 1],
+  ]);
+  expect((await boat.queue("mail").counts()).waiting).toBe(3);
+});
+
 for (const [scheme, failure] of [
   ["", "no node answered"],
   ["ws://", "cannot connect to"],
