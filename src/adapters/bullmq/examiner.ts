@@ -19,6 +19,7 @@ import {
 import {
   type Context,
   convertSchedule,
+  describeRenaming,
   explainOldStyle,
   isGeneratedName,
   isOldStyle,
@@ -206,7 +207,8 @@ export class Examiner {
     if (changed === null) notes.push(noOverlapNote);
     // If the schedule's job has started, it stays behind and becomes an ordinary job.
     this.#reasons.job.delete(job.id);
-    const item = { ...(changed ?? conversion.item), notes, backoff: conversion.backoff };
+    const renaming = isOld ? describeRenaming(schedule) : undefined;
+    const item = { ...(changed ?? conversion.item), notes, renaming, backoff: conversion.backoff };
     return {
       kind: "schedule",
       reference: this.#referenceOf(id),

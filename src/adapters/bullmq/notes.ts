@@ -14,6 +14,8 @@ export const nameOf = (item: HeldItem): string =>
 export class Notes {
   readonly backoffs: Backoffs;
   readonly #notes = new Map<string, Affected>();
+  /** These are exempt from the limit, because the application needs every new name. */
+  readonly #renamings = new Set<string>();
   #hasMore = false;
 
   constructor(defaultBackoff?: string) {
@@ -22,6 +24,7 @@ export class Notes {
 
   addItem(item: HeldItem): void {
     for (const note of item.notes ?? []) this.add(note, nameOf(item));
+    if (item.renaming !== undefined) this.#renamings.add(item.renaming);
     if (item.backoff !== undefined) this.backoffs.add(item.backoff, item.options.name ?? "");
   }
 
@@ -47,6 +50,7 @@ export class Notes {
     });
     const backoff = this.backoffs.describe();
     if (backoff !== null) notes.unshift(backoff.note);
-    return this.#hasMore ? [...notes, `Only the first ${limits.notes} notes are listed.`] : notes;
+    if (this.#hasMore) notes.push(`Only the first ${limits.notes} notes are listed.`);
+    return [...notes, ...this.#renamings];
   }
 }

@@ -65,6 +65,7 @@ export class Preview {
     const { redis, notes, found } = this.#parts;
     notes.add(texts.worker);
     notes.add(texts.backoff);
+    this.#noteAttempts();
     if (found.scriptBatch || found.scriptSchedule) notes.add(texts.script);
     const beforeMove = this.#limitCalls();
     await this.#countHeld();
@@ -108,6 +109,15 @@ export class Preview {
       stalled: listing.stalled.filter(remains),
       schedules: listing.schedules.filter((id) => !this.#gone.schedules.has(id)),
     };
+  }
+
+  #noteAttempts(): void {
+    const { redis, target, notes } = this.#parts;
+    const theirs = Number(Object(redis.defaultJobOptions).attempts) || 1;
+    if (target.defaults.attempts !== undefined || theirs === 3) return;
+    notes.add(
+      `Moved jobs keep their \`attempts\`, but new jobs get 3 by default, instead of ${theirs} in BullMQ. To keep that, pass \`defaults: { attempts: ${theirs} }\` to \`boat.queue\``,
+    );
   }
 
   #limitCalls(): string[] {

@@ -51,6 +51,8 @@ export type Read<Item> = Item & { readonly digest: string };
 export type HeldItem = Imported & {
   readonly notes?: readonly string[];
   readonly backoff?: string | undefined;
+  /** The note about the new name of an old-style repeatable job. */
+  readonly renaming?: string | undefined;
 };
 
 export type HeldBatch = { readonly id: string; readonly items: readonly HeldItem[] };

@@ -8,6 +8,7 @@ import { createHash } from "node:crypto";
 import { formatJson } from "../../base/safe-message.ts";
 import type { JobDefaults, Overlap, RepeatOptions, ScheduleTiming } from "../../index.ts";
 import type { ImportedSchedule, JobImport } from "../../library/queue/job-import.ts";
+import { type Bounds, describeBounds } from "./bounds.ts";
 import { type Conversion, dataOf, type Target } from "./jobs.ts";
 import {
   checkKnown,
@@ -81,6 +82,15 @@ function nameOfOldStyle(schedule: RedisSchedule): string {
   return hasGeneratedId(schedule) ? `${job.fields["name"]}/${id.slice(0, 8)}` : id;
 }
 
+/** Returns the note that gives the new name of an old-style repeatable job, unless it keeps its key. */
+export function describeRenaming(schedule: RedisSchedule): string | undefined {
+  if (!hasGeneratedId(schedule)) return undefined;
+  const { fields, job } = schedule;
+  const { jobId, pattern, every, tz } = { ...fields, ...repeatOf(job) };
+  const identity = formatJson({ name: job.fields["name"], jobId, pattern, every, tz });
+  return `The repeatable job ${identity} becomes schedule ${formatJson(nameOfOldStyle(schedule))}. Use that name to edit or remove it.`;
+}
+
 /** The usual values of BullMQ's `repeatKeyHashAlgorithm`, by the length of their hashes. */
 const hashAlgorithms: Readonly<Record<number, string>> = {
   32: "md5",
@@ -131,7 +141,8 @@ export function convertSchedule(schedule: RedisSchedule, context: Context): Sche
   checkKnown(repeat, isOld ? knownOldStyleOptions : knownRepeatOptions, "repeat.");
   const all = { ...repeat, ...fields };
   const now = into.now();
-  if (all["limit"] || all["endDate"]) throw new Stays("it has a limit or an end date");
+  if (all["limit"] || all["endDate"])
+    throw new Stays("it has a limit or an end date", stepForBounds(schedule, context));
   if (redis.hasRepeatStrategy && all["pattern"])
     throw new Stays("its queue has a `repeatStrategy`");
   const isHalfMoved = !isOld && halfMovedField in fields;
@@ -146,7 +157,7 @@ export function convertSchedule(schedule: RedisSchedule, context: Context): Sche
   const { rules, notes, backoff } = translateOptions(options, { ...target, isSchedule: true });
   const dueAt = dueTimeOf(schedule, options, timing);
   const hasRun = !hasJob || job.fields["processedOn"] !== undefined;
-  if (!hasRun) checkNextRun({ dueAt, timing, repeat: all, job }, into);
+  if (!hasRun) checkNextRun({ dueAt, timing, repeat: all, schedule }, context);
   const item = withoutUndefined<ImportedSchedule>({
     kind: "schedule",
     id: isOld ? nameOfOldStyle(schedule) : id,
@@ -173,22 +184,22 @@ type NextRun = {
   readonly dueAt: number;
   readonly timing: ScheduleTiming;
   readonly repeat: Options;
-  readonly job: RedisJob;
+  readonly schedule: RedisSchedule;
 };
 
 /** Throws unless our schedule would have chosen the same next run as BullMQ. */
-function checkNextRun({ dueAt, timing, repeat, job }: NextRun, into: JobImport): void {
+function checkNextRun({ dueAt, timing, repeat, schedule }: NextRun, context: Context): void {
+  const { into } = context;
   const now = into.now();
   const firstAfter = (time: number): number | null =>
     into.nextRun(timing, { last: time, now: time });
   const isNoneEarlier = (firstAfter(now + earlyMsMax) ?? 0) >= dueAt;
-  if (!isNoneEarlier && repeat["startDate"])
-    throw new Stays(
-      "its start date is in the future",
-      "call `moveQueue` again after its first run",
-    );
+  if (!isNoneEarlier && repeat["startDate"]) {
+    const steps = ["call `moveQueue` again after its first run", stepForBounds(schedule, context)];
+    throw new Stays("its start date is in the future", steps.filter(Boolean).join("; or "));
+  }
   // With `immediately`, the first run is at an arbitrary time.
-  const isImmediate = Math.abs(dueAt - Number(job.fields["timestamp"])) < 1000;
+  const isImmediate = Math.abs(dueAt - Number(schedule.job.fields["timestamp"])) < 1000;
   const isMatch = timing.cron === undefined || isImmediate || firstAfter(dueAt - 1) === dueAt;
   if (isNoneEarlier && isMatch) return;
   const text = `BullMQ runs it next at ${new Date(dueAt).toISOString()}, which does not match ${JSON.stringify(timing)}`;
@@ -210,36 +221,67 @@ export function explainOldStyle(schedule: RedisSchedule, context: Context): Stay
   const hasEnd = repeat["limit"] || repeat["endDate"];
   const caveat = hasEnd ? ", and `repeat` has no equivalent of its limit or end date" : "";
   try {
-    return new Stays(reason + caveat, `${removal}; ${replacementOf(schedule, context)}`);
+    const { call, duties } = replacementOf(schedule, context);
+    // Programs run this step as code.
+    const comment = duties === "" ? "" : ` /* ${duties.replaceAll("*/", "*\\/")} */`;
+    return new Stays(reason + caveat, `${removal}; ${call}${comment}`);
   } catch (error) {
     const problem = (error as Error).message;
     return new Stays(`${reason}, and ${problem}`, `replace it by hand, and run: ${removal}`);
   }
 }
 
-/** Returns the `repeat` call that replaces a repeatable job, whose next job has its data and options. */
-function replacementOf(schedule: RedisSchedule, { target, into }: Context): string {
-  const { fields, job } = schedule;
-  const { rules } = translateOptions(parseOptions(job.fields["opts"]), {
-    ...target,
-    isSchedule: true,
-  });
+/** Returns the step for a schedule with a start date, an end date or a limit, if it can be replaced. */
+function stepForBounds(schedule: RedisSchedule, context: Context): string | undefined {
+  const { id, fields, job } = schedule;
+  const removal = removalOf(id, context, isOldStyle(schedule, context));
+  const ended = `BullMQ adds no more runs, so once its jobs have finished, remove it with: ${removal}`;
+  if (job.fields["opts"] === undefined || job.fields["finishedOn"] !== undefined) return ended;
+  if (context.redis.hasRepeatStrategy && fields["pattern"]) return undefined;
+  try {
+    const { call, duties, hasEnded } = replacementOf(schedule, context);
+    if (hasEnded) return ended;
+    return `replace it by hand${duties && ` (${duties})`}: ${removal}; ${call}`;
+  } catch {
+    // Its data or another option has no equivalent either.
+    return undefined;
+  }
+}
+
+type Replacement = Bounds & { readonly call: string };
+
+/** Returns the `repeat` call that replaces a schedule, and what that call leaves to the application. */
+function replacementOf(schedule: RedisSchedule, context: Context): Replacement {
+  const { id, fields, job } = schedule;
+  const { target, into, redis } = context;
+  const isOld = isOldStyle(schedule, context);
+  const template = isOld ? job.fields : fields;
+  const jobOptions = parseOptions(job.fields["opts"]);
+  const { rules } = translateOptions(jobOptions, { ...target, isSchedule: true });
+  const repeat = { ...repeatOf(job), ...fields };
+  // Only BullMQ 5 creates repeatable jobs.
+  const timing = timingOf(repeat, isOld ? 5 : redis.majorVersion);
   const options = withoutUndefined<RepeatOptions>({
-    name: job.fields["name"] || undefined,
-    // Only BullMQ 5 creates repeatable jobs.
-    ...timingOf({ ...repeatOf(job), ...fields }, 5),
+    name: template["name"] || undefined,
+    ...timing,
     ...rules,
   });
-  const data = dataOf(job.fields, target);
+  const data = dataOf(template, target);
   const item = {
     kind: "schedule",
-    id: nameOfOldStyle(schedule),
+    id: isOld ? nameOfOldStyle(schedule) : id,
     data,
     options,
     nextAt: null,
   } as const;
   into.check(item);
-  return formatRepeat(item, target.defaults);
+  const { overlap } = context.options;
+  const call = formatRepeat((overlap && withOverlap(item, overlap, into)) ?? item, target.defaults);
+  const next = {
+    dueAt: dueTimeOf(schedule, jobOptions, timing),
+    isDelayed: job.state === "delayed",
+  };
+  return { call, ...describeBounds({ name: item.id, repeat, timing, next }, into.now()) };
 }
 
 /** Returns the schedule with the given `overlap`, or null if its name or its group rules that out. */

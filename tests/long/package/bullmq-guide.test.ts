@@ -149,7 +149,8 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
       async "Run the preview"() {
         printed = (await s.runOnNode(version, bull.name, { source })).split(/^\/\/ \w+$/m);
         for (const text of [
-          counts,
+          counts.replace("moved", "would move"),
+          "`defaults: { attempts: 1 }`",
           "fits: true",
           "`limiter`",
           "without `tz`",
@@ -204,6 +205,7 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
     expect(moved).toBe(2);
     for (const text of [
       "will be paused",
+      "`defaults: { attempts: 2 }`",
       "dropped as a duplicate",
       "cannot have `overlap`",
       "sees only the backoffs",
@@ -385,7 +387,67 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
     expect([result.moved, reasonsIn(result).locked]).toEqual([0, "it is running"]);
   });
 
+  test("the step for a start date, an end date or a limit has the call and what it lacks", async () => {
+    const queues = newQueues();
+    const { bull, queue } = queues;
+    const date = "2200-01-01T00:00:00.000Z";
+    const cron = { pattern: yearly, tz: "Asia/Tokyo" };
+    const add = (id, timing) => bull.upsertJobScheduler(id, timing, { name: "promo", data: id });
+    for (const [id, limit] of Object.entries({ spent: 1, ran: 5 })) {
+      await add(id, { every, limit });
+      await (await startJob(queues)).moveToCompleted(null, "token", false);
+    }
+    await add("due", { every, limit: 2 });
+    await add("both", { ...cron, limit: 3, endDate: date });
+    await add("cron", { ...cron, startDate: date });
+    await add("hourly", { every: hourMs, startDate: date });
+    const expected = [
+      'remove it with: await bullQueue.removeJobScheduler("spent")',
+      '("ran")` after 4 runs',
+      '("due")` after 1 run)',
+      `("both")\` at ${date} or after 3 runs`,
+      `until ${date}`,
+      "until 2199-12-31T23:00:0",
+    ];
+    if (version === 5) {
+      await bull.add("promo", "old", { repeat: { ...cron, endDate: new Date(date) } });
+      expected.push(`at ${date}): await bullQueue.removeRepeatableByKey`);
+    }
+    const { left } = await previewAndMove(queues, { repeatables: true, overlap: "wait" });
+    const entries = left.filter(({ kind }) => kind === "schedule");
+    for (const text of expected) expect(entries.map(({ step }) => step).join("\n")).toContain(text);
+    for (const entry of entries) await follow(entry, bull, queue);
+    // The run that was already due moves as an ordinary job.
+    expect(await queues.move()).toMatchObject({ moved: 1, left: [] });
+    const schedules = await queue.schedules();
+    expect(schedules.length).toBe(expected.length - 1);
+    expect(schedules[0]).toMatchObject({
+      jobName: "promo",
+      data: "both",
+      cron: yearly,
+      timeZone: cron.tz,
+      overlap: "wait",
+    });
+  });
+
   if (version === 5) {
+    test("the notes give the new name of every repeatable job that was not replaced first", async () => {
+      const queues = newQueues();
+      const { bull, queue } = queues;
+      const repeat = { pattern: yearly, tz: "UTC" };
+      for (let user = 0; user <= 60; user++)
+        await bull.add("digest", user, { repeat: { ...repeat }, jobId: `user${user}` });
+      const saveDigest = await run(`${editing}; return saveDigest`, { bullQueue: bull, queue });
+      await bull.removeRepeatable("digest", repeat, "user7");
+      await saveDigest("user7", 7, { cron: yearly, timeZone: "UTC" });
+
+      const { moved, left, notes } = await previewAndMove(queues, { repeatables: true });
+      const schedules = await queue.schedules();
+      expect([moved, left, schedules.pop().name]).toEqual([60, [], "user7"]);
+      for (const { name, data } of schedules)
+        expect(notes.find((note) => note.includes(`"jobId":"user${data}"`))).toContain(name);
+    });
+
     test.each([false, true])(
       "a repeatable job ends with one schedule, whoever writes its call (`repeatables: %p`)",
       async (repeatables) => {
