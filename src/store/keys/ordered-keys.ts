@@ -16,8 +16,8 @@ import { type Sought, soughtBound, soughtKey } from "./sought.ts";
  */
 const blockBytesMax = 8192;
 
-/** The key that is currently being searched for. */
-let sought = soughtKey("");
+/** The key that is currently being searched for. It starts at the beginning of `bytes`. */
+const sought = { bytes: emptyBytes, from: 0, to: 0, isAfterPrefix: false };
 
 /** Decides on the key that lies between the positions `from` and `to` of `text`. */
 type KeyTest = (text: string, from: number, to: number) => boolean;
@@ -143,7 +143,9 @@ export class OrderedKeys {
    * search key.
    */
   #findBlock(key: Sought): number {
-    sought = key;
+    sought.bytes = key.bytes;
+    sought.to = key.to;
+    sought.isAfterPrefix = key.isAfterPrefix === true;
     let low = 0;
     let high = this.#blocks.length - 1;
     let sharedBelow = 0;
@@ -223,7 +225,7 @@ class KeyBlock {
       const difference = bytes[from + byte]! - characters[byte]!;
       if (difference !== 0) return difference < 0 ? ~byte : byte + 1;
     }
-    if (length < sought.to || sought.isAfterPrefix === true) return ~end;
+    if (length < sought.to || sought.isAfterPrefix) return ~end;
     return length === end ? 0 : end + 1;
   }
 
