@@ -19,8 +19,8 @@ const blockBytesMax = 8192;
 /** The key that is currently being searched for. It starts at the beginning of `bytes`. */
 const sought = { bytes: emptyBytes, from: 0, to: 0, isAfterPrefix: false };
 
-/** Decides on the key that lies between the positions `from` and `to` of `text`. */
-type KeyTest = (text: string, from: number, to: number) => boolean;
+/** Decides on the key that lies between the positions `from` and `to` of `bytes`. */
+type KeyTest = (bytes: Uint8Array, from: number, to: number) => boolean;
 
 export class OrderedKeys {
   /**
@@ -197,10 +197,8 @@ class KeyBlock {
   /** Implements `OrderedKeys.select` for the keys from the index `first` to `end` (exclusive). */
   *select(first: number, end: number, isWanted: KeyTest): Generator<string, undefined> {
     const offsets = this.#offsets;
-    const start = offsets[first]!;
-    const text = toBinaryString(this.#bytes, start, offsets[end]);
     for (let at = first; at < end; at++)
-      if (isWanted(text, offsets[at]! - start, offsets[at + 1]! - start)) yield this.keyAt(at);
+      if (isWanted(this.#bytes, offsets[at]!, offsets[at + 1]!)) yield this.keyAt(at);
   }
 
   /**

@@ -7,6 +7,7 @@
  * COUNT      an integer that is not negative, with 7 bits in each byte
  * ```
  */
+import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 
 /**
  * The maximum number of groups that are objects, and likewise of queues. That many objects take
@@ -30,41 +31,56 @@ export function packCounts(counts: readonly number[]): string {
   return String.fromCharCode(...bytes);
 }
 
-/** Reads the parts of an entry in order, starting at the position `at` of `text`. */
-export class EntryReader {
-  readonly #text: string;
-  at: number;
+/**
+ * Reads the parts of an entry in order. A scan moves one cursor over all entries, because the
+ * garbage of a large scan would otherwise trigger several collections in a single turn.
+ */
+export class EntryCursor {
+  #bytes = emptyBytes;
+  at = 0;
 
-  constructor(text: string, at: number) {
-    this.#text = text;
+  moveTo(bytes: Uint8Array, at: number): this {
+    this.#bytes = bytes;
     this.at = at;
+    return this;
   }
 
   skipName(): void {
-    const text = this.#text;
+    const bytes = this.#bytes;
     let at = this.at;
-    while (text.charCodeAt(at) > 0 || text.charCodeAt(at + 1) > 0) at += 1;
+    while (bytes[at]! > 0 || bytes[at + 1]! > 0) at += 1;
     this.at = at + nameEnd.length;
   }
 
   name(): string {
     const from = this.at;
     this.skipName();
-    const name = this.#text.slice(from, this.at - nameEnd.length);
+    const name = toBinaryString(this.#bytes, from, this.at - nameEnd.length);
     return name.includes("\0") ? name.replaceAll(escapedZero, "\0") : name;
   }
 
   count(): number {
     let count = 0;
     for (let unit = 1; ; unit *= 128) {
-      const byte = this.#text.charCodeAt(this.at++);
+      const byte = this.#bytes[this.at++]!;
       count += unit * (byte & 127);
       if ((byte & 128) === 0) return count;
     }
   }
+}
+
+/** A cursor for unpacking one entry, which can also read its text fields. */
+export class EntryReader extends EntryCursor {
+  readonly #entry: string;
+
+  constructor(entry: string, at: number) {
+    super();
+    this.#entry = entry;
+    this.moveTo(fromBinaryString(entry), at);
+  }
 
   text(length: number): string {
     this.at += length;
-    return this.#text.slice(this.at - length, this.at);
+    return this.#entry.slice(this.at - length, this.at);
   }
 }

@@ -72,8 +72,9 @@ export const ranks = new PackedHex("ffffffff");
 export const stamps = new PackedHex("ffffffffffff-ffffffffffff-ffff");
 
 /** Returns the time of the packed stamp that starts at the position `start`. */
-export function timeOfPackedStamp(packed: string, start: number): number {
+export function timeOfPackedStamp(packed: string | Uint8Array, start: number): number {
   let time = 0;
-  for (let at = start; at < start + 6; at++) time = 256 * time + packed.charCodeAt(at);
+  for (let at = start; at < start + 6; at++)
+    time = 256 * time + (typeof packed === "string" ? packed.charCodeAt(at) : packed[at]!);
   return time;
 }

@@ -157,20 +157,23 @@ export function measureGroups(
   const hasLimit = "bytesPerGroup" in decodeLimits(keys.peek(queueKeysOf(queue).limits)?.value);
   const bytesOf = ({ name, bytes }: Group): number => bytes + (completedGroups?.get(name) ?? 0);
   const bySize = (a: Group, b: Group): number => bytesOf(b) - bytesOf(a) || byName(a, b);
+  const isBySize = topic === "largest-groups";
+  // The scan does not know about completed jobs. If they matter, their groups are looked up instead.
+  const lookedUp = isBySize || hasLimit ? completedGroups : null;
   function* allGroups(best: Best<Group>): Generator<Group> {
     const isCandidate = (group: GroupOutline): boolean =>
-      topic === "largest-groups"
-        ? completedGroups !== null || group.bytes > (best.cutoff?.bytes ?? -1)
-        : hasLargerBacklog(group, best);
+      isBySize ? group.bytes > (best.cutoff?.bytes ?? -1) : hasLargerBacklog(group, best);
     for (const group of index?.namedGroups(isCandidate) ?? [])
-      if (!isGroupOfSchedule(group.name)) yield group;
-    // A group that has only completed jobs is of interest only if they can fill its limit.
-    for (const name of (hasLimit && completedGroups?.keys()) || [])
-      if (index?.group(name) === undefined) yield createGroup(name, "");
+      if (!isGroupOfSchedule(group.name) && !lookedUp?.has(group.name)) yield group;
+    for (const name of lookedUp?.keys() ?? []) {
+      const group = index?.group(name);
+      // A group that has only completed jobs is of interest only if they can fill its limit.
+      if (group !== undefined || hasLimit) yield group ?? createGroup(name, "");
+    }
   }
   const groups =
     wanted === ""
-      ? firstOf(allGroups, limit, topic === "largest-groups" ? bySize : byBacklog)
+      ? firstOf(allGroups, limit, isBySize ? bySize : byBacklog)
       : [index?.group(wanted) ?? createGroup(wanted, "")];
   const items = groups.map((one) => ({ ...countJobs(index, one, time), bytes: bytesOf(one) }));
   return { kind: "groups-measured", items, hasLimit };

@@ -18,7 +18,7 @@ import { OrderedKeys } from "../keys/ordered-keys.ts";
 import type { QueueUsage } from "../operations/queues/queue-operations.ts";
 import type { IndexSets } from "./index-sets.ts";
 import { JobIndex } from "./job-index.ts";
-import { EntryReader, packCounts, packName, unpackedMax } from "./packed-entries.ts";
+import { EntryCursor, EntryReader, packCounts, packName, unpackedMax } from "./packed-entries.ts";
 
 export type Queue = { -readonly [Part in keyof QueueUsage]: number } & {
   readonly name: string;
@@ -37,7 +37,7 @@ export type Queue = { -readonly [Part in keyof QueueUsage]: number } & {
   completedGroups: Map<string, number> | null;
 };
 
-/** What a scan knows about a queue without unpacking it. */
+/** What a scan knows about a queue without unpacking it. The object is reused. */
 type QueueOutline = { readonly bytes: number; readonly hasTurns: boolean };
 
 export class QueueSet {
@@ -102,15 +102,16 @@ export class QueueSet {
     isNameWanted: (name: string) => boolean = () => true,
   ): Generator<Queue, undefined> {
     this.#packAll();
-    const entries = this.#packed.select("", (text, from, to) => {
+    const cursor = new EntryCursor();
+    const outline = { bytes: 0, hasTurns: false };
+    const entries = this.#packed.select("", (block, from, to) => {
       this.onWork?.(to - from);
-      const reader = new EntryReader(text, from);
-      reader.skipName();
-      const bytes = reader.count() + reader.count() + reader.count() + reader.count();
-      reader.count(); // keyCount
-      reader.count(); // oldIndexKeys
-      const hasTurns = reader.at < to && reader.count() === 1;
-      return isWanted({ bytes, hasTurns }) && isNameWanted(new EntryReader(text, from).name());
+      cursor.moveTo(block, from).skipName();
+      outline.bytes = cursor.count() + cursor.count() + cursor.count() + cursor.count();
+      cursor.count(); // keyCount
+      cursor.count(); // oldIndexKeys
+      outline.hasTurns = cursor.at < to && cursor.count() === 1;
+      return isWanted(outline) && isNameWanted(cursor.moveTo(block, from).name());
     });
     for (const entry of entries) yield this.#unpack(entry);
   }

@@ -117,3 +117,20 @@ test.each([
   expect(reads.mock.calls.length).toBeWithin(1, 30);
   expect(reports.filter((bytes) => bytes > 0 && bytes < 100).length).toBeGreaterThanOrEqual(100);
 });
+
+test("the largest groups include their completed jobs, and are found without unpacking the others", () => {
+  const queue = new Queue();
+  queue.run(...times(200, (at) => putOf(jobs.grouped(at, "q", `g${100 + at}`, 1))));
+  const completed = ["g100", "g250", "g250", "gone", "gone", "gone", "gone"];
+  queue.run(...completed.map((group, at) => putOf(jobs.completed(1000 + at, "q", group))));
+  const query = { kind: "queue-query", prefix: keys.all, group: "", after: "", limit: 3 };
+  const largest = () =>
+    queue.machine
+      .query({ ...query, topic: "largest-groups" }, null)
+      .items.map(({ group }) => group);
+  using reads = spyOn(EntryReader.prototype, "text");
+  expect(largest()).toEqual(["g250", "g100", "g101"]);
+  expect(reads.mock.calls.length).toBeLessThan(50);
+  queue.setLimits({ bytesPerGroup: 1 << 20 });
+  expect(largest()).toEqual(["gone", "g250", "g100"]);
+});
