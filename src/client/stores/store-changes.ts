@@ -170,10 +170,6 @@ export class StoreChanges {
   onStatus(node: Node, store: NodeStore, status: StoreStatus, now: Millis): void {
     const { nodes, transport, core } = this.#options;
     this.#stores.onSuccessorOf(status.identity?.parent ?? noStore);
-    // A new client must not take the store of a joining node, which is still empty or outdated, for
-    // the cluster's. Otherwise, a restore from long ago would look like a replacement.
-    const isMember = status.addresses.some(({ id }) => id === node.id);
-    if (!isMember && this.#stores.current === null && !this.#held.has(store)) return;
     if (!this.#stores.isCurrent(store)) {
       this.#held.delete(store);
       return this.#probe(now);
