@@ -124,6 +124,18 @@ export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Ui
     : bytes.subarray(from, to);
 
 /**
+ * Converts a Buffer, as returned by sockets, to a plain Uint8Array. A Buffer's `slice` returns a
+ * view instead of a copy. Without the conversion, decoded values would therefore change when the
+ * buffer is reused.
+ */
+export function asUint8Array(bytes: Uint8Array): Uint8Array {
+  if (bytes.constructor === Uint8Array) return bytes;
+  return bytes.length < viewBytesMin
+    ? new Uint8Array(bytes)
+    : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}
+
+/**
  * Copies the range into `target` at offset `at`. Unlike `subarray` followed by `set`, this does not
  * allocate.
  */

@@ -10,11 +10,10 @@ import { assert, must } from "../base/assert.ts";
 import type { Random } from "../base/random.ts";
 import { formatSecret } from "../platform/secret-text.ts";
 import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
-import { deriveChildKey, seedBytes } from "../protocol/named-keys.ts";
+import { deriveChildKey, isChildSize, seedBytes } from "../protocol/named-keys.ts";
 import {
   type AccessAnswer,
   childSchema,
-  isChildSize,
   type ListedPrincipal,
 } from "../store/operations/access-commands.ts";
 import type { Operation, Reply } from "../store/operations/command.ts";

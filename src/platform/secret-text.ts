@@ -6,8 +6,7 @@
  */
 import { fromHex, toHex } from "../base/bytes.ts";
 import { acceptedSecretsMax, roles, type Secret } from "../protocol/encryption.ts";
-import { isKeyName } from "../protocol/named-keys.ts";
-import { isChildSize } from "../store/operations/access-commands.ts";
+import { isChildSize, isKeyName } from "../protocol/named-keys.ts";
 
 export const formatSecret = (secret: Secret): string =>
   `${holderOf(secret)}:${toHex(secret.bytes)}`;

@@ -22,10 +22,9 @@ import {
   timingSafeEqual,
 } from "node:crypto";
 import { assert } from "../base/assert.ts";
-import { encodeUtf8 } from "../base/bytes.ts";
+import { asUint8Array, encodeUtf8 } from "../base/bytes.ts";
 import { readU32 } from "../base/little-endian.ts";
 import type { KeyInfo } from "../machine/access.ts";
-import { asUint8Array } from "./messagepack.ts";
 
 /**
  * The roles that a key can grant. An operator can do everything that a client can, and a client

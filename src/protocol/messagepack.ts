@@ -10,7 +10,7 @@
  */
 import { Packr, RESET_BUFFER_MODE } from "msgpackr/pack";
 import { assert } from "../base/assert.ts";
-import { emptyBytes, toBinaryString, viewBytesMin } from "../base/bytes.ts";
+import { asUint8Array, emptyBytes, toBinaryString } from "../base/bytes.ts";
 import { isUint48, type LogIndex, type Revision, type Term } from "../base/ids.ts";
 
 /**
@@ -419,16 +419,4 @@ function readElements(count: number, depth: number): unknown[] | undefined {
 function readWithLibrary(from: number, length: number): unknown {
   offset += length;
   return offset <= source.length ? library.unpack(source.subarray(from, offset)) : undefined;
-}
-
-/**
- * Converts a Buffer, as returned by sockets, to a plain Uint8Array. A Buffer's `slice` returns a
- * view instead of a copy. Without the conversion, decoded values would therefore change when the
- * buffer is reused.
- */
-export function asUint8Array(bytes: Uint8Array): Uint8Array {
-  if (bytes.constructor === Uint8Array) return bytes;
-  return bytes.length < viewBytesMin
-    ? new Uint8Array(bytes)
-    : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

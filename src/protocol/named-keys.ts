@@ -35,6 +35,9 @@ export const keyNameRule = `a name must have 1 to ${namedKeyLimits.nameBytesMax}
 export const isKeyName = (name: string): boolean =>
   name.length <= namedKeyLimits.nameBytesMax && /^[a-z0-9][\w.-]*$/i.test(name);
 
+export const isChildSize = (child: Uint8Array): boolean =>
+  child.length <= namedKeyLimits.childBytesMax;
+
 export const isKeyId = (id: string): boolean => /^[0-9a-f]{32}$/.test(id);
 
 const labels = {

@@ -1,8 +1,7 @@
 /** The X25519 key exchange (RFC 7748), as provided by the runtime. */
 
 import { createPrivateKey, createPublicKey, diffieHellman, type KeyObject } from "node:crypto";
-import { concat, toBinaryString } from "../../base/bytes.ts";
-import { asUint8Array } from "../messagepack.ts";
+import { asUint8Array, concat, toBinaryString } from "../../base/bytes.ts";
 
 export const publicKeyBytes = 32;
 

@@ -8,7 +8,7 @@
  * or a new table operation, add a variant to the unions below.
  */
 
-import { isKeyId, isKeyName, namedKeyLimits, seedBytes } from "../../protocol/named-keys.ts";
+import { isKeyId, isKeyName, seedBytes } from "../../protocol/named-keys.ts";
 import {
   array,
   boolean,
@@ -175,6 +175,3 @@ export type AccessAnswer = ValueOf<typeof accessAnswerSchema>;
  * not share sessions or leases.
  */
 export const childSchema = struct({ nonce: uint, expiresAt: uint, grants });
-
-export const isChildSize = (child: Uint8Array): boolean =>
-  child.length <= namedKeyLimits.childBytesMax;

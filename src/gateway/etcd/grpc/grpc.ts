@@ -9,9 +9,8 @@
  */
 import type { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
-import { concat, sliceForReading } from "../../../base/bytes.ts";
+import { asUint8Array, concat, sliceForReading } from "../../../base/bytes.ts";
 import { errorCode, errorMessage } from "../../../base/error.ts";
-import { asUint8Array } from "../../../protocol/messagepack.ts";
 import type { Callers } from "../auth/callers.ts";
 import {
   type CallStart,

@@ -6,8 +6,13 @@
  * Frame layout: u24 payload length, u8 type, u8 flags, u32 stream ID, payload.
  */
 import type { Duplex } from "node:stream";
-import { concat, emptyBytes, encodeUtf8, sliceForReading } from "../../../base/bytes.ts";
-import { asUint8Array } from "../../../protocol/messagepack.ts";
+import {
+  asUint8Array,
+  concat,
+  emptyBytes,
+  encodeUtf8,
+  sliceForReading,
+} from "../../../base/bytes.ts";
 import { type Header, HeaderDecoder, HpackError, sizeOf } from "./hpack.ts";
 
 const frameTypes = {
