@@ -8,6 +8,7 @@ import { noStore } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
 import { noLease, type OwnExpiry } from "../store/operations/command.ts";
 import { rateLimitPrefix, storeLimits } from "../store/operations/limits.ts";
+import { parseQueueKey } from "../store/operations/queues/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { KeyExamples } from "./key-copy.ts";
@@ -62,9 +63,11 @@ export class SavedExpiry {
 
   /**
    * Records that an expired key was skipped, so that a warning can report the key later. Rate limit
-   * keys are not recorded, because losing an expired rate limit window is harmless.
+   * windows and a queue's short-lived keys are not recorded, because losing them is harmless.
    */
   noteLeftOut(key: string): void {
+    const kind = parseQueueKey(key)?.kind;
+    if (kind === "limit" || kind === "result" || kind === "reserved") return;
     if (!key.startsWith(rateLimitPrefix)) this.#expired.add(key);
   }
 

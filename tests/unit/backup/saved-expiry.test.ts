@@ -27,3 +27,16 @@ test("a key keeps its expiry time, or gets its remaining TTL if the store does n
     [],
   ]);
 });
+
+test.each([
+  ["queue/q/:limit/0", 0],
+  ["queue/q/:result/7", 0],
+  ["queue/q/:reserved/nightly", 0],
+  ["queue/q/:paused/acme", 1],
+  ["queue/q/limit/0", 1],
+])("skipping the expired key %s causes %d warnings", (key, count) => {
+  const destination = destinationOf({ id: 1, leases });
+  const expiry = new SavedExpiry(destination, new NewLeases(destination));
+  expiry.noteLeftOut(key);
+  expect(expiry.warnings).toHaveLength(count);
+});
