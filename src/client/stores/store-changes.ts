@@ -170,6 +170,9 @@ export class StoreChanges {
   onStatus(node: Node, store: NodeStore, status: StoreStatus, now: Millis): void {
     const { nodes, transport, core } = this.#options;
     this.#stores.onSuccessorOf(status.identity?.parent ?? noStore);
+    // If a new client took a joining node's empty store for the cluster's, a restore from long ago
+    // would look like a replacement.
+    if (this.#stores.current === null && hasNoDataYet(status) && !this.#held.has(store)) return;
     if (!this.#stores.isCurrent(store)) {
       this.#held.delete(store);
       return this.#probe(now);
@@ -344,6 +347,10 @@ export class StoreChanges {
     }
   }
 }
+
+/** Returns whether the node is joining, and has received neither members nor keys. */
+const hasNoDataYet = ({ addresses, identity, revision }: StoreStatus): boolean =>
+  addresses.length === 0 && identity === null && revision === 1;
 
 /** Stands in for a node of the cluster that the client moves to, so that its store is known at once. */
 const storeOfOtherCluster = (tag: StoreTag | null | undefined): NodeStore | null =>

@@ -15,7 +15,7 @@ import { get } from "./support.ts";
 const id = 0x5f0c2a9e41d7;
 const identity = (until: number) => `(identity (id "5f0c2a9e41d7") (unnamed-until ${until}))`;
 
-function connect() {
+function connect(firstStatus = "(store (revision 5))") {
   const from = { host: "127.0.0.1", port: 7101 };
   const options = { nodes: [{ id: 1, address: from }], cluster: 9, datagramBytesMax: 60_000 };
   const client = new ClientCore({ ...options, random: seededRandom(3) }, 0);
@@ -23,7 +23,7 @@ function connect() {
   const receive = (kind, body) => client.receive({ from, sender, kind, body }, 0);
   const status = (fields: string) =>
     receive("status-response", statusResponseSchema.encode({ id: 0, text: `(node 1 ${fields})` }));
-  status("(store (revision 5))");
+  status(firstStatus);
   return { client, receive, status };
 }
 
@@ -177,3 +177,11 @@ test.each([
     expect(revisions.map(isBehindAt)).toEqual(expected);
   },
 );
+
+test.each([
+  ["", undefined],
+  ['(addresses (1 "127.0.0.1:7101"))', 0],
+  [identity(1), id],
+])("after a first status with an empty store and %p, the store's ID is %p", (fields, known) => {
+  expect(connect(`(store (revision 1)) ${fields}`).client.store?.id).toBe(known);
+});

@@ -359,3 +359,21 @@ test("a member that is down delays a new client's first write by no more than 50
   // Clients that try the silent node first also wait for a timeout.
   expect(Math.min(...durations)).toBeWithin(50, 80);
 });
+
+test("a new client does not take the empty store of a joining node for the cluster's", () => {
+  const grown = new Grown();
+  grown.restore();
+  grown.wait(100);
+  const [founder, joining] = grown.nodes;
+  grown.site.loseDisk(joining);
+  joining.changeCluster({ cluster: founder.replica.cluster, configuration: emptyConfiguration });
+  joining.start();
+  const client = grown.client([1, 2], founder.replica.cluster);
+  let status = null;
+  client.requestStatus(grown.site.cluster.addressOf(2), 1000, (response) => (status = response));
+  grown.site.cluster.runUntil(() => status !== null, 1000);
+  const first = client.store;
+  grown.put(client);
+  expect([status.kind, client.store.id]).toEqual(["status", 2 ** 45]);
+  expect(first?.isReplaced).not.toBe(true);
+});
