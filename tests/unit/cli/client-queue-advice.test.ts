@@ -22,6 +22,7 @@ test("the commands give the true reason, and a next step that works", async () =
     ["jobs q", 2, /one of waiting/],
     ["jobs q active", 2, /\srunning\n/],
     ["cancel q --state active", 2, /--state running/],
+    ["retry q --state active", 2, /--state failed/],
     ["jobs q faild", 2, /\sfailed\n/],
     ["retry q later", 1, /is delayed/],
     ["retry q other", 1, /job does not exist\n/],
