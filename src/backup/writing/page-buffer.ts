@@ -41,6 +41,12 @@ export class PageBuffer implements Disposable {
     return this.#memoryBytes;
   }
 
+  /** Whether pages should be in files by now, but the temporary folder has accepted none. */
+  get isFolderUnusable(): boolean {
+    const needsFiles = this.mayUseFiles && this.#memoryBytes > pageBufferLimits.memoryBytes;
+    return needsFiles && this.#files.size === 0;
+  }
+
   /** Takes ownership of `bytes`. If no temporary file can be written, they stay in memory. */
   hold(bytes: Uint8Array): HeldPage {
     const { length } = bytes;

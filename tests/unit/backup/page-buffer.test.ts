@@ -114,6 +114,36 @@ test("pages take at most a quarter of the temporary folder, and can leave it unh
 const noSpace = new TemporaryFileError({ message: "ENOSPC", reason: "", suggestions: [] });
 
 test.each([
+  ["is read-only", 8, 1000, true],
+  ["is full", 8, 0, false],
+  ["takes one page", 3, 4, false],
+])("if the temporary folder %s, %d pages wait for the target", async (_, count, free, fails) => {
+  const length = memoryBytes + 1;
+  using measure = spyOn(resources, "measureFreeBytes").mockReturnValue(free * length);
+  using append = spyOn(Spool.prototype, "append");
+  append.mockImplementation(() => {
+    if (fails) throw noSpace;
+    measure.mockReturnValue(0);
+  });
+  const { backup, context, fetchTo } = await open({
+    fileBytes: length,
+    queueMemoryBytesMax: 2 * length,
+    queueBytesMax: 8 * length,
+  });
+  using _backup = backup;
+  context.source.changes = async ({ from }, keep) => ({ to: from, pages: [keep(page(length, 1))] });
+  await fetchTo(20);
+  expect(backup.queuedBytes).toBe(count * length);
+});
+
+test("a folder that is reserved for a full copy does not count as unusable", () => {
+  using buffer = new PageBuffer();
+  buffer.mayUseFiles = false;
+  buffer.hold(page(memoryBytes + 1, 1));
+  expect(buffer.isFolderUnusable).toBe(false);
+});
+
+test.each([
   ["is small", 100 << 20, [null, noSpace, null], [0, 0, 0]],
   ["is large", 140 << 20, [new Error("no leader"), null], [1, 1]],
   ["proves too small", 140 << 20, [noSpace, null, null], [1, 0, 1]],
