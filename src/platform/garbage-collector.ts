@@ -82,16 +82,17 @@ export const garbageLimits = {
    */
   youngLiveBytesMin: 128 << 20,
   /**
-   * A worker thread collects garbage after every `threadTrafficShare * memory limit` bytes of
-   * network or disk traffic.
+   * A worker thread collects garbage whenever its network and disk traffic, or the growth of its
+   * heap, reaches this fraction of its memory limit. Traffic alone is not enough, because processing
+   * a tiny key produces a hundred times the key's size in garbage.
    */
-  threadTrafficShare: 1 / 64,
+  threadGarbageShare: 1 / 64,
   /**
-   * A worker thread collects garbage whenever its heap has grown by this fraction of its memory
-   * limit, regardless of traffic. Processing a tiny key produces a hundred times the key's size in
-   * garbage. Without this threshold, the runtime would let the garbage grow as large as the store.
+   * Multiplies a worker thread's JIT thresholds while its live objects leave less than
+   * `overheadBytes` of its limit. Bun then compiles only the hottest functions, which saves about
+   * 10 MiB of code and of the compiler's temporary memory.
    */
-  threadGrowthShare: 1 / 64,
+  lowMemoryJitScale: 16,
   /**
    * Determines how often a worker thread measures its heap. The thread takes a measurement each
    * time it has transferred, encoded or decoded another `threadCheckShare * memory limit` bytes.
@@ -122,6 +123,8 @@ export type Heap = {
   /** Runs a full collection. Returns the size of the live objects, or 0 on Node.js. */
   readonly collect: () => number;
   readonly collectYoung?: (() => void) | undefined;
+  /** Multiplies the thresholds at which this thread's functions are compiled. */
+  readonly setJitScale?: ((scale: number) => void) | undefined;
 };
 
 export class GarbageCollector {
@@ -175,7 +178,7 @@ export class GarbageCollector {
     const isThread = this.#heap.residentBytes === null;
     this.#trafficBytes += bytes;
     const bytesMax = isThread
-      ? garbageLimits.threadTrafficShare * this.#threadBytesMax
+      ? garbageLimits.threadGarbageShare * this.#threadBytesMax
       : garbageLimits.uncheckedBytesMax * this.#slack;
     if (this.#trafficBytes < bytesMax)
       return isThread ? this.onWork(bytes) : this.#onActivity(bytes);
@@ -188,7 +191,7 @@ export class GarbageCollector {
    * even without any I/O, especially when a node starts, catches up or writes a snapshot.
    */
   onWork(bytes: number): void {
-    const { uncheckedWorkBytesMax, threadCheckShare, threadGrowthShare } = garbageLimits;
+    const { uncheckedWorkBytesMax, threadCheckShare, threadGarbageShare } = garbageLimits;
     const isThread = this.#heap.residentBytes === null;
     this.#workBytes += bytes;
     this.#onActivity(bytes);
@@ -199,7 +202,7 @@ export class GarbageCollector {
     if (!isThread) return void this.collectIfDue();
     this.#workBytes = 0;
     const grownBytes = this.#heap.objectBytes() - this.#objectBytesAfterCollection;
-    if (grownBytes > threadGrowthShare * this.#threadBytesMax) this.#collectThread();
+    if (grownBytes > threadGarbageShare * this.#threadBytesMax) this.#collectThread();
   }
 
   /**
@@ -222,7 +225,10 @@ export class GarbageCollector {
   }
 
   #collectThread(): void {
-    this.#heap.collect();
+    const { overheadBytes, lowMemoryJitScale } = garbageLimits;
+    const liveBytes = this.#heap.collect();
+    const isMemoryLow = liveBytes + overheadBytes > this.#threadBytesMax;
+    this.#heap.setJitScale?.(isMemoryLow ? lowMemoryJitScale : 1);
     this.#trafficBytes = 0;
     this.#objectBytesAfterCollection = this.#heap.objectBytes();
   }
@@ -309,6 +315,8 @@ export const garbageCollector = new GarbageCollector({
   collect: process.versions.bun === undefined ? collectorOnNode() : collectOnBun,
   collectYoung:
     isMainThread && process.versions.bun !== undefined ? () => Bun.gc(false) : undefined,
+  // Older versions of Bun do not have this function.
+  setJitScale: process.versions.bun === undefined ? undefined : Bun.unsafe.setJITPolicy,
 });
 
 /**

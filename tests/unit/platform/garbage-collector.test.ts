@@ -131,6 +131,23 @@ test("in a thread, small inputs trigger collections only if they allocate many o
   expect(heap.peakBytes).toBeWithin(2 * mib, 3 * mib);
 });
 
+test.each([
+  [128, [false, true, false]],
+  [256, [false, false, false]],
+])("a thread with %i MiB compiles less only while it is low on memory", (limitMib, expected) => {
+  const liveMib = [10, 45, 20];
+  const scales = [];
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, residentBytes: null, objectBytes: () => 0 },
+    collect: () => liveMib.shift() * mib,
+    setJitScale: (scale) => scales.push(scale),
+  });
+  collector.setMemoryMax(limitMib * mib);
+  for (const _ of expected) collector.onTraffic(10 * mib);
+  expect(scales.map((scale) => scale > 1)).toEqual(expected);
+  expect(Math.min(...scales)).toBe(1);
+});
+
 test("the store reports the sizes of the commands and snapshot blocks that it processes", () => {
   const sizes: number[] = [];
   const { create, restore } = storeDefinition({ onWork: (bytes) => sizes.push(bytes) });
