@@ -72,9 +72,9 @@ export class ChangeQueue implements Disposable {
   hasSpace(fetchedPages = 0): boolean {
     const { queueBytesMax, queuePagesMax, queueMemoryBytesMax } = this.#limits;
     const pages = this.#queue.length + fetchedPages;
-    const { isFolderUnusable, memoryBytes } = this.#buffer;
-    // Without a temporary folder, memory alone must hold the changes during an outage.
-    const hasMemory = pages === 0 || isFolderUnusable || memoryBytes < queueMemoryBytesMax;
+    const { mayUseFiles, memoryBytes } = this.#buffer;
+    // During an outage, memory must hold the changes that do not fit in the temporary folder.
+    const hasMemory = pages === 0 || mayUseFiles || memoryBytes < queueMemoryBytesMax;
     return hasMemory && pages < queuePagesMax && this.#bytes < queueBytesMax;
   }
 

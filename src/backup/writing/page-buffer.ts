@@ -11,7 +11,7 @@ export const pageBufferLimits = {
   /** A temporary file is closed once all its pages are released, so it must not grow forever. */
   fileBytes: 8 << 20,
   /** The share of the temporary folder's available space that the files may take. */
-  folderShare: 1 / 4,
+  folderShare: 3 / 4,
 } as const;
 
 export type HeldPage = {
@@ -39,12 +39,6 @@ export class PageBuffer implements Disposable {
   /** The size of the pages that are in memory. The caller must limit it. */
   get memoryBytes(): number {
     return this.#memoryBytes;
-  }
-
-  /** Whether pages should be in files by now, but the temporary folder has accepted none. */
-  get isFolderUnusable(): boolean {
-    const needsFiles = this.mayUseFiles && this.#memoryBytes > pageBufferLimits.memoryBytes;
-    return needsFiles && this.#files.size === 0;
   }
 
   /** Takes ownership of `bytes`. If no temporary file can be written, they stay in memory. */

@@ -94,12 +94,12 @@ test("a short read of a temporary file fails instead of returning other bytes", 
   expect(() => spool.reader(100)(0, 11)).toThrow("only 10 of 11 bytes");
 });
 
-test("pages take at most a quarter of the temporary folder, and can leave it unharmed", () => {
+test("pages take at most three quarters of the temporary folder, and can leave it unharmed", () => {
   const length = memoryBytes + 1;
   using files = countFiles();
   using written = spyOn(Spool.prototype, "append");
   using _free = spyOn(resources, "measureFreeBytes").mockImplementation(
-    () => (8 - written.mock.calls.length) * length,
+    () => (3 - written.mock.calls.length) * length,
   );
   using buffer = new PageBuffer();
   const held = [0, 1, 2].map((at) => buffer.hold(page(length, at)));
@@ -116,7 +116,7 @@ const noSpace = new TemporaryFileError({ message: "ENOSPC", reason: "", suggesti
 test.each([
   ["is read-only", 8, 1000, true],
   ["is full", 8, 0, false],
-  ["takes one page", 3, 4, false],
+  ["takes one page", 8, 4, false],
 ])("if the temporary folder %s, %d pages wait for the target", async (_, count, free, fails) => {
   const length = memoryBytes + 1;
   using measure = spyOn(resources, "measureFreeBytes").mockReturnValue(free * length);
@@ -134,13 +134,6 @@ test.each([
   context.source.changes = async ({ from }, keep) => ({ to: from, pages: [keep(page(length, 1))] });
   await fetchTo(20);
   expect(backup.queuedBytes).toBe(count * length);
-});
-
-test("a folder that is reserved for a full copy does not count as unusable", () => {
-  using buffer = new PageBuffer();
-  buffer.mayUseFiles = false;
-  buffer.hold(page(memoryBytes + 1, 1));
-  expect(buffer.isFolderUnusable).toBe(false);
 });
 
 test.each([
