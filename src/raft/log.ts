@@ -261,6 +261,19 @@ export class Log {
     return index;
   }
 
+  /** Returns the estimated size of the entries after `after`, which must be at least `base`. */
+  bytesAfter(after: LogIndex): number {
+    const { entriesPerBlock } = this.#packed;
+    let bytes = 0;
+    for (let index = this.lastIndex; index > after; ) {
+      const fitsBlock = entryCount(after, index) >= entriesPerBlock;
+      const blockBytes = fitsBlock ? this.#blockBytesAt(index) : null;
+      bytes += blockBytes ?? estimatedEntryBytes(this.entryAt(index));
+      index = addToIndex(index, blockBytes === null ? -1 : -entriesPerBlock);
+    }
+    return bytes;
+  }
+
   /**
    * Returns the entries starting at `from`, up to a total size of `bytesMax`. The first entry is
    * always included, even if it exceeds the limit.

@@ -28,8 +28,8 @@ type Totals = {
   readonly throttledWrites: number;
 };
 
-/** How much a follower still lacks of a snapshot or of the journal. */
-type Remainder = { readonly of: SnapshotSender | "journal"; readonly bytes: number };
+/** How much a follower still lacks of a snapshot, the journal or the in-memory log. */
+type Remainder = { readonly of: SnapshotSender | "journal" | "memory"; readonly bytes: number };
 
 type Window = { ms: number; receivedBytes: number; writtenBytes: number; wasThrottled: boolean };
 
@@ -112,12 +112,14 @@ export class PaceMonitor {
   }
 
   #remainderOf(id: NodeId, { mode, matchIndex }: Progress): Remainder | null {
-    const { journal, snapshots } = this.#options;
+    const { state, journal, snapshots } = this.#options;
     if (snapshots.backlog.isLoadingSnapshot(id)) return null;
-    if (mode !== "snapshot")
-      return matchIndex === noIndex
-        ? null
+    if (mode !== "snapshot") {
+      if (matchIndex === noIndex) return null;
+      return matchIndex < journal.index.baseIndex && matchIndex >= state.log.base.index
+        ? { of: "memory", bytes: state.log.bytesAfter(matchIndex) }
         : { of: "journal", bytes: journal.index.bytesAfter(matchIndex) };
+    }
     const sender = snapshots.senders.to(id);
     if (sender === null || sender.receivedBytes === sender.source.id.bytes) return null;
     return { of: sender, bytes: sender.source.id.bytes - sender.receivedBytes };
@@ -156,5 +158,6 @@ function addSample(follower: LaggingFollower, remainder: Remainder | null, growt
   window.writtenBytes += growth.entryBytes;
   window.receivedBytes +=
     remainder.of === "journal" ? entryShare * (growth.journalBytes + gainedBytes) : gainedBytes;
+  if (remainder.of === "memory") window.receivedBytes += growth.entryBytes;
   window.wasThrottled ||= growth.throttledWrites > 0;
 }

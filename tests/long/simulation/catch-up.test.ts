@@ -59,12 +59,14 @@ const slowFollowersOf = ({ leader }: LaggingCluster) =>
   findSlowFollowers([{ activity: leader.replica.activity({ id: 1, after: 0, entriesAfter: 0 }) }]);
 
 test.each([
-  ["the log", 0],
-  ["a snapshot and the log", 20],
+  ["the log", 0, {}, Infinity],
+  ["a snapshot and the log", 20, {}, Infinity],
+  ["a log that is only in memory", 0, { backlogBytesMax: 1 << 26 }, 0],
 ])(
   "if a link is too slow for %s, the leader reports both rates until writes slow down",
-  (_, missed) => {
-    const trio = new LaggingCluster({}, 100).missWrites(missed);
+  (_, missed, settings, spareBytes) => {
+    const trio = new LaggingCluster(settings, 100).missWrites(missed);
+    trio.leader.spareDiskBytes = () => spareBytes;
     trio.writeUntil(2, () => slowFollowersOf(trio).length > 0, 25_000);
     const [slow, ...others] = slowFollowersOf(trio);
     expect([slow.node, others]).toEqual([trio.follower.id, []]);

@@ -157,7 +157,7 @@ export const durabilityMutants: readonly Mutant[] = [
     why: "After a power cut, a follower has neither the received snapshot nor the entries before it.",
     file: "replica/snapshots/manager.ts",
     before: "journal.takeObsoleteSegment(obsoleteIndex)",
-    after: "journal.takeObsoleteSegment(state.log.base.index)",
+    after: "journal.takeObsoleteSegment(this.#options.state.log.base.index)",
   },
   {
     name: "damage-treated-as-torn-write",

@@ -377,3 +377,11 @@ const contents = (log: Log) => ({
   hint: log.findConflictByTerm(log.lastIndex, term(2)),
   tail: log.compactionPoint(log.lastIndex, { entries: 9, bytes: 6000 }),
 });
+
+test("bytesAfter counts each entry once, whether or not it is packed", () => {
+  const entries = [1, 2, 3, 4, 5, 6, 7].map((index) => sized(index, 10));
+  const log = new Log(zeroEntryId, entries, millis(0), { entriesPerBlock: 3, recentCount: 0 });
+  log.packApplied(logIndex(7));
+  for (let after = 0; after <= 7; after++)
+    expect(log.bytesAfter(logIndex(after))).toBe((7 - after) * estimatedEntryBytes(entries[0]));
+});

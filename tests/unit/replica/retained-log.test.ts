@@ -66,6 +66,17 @@ test.each([
   expect(trio.journalBytes).toBeLessThan(1.5 * storeBytes);
 });
 
+test("if the disk runs low, the leader removes the segments of entries that are in memory", () => {
+  const trio = new LaggingCluster({ backlogBytesMax: 1 << 25 });
+  trio.writeUntil(4, () => trio.journalBytes > 3 * storeBytes);
+  trio.cluster.clock.advance(100);
+  trio.leader.spareDiskBytes = () => -Infinity;
+  trio.cluster.clock.advance(200);
+  expect(trio.journalBytes).toBeLessThan(1.5 * storeBytes);
+  trio.catchUp();
+  expect(trio.installs).toBe(0);
+});
+
 test("writes are throttled only when the allowance is nearly used up", () => {
   const lagBytesMax = 5 * storeBytes;
   const trio = new LaggingCluster({ lagBytesMax });
@@ -76,4 +87,34 @@ test("writes are throttled only when the allowance is nearly used up", () => {
   trio.writeFor(4, 700);
   trio.writeUntil(0.1, () => !isThrottled());
   expect(trio.count("snapshot-sends")).toBe(0);
+});
+
+test.each([
+  ["the log", 0, 0],
+  ["a snapshot", 20, 1],
+])(
+  "a follower that needs %s catches up from memory without filling a small disk",
+  (_, missed, installs) => {
+    const trio = new LaggingCluster({ backlogBytesMax: 1 << 25 });
+    if (missed > 0) trio.missWrites(missed);
+    trio.leader.spareDiskBytes = () => 4 * storeBytes - trio.journalBytes;
+    for (let round = 0; round < 15; round++) {
+      trio.writeFor(5, 100);
+      expect(trio.journalBytes).toBeLessThan(2.5 * storeBytes);
+    }
+    trio.catchUp(0.1);
+    expect(trio).toMatchObject({ installs, failedWrites: 0, warnings: [] });
+    expect(trio.count("writes-slowed")).toBe(0);
+  },
+);
+
+test.each([
+  ["memory runs out too", 1 << 21, 0],
+  ["its old snapshot takes reserved disk space", 1 << 25, -1],
+])("a transfer without spare disk space restarts if %s", (_, backlogBytesMax, spareBytes) => {
+  const trio = new LaggingCluster({ backlogBytesMax }, 100).missWrites();
+  trio.leader.spareDiskBytes = () => spareBytes;
+  trio.writeUntil(8, () => trio.count("retained-log-dropped") > 0, 2000);
+  expect(trio.warnings).toEqual([expect.stringContaining("restarts the snapshot transfer")]);
+  trio.catchUp(0.02);
 });
