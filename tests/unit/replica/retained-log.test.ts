@@ -69,10 +69,13 @@ test.each([
 test("if the disk runs low, the leader removes the segments of entries that are in memory", () => {
   const trio = new LaggingCluster({ backlogBytesMax: 1 << 25 });
   trio.writeUntil(4, () => trio.journalBytes > 3 * storeBytes);
+  // Progress of the follower would start a cleanup too.
+  trio.follower.kill();
   trio.cluster.clock.advance(100);
   trio.leader.spareDiskBytes = () => -Infinity;
   trio.cluster.clock.advance(200);
   expect(trio.journalBytes).toBeLessThan(1.5 * storeBytes);
+  trio.follower.start();
   trio.catchUp();
   expect(trio.installs).toBe(0);
 });
