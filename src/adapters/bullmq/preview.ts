@@ -40,7 +40,7 @@ const texts = {
     "Each system counts only its own jobs toward a limit, so together they can reach twice the limit during the move",
   overlap:
     'With `overlap: "wait"`, at most one run of a schedule waits, as in BullMQ. However, it also waits for the previous run and its retries, whereas BullMQ starts it as soon as a worker is free',
-  zone: "A schedule without `tz` gets the time zone of this process, which must be that of your BullMQ workers",
+  zone: "A schedule without `tz` gets the time zone of this process, so your BullMQ workers must use the same zone",
   script: "The preview leaves out the jobs and schedules that the earlier script has on hold",
 } as const;
 

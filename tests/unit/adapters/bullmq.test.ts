@@ -108,6 +108,8 @@ describe("a job", () => {
     ["part of a flow", {}, { fields: { parentKey: "bull:q:1" } }],
     ["deduplication", { de: { id: "x" } }, {}],
     ["next run of a schedule", {}, { isNextRun: true }],
+    ["next run of a schedule", { repeat: { every: 1 } }, { id: "repeat:a:1" }],
+    ["belongs to no schedule", { repeat: { every: 1 } }, {}],
     ["marked it to fail", {}, { fields: { defa: "stalled" } }],
     ["unknown field `future`", {}, { fields: { future: "1" } }],
     ["unknown option `future: 1`", { future: 1 }, {}],
