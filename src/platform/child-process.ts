@@ -36,6 +36,7 @@ export type ChildProcessSignal = ForwardedSignal | "SIGKILL" | "SIGCONT" | "SIGS
 
 /** A running command. */
 export type ChildProcess = {
+  readonly pid?: number;
   readonly signal: (signal: ChildProcessSignal) => void;
   readonly ended: Promise<ProcessExit>;
 };
@@ -50,19 +51,11 @@ type ChildProcessOptions = {
   readonly stdin: "inherit" | "ignore";
   /** Descriptors above 2 that the command receives under the same numbers. */
   readonly descriptors?: readonly number[];
+  /** Whether the command ignores SIGHUP if this process does. A shell then cannot trap it. */
+  readonly inheritsHangup?: boolean;
 };
 
 export type ProcessGroup = "own-group" | "shared-group";
-
-/** Returns whether this process has a controlling terminal, whatever its standard streams are. */
-export function hasControllingTerminal(): boolean {
-  try {
-    closeSync(openSync("/dev/tty", "r"));
-    return true;
-  } catch {
-    return false;
-  }
-}
 
 /** The terminal sends these signals to its whole foreground process group. */
 const terminalSignals: readonly string[] = ["SIGINT", "SIGQUIT"];
@@ -121,7 +114,7 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
     if (hasEnded || (!hasOwnGroup && terminalSignals.includes(name))) return;
     send(child.pid, name);
   };
-  return { signal, ended };
+  return { pid: child.pid, signal, ended };
 }
 
 /** Returns the exit code or the terminating signal of a process that has exited. */
@@ -152,19 +145,19 @@ function send(target: number, name: ChildProcessSignal): void {
 }
 
 function spawn(options: ChildProcessOptions, isDetached: boolean, reaper: OrphanReaper | null) {
-  const { descriptors = [] } = options;
+  const { argv, descriptors = [], inheritsHangup } = options;
   const byNumber = Array.from({ length: Math.max(0, ...descriptors) + 1 }, (_, descriptor) =>
     descriptors.includes(descriptor) ? descriptor : ("ignore" as const),
   );
   try {
-    return Bun.spawn(commandInheritingHangup(options.argv), {
+    return Bun.spawn(inheritsHangup ? commandInheritingHangup(argv) : [...argv], {
       stdio: [options.stdin, "inherit", "inherit", ...byNumber.slice(3)],
       env: { ...process.env, ...options.environment, ...reaper?.environment },
       detached: isDetached,
     });
   } catch (error) {
     reaper?.disarm();
-    throw cannotStartError(options.argv[0] ?? "", error);
+    throw cannotStartError(argv[0] ?? "", error);
   }
 }
 

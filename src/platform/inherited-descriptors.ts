@@ -43,3 +43,14 @@ export function inheritedDescriptors(withheldPath?: string): readonly number[] {
     return dev !== withheld?.dev || ino !== withheld.ino;
   });
 }
+
+/**
+ * Returns the descriptors that a command refers to: as a path such as `/dev/fd/63` in its arguments
+ * or the environment, or as a redirection such as `<&3` in its arguments.
+ */
+export function namedDescriptors(argv: readonly string[]): readonly number[] {
+  const text = [...argv, ...Object.values(process.env)].join(" ");
+  const paths = text.match(/(?<=\/(?:dev|proc\/self)\/fd\/)\d+/g) ?? [];
+  const redirections = argv.join(" ").match(/(?<=[<>]&)\d+/g) ?? [];
+  return [...paths, ...redirections].map(Number);
+}

@@ -98,6 +98,14 @@ const comparisons: Record<string, Comparison> = {
     script: `@ bash -c 'cat <&3 >&900' 3< input 900> output; cat output`,
     screen: "select 1;",
   },
+  "a descriptor that a variable names": {
+    script: `FILE=/proc/self/fd/7 @ sh -c 'cat $FILE' 7< input`,
+    screen: "select 1;",
+  },
+  "a descriptor that the command does not name": {
+    script: "@ ls /proc/self/fd 9< input | grep -cx 9",
+    ...{ screen: "1", ours: "0" },
+  },
   "Ctrl-Z and fg": {
     script: `set -m; @ ${waitForKey} < input; echo "stopped?"; fg > /dev/null`,
     ...{ flags: "--tty", keys: [ctrlZ, "resumed\r"] },
@@ -113,11 +121,15 @@ const comparisons: Record<string, Comparison> = {
   },
   nohup: {
     script: `nohup @ sh -c 'kill -HUP $PPID $$; echo alive' < input 2>&1 | cat`,
-    screen: "alive",
+    ...{ flags: "--tty", screen: "alive" },
+  },
+  "a trap under nohup": {
+    script: `nohup @ sh -c 'trap "echo reload" HUP; kill -HUP $$' < input 2>&1 | cat`,
+    ...{ screen: "", ours: "reload" },
   },
   "an ignored SIGHUP, with an unusual variable": {
     script: `trap '' HUP; env app.mode=on @ bash -c 'kill -HUP 0; printenv app.mode'`,
-    screen: "on",
+    ...{ flags: "--tty", screen: "on" },
   },
   "SIGHUP without nohup": { script: `@ sh -c 'kill -HUP $$'; echo $?`, screen: "129" },
   "another ignored signal": {
@@ -147,7 +159,7 @@ describe.skipIf(lacksLinux() || lacksProgram("flock"))("in a shell", () => {
   );
 
   test("the command gets the shell's descriptors, but neither the secret's nor the client's own", async () => {
-    const list = "ls -1 /proc/self/fd 7< input";
+    const list = "sh -c 'ls -1 /proc/self/fd' /dev/fd/{3..99} 7< input";
     const expected = await runOnTerminal(list);
     for (const start of [
       `${lock} --secret-file <(cat ${cluster.secretFile})`,
@@ -167,8 +179,35 @@ describe.skipIf(lacksLinux() || lacksProgram("flock"))("in a shell", () => {
     await waitForExit(Number(readFileSync(join(folder, "orphan"), "utf8")));
   });
 
+  // SIGUSR1 can overtake SIGHUP, so the command ends only after a second round trip.
+  const awaitSignals = (steps: string) =>
+    `sh -c 'trap "seen=1" USR1; ${steps}; kill -HUP $PPID; for i in 1 2; do seen=; kill -USR1 $PPID; until [ $seen ]; do sleep 0.05; done; done; echo end' < input 2> /dev/null`;
+  const trapHangup = 'trap "echo reload" HUP';
+
+  test.each([
+    ["reaches a handler", "", trapHangup, "reload end"],
+    ["reaches a handler without a terminal", "setsid --wait", trapHangup, "reload end"],
+    ["spares a command without a handler", "", ":", "end"],
+  ])("under nohup, a SIGHUP for the client %s", async (_, prefix, steps, screen) => {
+    const script = `${prefix} nohup ${lock} -- ${awaitSignals(steps)} | cat`;
+    expect(await runOnTerminal(script)).toBe(screen);
+  });
+
+  test("under nohup, the SIGHUP of a closed terminal does not reach a handler", async () => {
+    const command = awaitSignals(
+      `${trapHangup}; echo > started; until [ -e closed ] || [ ! -e input ]; do sleep 0.05; done`,
+    );
+    await runOnTerminal(`mkfifo started; nohup ${lock} -- ${command} > log & cat started`);
+    writeFileSync(join(folder, "closed"), "");
+    const log = () => readFileSync(join(folder, "log"), "utf8");
+    await eventually("the command's end", () => log().includes("end") || null);
+    expect(log()).toBe("end\n");
+  });
+
   test("under nohup, a program that cannot be started is reported as usual", async () => {
-    const screen = await runOnTerminal(`trap '' HUP; ${lock} -- ./missing; ${lock} -- ./input`);
+    const screen = await runOnTerminal(
+      `trap '' HUP; ${lock} --tty -- ./missing; ${lock} --tty -- ./input`,
+    );
     expect(screen).toMatch(/no-such-command.*command-not-executable/);
   });
 

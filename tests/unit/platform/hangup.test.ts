@@ -13,7 +13,9 @@ test.skipIf(lacksLinux()).each([
   const oddShell = join(temporaryFolder(), "a=b");
   symlinkSync(Bun.which("bash"), oddShell);
   const source = join(import.meta.dir, "../../../src/platform/hangup.ts");
-  const program = `import { commandInheritingHangup, signalsToHandle } from ${JSON.stringify(source)};
+  const program = `import { commandInheritingHangup, onDeliberateHangup, signalsToHandle } from ${JSON.stringify(source)};
+    onDeliberateHangup(() => {})();
+    if (signalsToHandle(["SIGHUP"]).length === 0) process.kill(process.pid, "SIGHUP");
     const survives = (shell) => Bun.spawnSync(commandInheritingHangup([shell, "-c", "kill -HUP $$"])).success;
     console.log([signalsToHandle(["SIGINT", "SIGHUP"]), survives("sh"), survives("${oddShell}")].join(" "));`;
   const { stdout } = Bun.spawnSync([

@@ -8,7 +8,11 @@ import type { RequestResult } from "../../../client/request.ts";
 import { LockRunner, lockServicesOf } from "../../../connection/lock-runner.ts";
 import type { ChildProcess, ProcessGroup } from "../../../platform/child-process.ts";
 import { forwardedSignals } from "../../../platform/child-process.ts";
-import { signalsToHandle } from "../../../platform/hangup.ts";
+import {
+  isPreparedForHangup,
+  onDeliberateHangup,
+  signalsToHandle,
+} from "../../../platform/hangup.ts";
 import { systemClock } from "../../../platform/system.ts";
 import type { KeyVersion } from "../../../store/operations/command.ts";
 import type { ClusterClient, CommandConnection } from "./connection.ts";
@@ -114,7 +118,14 @@ export function runWithLock(
   // is in our process group, the terminal suspends the child directly.
   if (group === "own-group") listeners.push(["SIGTSTP", onStop]);
   for (const [name, listener] of listeners) process.on(name, listener);
+  // Under `nohup`, SIGHUP must not kill the command, but can still ask it to reload.
+  const removeHangupListener = onDeliberateHangup(() => {
+    if (child?.pid === undefined || !isPreparedForHangup(child.pid)) return;
+    command.onSignal("SIGHUP", systemClock.now());
+    step();
+  });
   const removeListeners = (): void => {
+    removeHangupListener();
     for (const [name, listener] of listeners) process.off(name, listener);
   };
 

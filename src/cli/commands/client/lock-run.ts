@@ -19,12 +19,12 @@ import {
   cannotStartError,
   describeExit,
   forwardedSignals,
-  hasControllingTerminal,
   type ProcessExit,
   shellExitCode,
   startChildProcess,
 } from "../../../platform/child-process.ts";
-import { inheritedDescriptors } from "../../../platform/inherited-descriptors.ts";
+import { hasControllingTerminal } from "../../../platform/hangup.ts";
+import { inheritedDescriptors, namedDescriptors } from "../../../platform/inherited-descriptors.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { isValidUtf8 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
@@ -71,7 +71,11 @@ export async function runUnderLock(
   if (context.client === undefined) warnOfNewStores(connection, context.messages);
   const usesTerminal =
     context.isStdinTerminal || (options.wantsTerminal && hasControllingTerminal());
-  const descriptors = inheritedDescriptors(context.line.flags.get("secret-file"));
+  // Other descriptors are withheld, because a daemon that the command starts would keep the
+  // caller's file locks and pipes open.
+  const named = namedDescriptors(commandLine);
+  const inherited = inheritedDescriptors(context.line.flags.get("secret-file"));
+  const descriptors = inherited.filter((descriptor) => named.includes(descriptor));
   const group = usesTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
   // If the interactive prompt is reading commands from a pipe or a file, the child process must not
@@ -101,6 +105,7 @@ export async function runUnderLock(
             group,
             stdin: childStdin,
             descriptors,
+            inheritsHangup: usesTerminal && options.wantsTerminal,
           }),
     onWaiting: (predecessor) => {
       if (!context.messages.isTerminal) return;
