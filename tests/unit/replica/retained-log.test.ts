@@ -121,3 +121,14 @@ test.each([
   expect(trio.warnings).toEqual([expect.stringContaining("restarts the snapshot transfer")]);
   trio.catchUp(0.02);
 });
+
+test("a leader that cannot find the end of a follower's log does not claim that it lacks entry 1", () => {
+  const lagging = new LaggingCluster().missWrites(60);
+  const { cluster, leader, follower } = lagging;
+  leader.kill();
+  expect(cluster.runUntil(() => lagging.installs === 1, 30_000)).toBe(true);
+  const { id, events } = cluster.leaders()[0]!;
+  expect(events.find(({ code }) => code === "snapshot-needed")?.text).toBe(
+    `n${follower.id} needs a snapshot: it lacks entries that n${id} has compacted`,
+  );
+});
