@@ -133,39 +133,47 @@ export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<
 const explanationMs = 1000;
 /** Queues smaller than this are not reported as the cause of a full store. */
 const explainedBytesMin = 64 << 10;
+/** Each client's recent results of `readLargestQueue`, by prefix. All of its queues share them. */
 const explanations = new WeakMap<
-  QueueKeys,
-  { readonly at: number; readonly advice: Promise<Advice> }
+  KeyCalls,
+  { readonly at: number; readonly spaces: Map<string, Promise<QueueSpace | null>> }
 >();
+
+function readCachedSpace({ root, unixMs }: QueueCalls, prefix: string): Promise<QueueSpace | null> {
+  let known = explanations.get(root);
+  if (known === undefined || Math.abs(unixMs() - known.at) > explanationMs) {
+    known = { at: unixMs(), spaces: new Map() };
+    explanations.set(root, known);
+  }
+  const space = known.spaces.get(prefix) ?? readLargestQueue(root, prefix);
+  known.spaces.set(prefix, space);
+  return space;
+}
 
 /**
  * @internal Extends the message of a "store-full" error with the name of the largest queue and
  * advice on freeing that queue's space. Other errors are left unchanged.
  */
 export async function explainFullStore(
-  { root, unixMs, clusterFlags }: QueueCalls & Pick<Host, "clusterFlags">,
+  calls: QueueCalls & Pick<Host, "clusterFlags">,
   keys: QueueKeys,
   error: unknown,
 ): Promise<void> {
   if (!isFullError(error)) return;
-  let known = explanations.get(keys);
-  if (known === undefined || Math.abs(unixMs() - known.at) > explanationMs) {
-    known = { at: unixMs(), advice: describeFillingQueue(root, keys) };
-    explanations.set(keys, known);
-  }
-  error.message += toSafeMessage(formatAdvice(await known.advice, clusterFlags));
+  const advice = await describeFillingQueue(calls, keys);
+  error.message += toSafeMessage(formatAdvice(advice, calls.clusterFlags));
 }
 
 /**
  * @internal Returns a sentence about the largest queue, to be appended to a "store-full" error.
  * The sentence is empty if the client finds no queue large enough to mention.
  */
-export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<Advice> {
+export function describeFillingQueue(calls: QueueCalls, keys: QueueKeys): Promise<Advice> {
   return (
-    readLargestQueue(root, queuesPrefix)
+    readCachedSpace(calls, queuesPrefix)
       // Reading all queues can fail if the client's credential is limited to this queue. Fall back
       // to reading just this one.
-      .catch(() => readLargestQueue(root, keys.all))
+      .catch(() => readCachedSpace(calls, keys.all))
       .then(describeSpace, () => [])
   );
 }

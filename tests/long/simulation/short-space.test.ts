@@ -2,7 +2,7 @@
  * Tests that completed jobs drop their data when space runs low, and that errors report what is
  * filling a queue.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { formatMetrics } from "../../../src/client/status/metrics.ts";
 import { PermanentError } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
@@ -118,6 +118,22 @@ test.each(quotas)(
     expect(message).toContain(
       "`rusty-boat client queue cancel app/flooded --group 'it'\\''s'` deletes those",
     );
+  },
+);
+
+test.each(quotas)(
+  "jobs that the quota of %s rejects share one search for the largest group each second",
+  async (_, connect) => {
+    const boat = await connect();
+    await boat.queue("app/q").addMany(times(200, () => ({ data, group: "g" })));
+    using queries = spyOn(boat, "queryQueue");
+    for (const second of [1, 2]) {
+      const adds = times(5, () => errorOf(boat.queue("app/q").add("x".repeat(200_000))));
+      for (const { message } of await Promise.all(adds)) expect(message).toContain('group "g"');
+      const searches = queries.mock.calls.filter(([{ topic }]) => topic === "largest-groups");
+      expect(searches).toHaveLength(second);
+      await t.cluster.advance("2s");
+    }
   },
 );
 

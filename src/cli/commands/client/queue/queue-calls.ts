@@ -83,10 +83,10 @@ export function withKeyCalls(
 
 /** Returns a rejection handler that adds advice on freeing space to a "store-full" error. */
 export const explainFullStore =
-  ({ args }: Call, { root }: QueueCalls, keys: QueueKeys) =>
+  ({ args }: Call, calls: QueueCalls, keys: QueueKeys) =>
   async (error: unknown): Promise<never> => {
     if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
-    const advice = formatAdviceFor(await describeFillingQueue(root, keys), args);
+    const advice = formatAdviceFor(await describeFillingQueue(calls, keys), args);
     throw new OperatorError({ ...error.details, reason: error.details.reason + advice });
   };
 
