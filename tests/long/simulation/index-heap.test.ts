@@ -10,8 +10,10 @@ function expectedShareOf(name: string): [min: number, max: number] {
 
 test("the charges cover the heap with every shape of jobs", async () => {
   // Garbage must not be freed during a measurement. Earlier test files leave some behind, and a
-  // compiler thread can keep it alive for a while, so use a new process without such threads.
-  const env = { ...process.env, BUN_JSC_useConcurrentJIT: "0" };
+  // compiler thread can keep it alive for a while, so use a new process without such threads. On a
+  // slow machine, the runtime would also discard compiled code that has not run for a few seconds.
+  const jitOptions = { BUN_JSC_useConcurrentJIT: "0", BUN_JSC_forceCodeBlockLiveness: "1" };
+  const env = { ...process.env, ...jitOptions };
   const child = Bun.spawn([process.execPath, join(import.meta.dir, "index-heap.ts")], { env });
   const shares = await child.stdout.json();
   expect(shares).toHaveLength(8);
