@@ -11,10 +11,7 @@ import { type HeldPage, PageBuffer } from "./page-buffer.ts";
 
 /** See `backupLimits`. */
 type QueueLimits = Readonly<
-  Record<
-    "fileBytes" | "partsMax" | "pollMs" | "queueBytesMax" | "queuePagesMax" | "queueMemoryBytesMax",
-    number
-  >
+  Record<"fileBytes" | "partsMax" | "pollMs" | "queueBytesMax" | "queuePagesMax", number>
 >;
 
 /** With the default limits, the pause reaches 13 s, and the pages last for at least 14 hours. */
@@ -70,12 +67,8 @@ export class ChangeQueue implements Disposable {
    * yet queued. An empty queue always has space, because only a write could make more.
    */
   hasSpace(fetchedPages = 0): boolean {
-    const { queueBytesMax, queuePagesMax, queueMemoryBytesMax } = this.#limits;
-    const pages = this.#queue.length + fetchedPages;
-    const { mayUseFiles, memoryBytes } = this.#buffer;
-    // During an outage, memory must hold the changes that do not fit in the temporary folder.
-    const hasMemory = pages === 0 || mayUseFiles || memoryBytes < queueMemoryBytesMax;
-    return hasMemory && pages < queuePagesMax && this.#bytes < queueBytesMax;
+    const { queueBytesMax, queuePagesMax } = this.#limits;
+    return this.#queue.length + fetchedPages < queuePagesMax && this.#bytes < queueBytesMax;
   }
 
   /**
@@ -96,6 +89,8 @@ export class ChangeQueue implements Disposable {
     readonly store: () => Promise<void>;
     readonly work: () => Promise<Result>;
   }): Promise<Result> {
+    // If the target is slow, the changes that arrive during this first write still go to files.
+    await steps.store();
     this.#buffer.mayUseFiles = false;
     try {
       await steps.store();

@@ -127,7 +127,6 @@ test.each([
   });
   const { backup, context, fetchTo } = await open({
     fileBytes: length,
-    queueMemoryBytesMax: 2 * length,
     queueBytesMax: 8 * length,
   });
   using _backup = backup;
@@ -171,5 +170,33 @@ test.each([
       ).toBe(failure);
     }
     expect(filesDuringCopy).toEqual(expected);
+  },
+);
+
+test.each([
+  ["the write of the earlier changes", "changes", 8],
+  ["the read of the keys", "keys", 0],
+  ["the write of the copy", "full", 8],
+])(
+  "with a small temporary folder, the whole queue is available if a full copy hangs in %s",
+  async (_, hangsIn, fileCount) => {
+    using files = countFiles();
+    using _free = spyOn(resources, "measureFreeBytes").mockReturnValue(100 << 20);
+    const { backup, target, context, fetchTo } = await open();
+    using _backup = backup;
+    context.source.changes = async ({ from }, keep) => ({
+      to: from,
+      pages: [keep(page(fileBytes, from))],
+    });
+    await fetchTo(2);
+    await new Promise((onHanging) => {
+      const { write } = target;
+      target.write = (name) => (name.endsWith(hangsIn) ? new Promise(onHanging) : write(name));
+      context.source.copy = async () =>
+        hangsIn === "keys" ? new Promise(onHanging) : { revision: 2, [Symbol.dispose]() {} };
+      void backup.writeFull(target);
+    });
+    await fetchTo(20);
+    expect([backup.queuedBytes, files.open()]).toEqual([64 << 20, fileCount]);
   },
 );

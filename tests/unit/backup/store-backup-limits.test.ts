@@ -84,18 +84,3 @@ test("small files are merged before the pages that are kept for the merge become
   }
   expect(state.files).toEqual(["2-4", "2-5", "6-6"]);
 });
-
-test("during a full copy, fetching pauses at the memory limit and resumes after a write", async () => {
-  // No temporary folder is ample for this queue, so the copy has the folder to itself.
-  const limits = { queueMemoryBytesMax: 30, queueBytesMax: Infinity };
-  const { backup, target, context, fetchTo } = await open(limits);
-  await new Promise((onCopying) => {
-    context.source.copy = () => new Promise(onCopying);
-    void backup.writeFull(target);
-  });
-  await fetchTo(9);
-  expect(backup.fetched).toBe(4);
-  await backup.store(target);
-  await fetchTo(9);
-  expect(backup.fetched).toBe(5);
-});
