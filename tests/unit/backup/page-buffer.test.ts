@@ -200,3 +200,15 @@ test.each([
     expect([backup.queuedBytes, files.open()]).toEqual([64 << 20, fileCount]);
   },
 );
+
+test("changes that pile up behind a slow write are stored instead of moving into memory", async () => {
+  using _free = spyOn(resources, "measureFreeBytes").mockReturnValue(100 << 20);
+  const { backup, state, target, context, fetchTo } = await open();
+  using _backup = backup;
+  await fetchTo(2);
+  const { write } = target;
+  target.write = (name) => fetchTo(5).then(() => write(name));
+  context.source.copy = async () => ({ revision: 5, [Symbol.dispose]() {} });
+  await backup.writeFull(target);
+  expect(state.files).toEqual(["2-2", "3-5", "5"]);
+});
