@@ -120,7 +120,8 @@ function judgeOrdered(direction: Direction): Conflict {
   const givesWay = later.origin === "restored" || (later.origin === "unknown" && willStop);
   if (earlier.isLive && isProven && (later.origin === "founded" || (later.isAlone && givesWay)))
     return { ...ordered, kind: "stray", real: earlier };
-  if (later.origin === "founded") return { ...ordered, kind: "contested" };
+  if (later.origin === "founded")
+    return { ...ordered, kind: "contested", likely: isBlank(earlier) ? later : earlier };
   if (later.origin === "recovered" && (isProven || isSuccessor(later, earlier)))
     return { ...ordered, kind: "superseded", real: later, likely: later };
   // A restored store may be only a trial, but a trial would not take the place of a member.
@@ -137,6 +138,10 @@ function displaces(store: StoreFacts, { newest, nodes }: StoreFacts): boolean {
 
 /** A cluster that has not elected its first leader has not applied the entry that names its store. */
 const hasBegun = ({ id, leader }: StoreFacts): boolean => id !== noStore || leader !== null;
+
+/** Nodes with empty logs know their members only from `--peers`, and have no data to wait for. */
+const isBlank = ({ reports }: StoreFacts): boolean =>
+  reports.every(({ status }) => status.last === 0);
 
 const isSuccessor = (later: StoreFacts, earlier: StoreFacts): boolean =>
   later.origin !== "founded" && later.parent !== noStore && later.parent === earlier.id;

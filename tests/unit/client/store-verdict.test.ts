@@ -27,7 +27,8 @@ function answersOf(store) {
     machine: machines[node] ?? node,
     cluster,
     text: `(node ${node} (role ${node === leader ? "leader" : "follower"}) (term ${store.term ?? 4}) (commit 9)
-      (leader ${leader ?? "none"}) (log (last 9)) (addresses ${listed(voters)}) (store (revision 9))
+      (leader ${leader ?? "none"}) (log (last ${store.emptyLogs?.includes(node) ? 0 : 9}))
+      (addresses ${listed(voters)}) (store (revision 9))
       (members (voters ${voters.join(" ")}) ${hasGrown ? "(member-info)" : ""} (former ${former.join(" ")}))
       (space (used ${bytes}) (capacity (memory 1000000) (disk 1000000000)))
       ${id === null ? "" : `(identity (id "${id}") ${parent ? `(parent "${parent}")` : ""} (unnamed-until ${origin === "founded" ? 1 : 0}))`}
@@ -303,7 +304,22 @@ describe("a client's choice", () => {
   const unknown = { ...restored, beganAt: null };
   const third = { ...newer, id: "100000000003", cluster: 3, voters: [4], beganAt: 1500 };
 
+  const unapplied = { ...leftover, id: null, beganAt: null };
+  const blank = { ...unapplied, emptyLogs: [2] };
+
   const uncertain = [
+    [
+      "an empty node that was given the members as its peers",
+      [listing, { ...blank, cluster: 2, voters: [2, 3, 4], running: [4], emptyLogs: [4] }],
+      1,
+    ],
+    ["an empty node that lists a single node", [blank, newer], 2],
+    ["a founder and a member that has not applied its log", [unapplied, newer], 1],
+    [
+      "the same, with another member that is empty",
+      [{ ...blank, voters: [1, 2, 3, 4, 5], running: [2, 3] }, newer],
+      1,
+    ],
     ["a restore in a member's place", [listing, inPlace], 2],
     [
       "the same, under another node ID",
