@@ -120,8 +120,7 @@ function judgeOrdered(direction: Direction): Conflict {
   const givesWay = later.origin === "restored" || (later.origin === "unknown" && willStop);
   if (earlier.isLive && isProven && (later.origin === "founded" || (later.isAlone && givesWay)))
     return { ...ordered, kind: "stray", real: earlier };
-  if (later.origin === "founded")
-    return { ...ordered, kind: "contested", likely: isBlank(earlier) ? later : earlier };
+  if (later.origin === "founded") return { ...ordered, kind: "contested" };
   if (later.origin === "recovered" && (isProven || isSuccessor(later, earlier)))
     return { ...ordered, kind: "superseded", real: later, likely: later };
   // A restored store may be only a trial, but a trial would not take the place of a member.
@@ -139,10 +138,6 @@ function displaces(store: StoreFacts, { newest, nodes }: StoreFacts): boolean {
 /** A cluster that has not elected its first leader has not applied the entry that names its store. */
 const hasBegun = ({ id, leader }: StoreFacts): boolean => id !== noStore || leader !== null;
 
-/** Nodes with empty logs know their members only from `--peers`, and have no data to wait for. */
-const isBlank = ({ reports }: StoreFacts): boolean =>
-  reports.every(({ status }) => status.last === 0);
-
 const isSuccessor = (later: StoreFacts, earlier: StoreFacts): boolean =>
   later.origin !== "founded" && later.parent !== noStore && later.parent === earlier.id;
 
@@ -152,6 +147,9 @@ function isPlausible({ earlier, later, claim }: Direction): boolean {
   if (later.id === earlier.id && later.id !== noStore && later.leader === null) return false;
   // Clocks can be wrong, and a single node cannot be in the place of a present member by right.
   if (later.isAlone && later.origin !== "recovered" && claim?.kind === "member") return true;
+  // Nodes with empty logs only repeat their `--peers`, which does not make them the older store.
+  if (later.origin === "founded" && earlier.reports.every(({ status }) => status.last === 0))
+    return false;
   return (later.beganAt ?? Number.POSITIVE_INFINITY) >= (earlier.beganAt ?? 0);
 }
 

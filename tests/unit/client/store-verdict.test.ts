@@ -306,6 +306,7 @@ describe("a client's choice", () => {
 
   const unapplied = { ...leftover, id: null, beganAt: null };
   const blank = { ...unapplied, emptyLogs: [2] };
+  const founders = { ...newer, voters: [1, 6] };
 
   const uncertain = [
     [
@@ -313,11 +314,11 @@ describe("a client's choice", () => {
       [listing, { ...blank, cluster: 2, voters: [2, 3, 4], running: [4], emptyLogs: [4] }],
       1,
     ],
-    ["an empty node that lists a single node", [blank, newer], 2],
-    ["a founder and a member that has not applied its log", [unapplied, newer], 1],
+    ["a lone founder and an empty node that lists it", [blank, newer], 1],
+    ["two founders and a member that has not applied its log", [unapplied, founders], 1],
     [
       "the same, with another member that is empty",
-      [{ ...blank, voters: [1, 2, 3, 4, 5], running: [2, 3] }, newer],
+      [{ ...blank, voters: [1, 2, 3, 4, 5], running: [2, 3] }, founders],
       1,
     ],
     ["a restore in a member's place", [listing, inPlace], 2],
@@ -367,6 +368,15 @@ describe("a client's choice", () => {
 
   test.each(uncertain)("does not change for a running client that sees %s", (_, stores) => {
     expect(clustersOf(stores, { isNew: false })).toEqual([1, 2]);
+  });
+
+  test("involves no second store if the last founder has lost its disk", () => {
+    const renewed = { ...listing, voters: [2, 4, 5], running: [4, 5], machines: { 4: 1, 5: 3 } };
+    expect(judgeStores(reportsOf({ ...renewed, leader: 4 }, blank)).kind).toBe("single");
+  });
+
+  test("is not in doubt if an old member of a recovered cluster comes back empty", () => {
+    expect(judgeStores(reportsOf(recovered, blank)).kind).toBe("superseded");
   });
 
   test("is the successor for a running client, even if its store wins against a third", () => {
