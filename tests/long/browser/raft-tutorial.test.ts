@@ -21,6 +21,24 @@ const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 const tutorial = await Bun.file(join(import.meta.dir, "../../../docs/raft.md")).text();
 
+/**
+ * Runs in the page. It clicks `putButton` as soon as node 1 is isolated, and records whether the
+ * write is then shown as uncommitted. Both must happen within one election timeout, and on a busy
+ * machine, the round trips between the test and the browser can take longer than that.
+ */
+function clickOnceIsolated(putButton) {
+  const shows = (selector, text) =>
+    [...document.querySelectorAll(selector)].some((one) => one.textContent.includes(text));
+  let hasClicked = false;
+  new MutationObserver(() => {
+    if (hasClicked) globalThis.wasUncommitted ||= shows(".summary", "Not committed yet");
+    else if (shows(".command", "rusty-boat cluster partition 1")) {
+      hasClicked = true;
+      putButton.click();
+    }
+  }).observe(document.body, { subtree: true, childList: true, characterData: true });
+}
+
 async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>): Promise<void> {
   const commands = commandsIn(tutorial);
   const runNextCommand = () => folder.followStep(commands.shift(), [executable]);
@@ -78,10 +96,15 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
   await step("a write to the isolated leader is overwritten", async () => {
     await page.getByLabel("Value").fill("red");
     await page.getByLabel("Give up after 1 s").check();
-    await click("Isolate node 1", "cluster partition 1");
-    await click("Put", "client put color red --timeout 1s");
-    // Look for the summary first, because it changes as soon as the next leader commits an entry.
-    await see(".summary", "Not committed yet");
+    const put = "client put color red --timeout 1s";
+    for (const command of ["cluster partition 1", put])
+      expect(tutorial).toContain(`(\`${command}\`)`);
+    await button(page, "Put").evaluate(clickOnceIsolated);
+    await button(page, "Isolate node 1").click();
+    await see(".command", `rusty-boat ${put}`);
+    await eventually("the write has been shown as uncommitted", () =>
+      page.evaluate(() => globalThis.wasUncommitted || null),
+    );
     await see(".command", "the outcome is unknown");
     await runNextCommand();
     await newLeader.waitFor();
