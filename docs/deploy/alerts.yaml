@@ -89,7 +89,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The leader of {{ $labels.job }} changed more than five times in 15 minutes."
-          description: Look for packet loss, CPU throttling or a slow disk. If the store has many job groups or priorities, raise --election.
+          description: Look for packet loss, CPU throttling or a slow disk. If the store has many job groups, raise --election.
 
       - alert: RustyBoatSlowDisk
         expr: histogram_quantile(0.99, rate(rusty_boat_sync_duration_seconds_bucket[5m])) > 0.5
