@@ -22,6 +22,7 @@ export const releaseNames = [
   "ea85b51c",
   "f4ce60a5",
   "b07268c6",
+  "d64cebbd",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -34,6 +35,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   ea85b51c: "ea85b51c9c391c110ed2fe5eee7ad7374bd9969d",
   f4ce60a5: "f4ce60a5cf5b7feb7f9bd6587a697f879b5eb864",
   b07268c6: "b07268c63e2112fbf3dc38f0a23da00664eba3a3",
+  d64cebbd: "d64cebbdcb08170784dfb44dae46b3f1774fcd98",
 };
 
 export type Release = {

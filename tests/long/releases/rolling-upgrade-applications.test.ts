@@ -40,6 +40,7 @@ const releases = [
   { commit: "ea85b51c", version: "0.4.0", level: 5 },
   { commit: "f4ce60a5", version: "0.5.0", level: 6 },
   { commit: "b07268c6", version: "0.6.0", level: 7 },
+  { commit: "d64cebbd", version: "0.7.0", level: 7 },
 ] as const;
 
 for (const { commit, version, level } of releases)
