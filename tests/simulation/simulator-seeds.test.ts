@@ -3,6 +3,7 @@
  * more.
  */
 import { expect, test } from "bun:test";
+import { checkOverlaps, drawOverlapPlan } from "../support/simulator/overlaps.ts";
 import { runAndVerify, runSeed } from "../support/simulator/run.ts";
 
 const steps = 900;
@@ -11,6 +12,20 @@ test.each([41, 42, 43, 44, 45, 46, 47, 48])(
   "seed %d violates no invariant and converges",
   (seed) => {
     expect(runAndVerify(seed, { steps }).failure).toBeNull();
+  },
+);
+
+test.each([
+  ["delete-range", false],
+  ["lease-revoke", true],
+])(
+  "a member installs a snapshot during a sliced %s and then leads (loads from a file: %p)",
+  (command, loadsFromFile) => {
+    const plans = Array.from({ length: 50 }, (_, seed) => drawOverlapPlan(seed));
+    const plan = plans.find(
+      (one) => one.command === command && one.loadsFromFile === loadsFromFile,
+    );
+    expect(() => checkOverlaps(plan.seed)).not.toThrow();
   },
 );
 

@@ -13,6 +13,7 @@ import { prepareTlc } from "../spec/tlc.ts";
 import { checkTraces } from "../spec/traces.ts";
 import { Coverage, coverageCounters } from "./coverage.ts";
 import { checkHealing } from "./healing/scenario.ts";
+import { checkOverlaps } from "./overlaps.ts";
 import {
   activeFaultKinds,
   drawPlan,
@@ -42,14 +43,18 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     "only-healing": toggle(
       "run only the scenario in which faults end but the load continues (L7, L8)",
     ),
+    "only-overlaps": toggle(
+      "run only the scenario in which a member installs a snapshot during a sliced command, and then leads (L9)",
+    ),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
   },
 });
 
 /** The scenarios that run on a cluster of their own. */
-const scenarios = { stores: checkStores, healing: checkHealing } as const;
-const onlyScenario = (["stores", "healing"] as const).find((name) => flags[`only-${name}`]);
+const scenarios = { stores: checkStores, healing: checkHealing, overlaps: checkOverlaps } as const;
+const scenarioNames = Object.keys(scenarios) as (keyof typeof scenarios)[];
+const [onlyScenario, secondScenario] = scenarioNames.filter((name) => flags[`only-${name}`]);
 
 /** The maximum number of failures that each worker minimizes. Minimizing takes up to 80 runs. */
 const shrunkMax = 3;
@@ -78,8 +83,8 @@ function parseOptions() {
   const { trace, coverage, steps } = flags;
   if (flags.seed !== undefined && flags.seeds !== undefined)
     usageError("--seed and --seeds cannot be combined");
-  if (flags["only-stores"] && flags["only-healing"])
-    usageError("--only-stores and --only-healing cannot be combined");
+  if (secondScenario !== undefined)
+    usageError(`--only-${onlyScenario} and --only-${secondScenario} cannot be combined`);
   const one = flags.seed === undefined ? null : `${flags.seed}..${flags.seed}`;
   const range = /^(\d+)\.\.(\d+)$/.exec(one ?? flags.seeds ?? "1..200");
   if (range === null) return usageError("--seeds must be a range, such as 1..200");
@@ -165,7 +170,7 @@ function runOneSeed(
   const reports = failure === null ? [] : [describeFailure(run.plan, failure)];
   if (
     failure !== null &&
-    !["I33", "L7", "L8"].includes(failure.invariant) &&
+    !["I33", "L7", "L8", "L9"].includes(failure.invariant) &&
     shouldShrink &&
     !trace &&
     without.size === 0
@@ -239,7 +244,7 @@ class Summary {
   printExtraChecks(): void {
     const count = (name: string) => this.#extraChecks.filter((check) => check === name).length;
     print(
-      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}`,
+      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}`,
     );
   }
 }

@@ -15,6 +15,7 @@ import type { Coverage } from "./coverage.ts";
 import { FaultInjector } from "./faults/injector.ts";
 import { checkHealing } from "./healing/scenario.ts";
 import { checkHistory } from "./linearizability/check.ts";
+import { checkOverlaps } from "./overlaps.ts";
 import {
   activeFaultKinds,
   drawPlan,
@@ -150,7 +151,13 @@ function collectCoverage(world: World, { watches }: Workload): void {
 }
 
 /** How often each extra check runs. An interval of N means every Nth seed. */
-const extraCheckIntervals = { twice: 100, linearizability: 10, stores: 4, healing: 9 } as const;
+const extraCheckIntervals = {
+  twice: 100,
+  linearizability: 10,
+  stores: 4,
+  healing: 9,
+  overlaps: 7,
+} as const;
 type ExtraCheck = keyof typeof extraCheckIntervals;
 
 export type VerifiedRun = {
@@ -171,6 +178,7 @@ export function runAndVerify(seed: number, options: RunOptions = {}): VerifiedRu
     if (extraChecks.includes("linearizability")) checkLinearizable(run);
     if (extraChecks.includes("stores")) checkStores(seed);
     if (extraChecks.includes("healing")) checkHealing(seed);
+    if (extraChecks.includes("overlaps")) checkOverlaps(seed);
     return { run, extraChecks, failure: null };
   } catch (error) {
     const where = { phase: "liveness", step: run.steps, at: run.simulatedMs } as const;

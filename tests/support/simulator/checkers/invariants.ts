@@ -41,6 +41,7 @@ export const invariants = {
   L6: "TTLs, leases and delayed jobs come due in a healed quorum, also under a leader that leads again or has installed a snapshot",
   L7: "under writes that its link can carry, a member catches up in time with one snapshot, and no write fails",
   L8: "a lock whose caller has given up is free soon after the fault has ended",
+  L9: "a member installs a snapshot during a sliced command, and can then lead and serve from its journal",
   crash: "no input causes an exception",
 } as const;
 
