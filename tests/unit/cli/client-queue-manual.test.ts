@@ -183,6 +183,14 @@ test("corrected data must fit in its group, unless it has not grown", async () =
   expect((await run("retry q b --value 2")).exit).toBe(0);
 });
 
+test("the growth of corrected data is counted in bytes, not in characters", async () => {
+  const { queue, run } = await start();
+  await queue.add("äöü", { id: "a", group: "g", failedWith });
+  await queue.setLimits({ bytesPerGroup: 1 });
+  expect(await run('retry q a --value "äö€"')).toMatchObject(error(1, /group-full/));
+  expect((await run('retry q a --value "aeoeue"')).exit).toBe(0);
+});
+
 test("usage errors change nothing", async () => {
   const { queue, run } = await start();
   await queue.add(1, { id: "a", failedWith });

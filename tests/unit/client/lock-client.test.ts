@@ -305,6 +305,23 @@ test("a client that does not wait ignores an abandoned entry in an outdated copy
   expect(harness.list(7, 8).client.state.kind).toBe("waiting");
 });
 
+test.each(["session-expired", "reply-deleted"])(
+  "a withdrawn entry is deleted if the store cannot tell whether it was written (%s)",
+  (reason) => {
+    const harness = new Harness().step();
+    const { key } = harness.request("put").operation;
+    const forgotten = { ...unknown, reason };
+    harness.client.withdraw();
+    harness.respond("put", unknown).respond("noop", forgotten);
+    // The deletion is repeated if its own outcome is lost too.
+    for (const result of [forgotten, committed({ kind: "deleted" })]) {
+      expect(harness.pending).toMatchObject([{ operation: { kind: "delete", key } }]);
+      harness.respond("delete", result);
+    }
+    expect([harness.services.abandoned.keysIn(prefix), harness.pending]).toEqual([[], []]);
+  },
+);
+
 test.each([
   ["was never requested", (harness) => harness],
   ["was rejected", (harness) => harness.step().respond("put", rejected)],

@@ -80,6 +80,18 @@ test("if the disk runs low, the leader removes the segments of entries that are 
   expect(trio.installs).toBe(0);
 });
 
+test("the retained log leaves the disk space for the next snapshot", () => {
+  const everyBytes = 50_000;
+  const trio = new LaggingCluster({ everyBytes }, 100);
+  const spareBytes = 2 * storeBytes;
+  trio.leader.spareDiskBytes = () => spareBytes - trio.journalBytes;
+  trio.writeUntil(8, () => {
+    // The disk's budget, which does not count as spare, covers the log between two snapshots.
+    expect(trio.journalBytes + storeBytes).toBeLessThan(spareBytes + everyBytes);
+    return trio.count("retained-log-dropped") > 0;
+  });
+});
+
 test("writes are throttled only when the allowance is nearly used up", () => {
   const lagBytesMax = 5 * storeBytes;
   const trio = new LaggingCluster({ lagBytesMax });

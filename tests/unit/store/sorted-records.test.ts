@@ -49,6 +49,14 @@ test.each([0, 127, 128, 129, 255, 256])("a key splits a full leaf at position %d
   expect([...table.keysFrom("")]).toEqual(keys);
 });
 
+test.each([0, 127, 128, 255])("keys that follow a split at position %d are sorted", (position) => {
+  const { table, put } = createTable();
+  const full = times(256, (at) => `${1000 + at}`);
+  const keys = [...full, `${full[position]}b`, ...[200, 127, 5].map((at) => `${full[at]}a`)];
+  for (const key of keys) put(key);
+  expect([...table.keysFrom("")]).toEqual(keys.toSorted());
+});
+
 test("a leaf whose first key is deleted starts with its lowest key, even if that was added last", () => {
   const { table, put } = createTable();
   for (const key of [...times(256, (at) => `a${at}`), "b", "f", "d"]) put(key);
