@@ -15,6 +15,8 @@ const skipped = new Set([
   ...["StoreTracker.#trusted", "StoreTracker.#superseded"],
   // The status of a single store.
   "SplitCheck.#lastUsed",
+  // The nodes that the last check has asked. Each check replaces the list.
+  "SplitCheck.#lastCheck.nodes",
   // This is only cleared by the next write.
   "BusyLeader.#inflight",
   // This array keeps empty slots, so the map's size is checked instead.
