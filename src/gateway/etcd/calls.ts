@@ -169,9 +169,8 @@ export class OpenCalls {
   stopWaiting(): void {
     for (const open of [...this.#calls]) {
       const { method, call, requests } = open;
-      // A Lock or Campaign call must delete its key before responding. If the call responded first,
-      // the client could retry and create the same key again. The late delete would then remove the
-      // new key.
+      // A Lock or Campaign call deletes its key before it responds, so that the client's retry
+      // does not adopt a key that is about to be deleted.
       if (isQueued(open)) call.cancel(etcdError("stopped"));
       else if (endless.has(method) || (hasManyRequests(method) && requests !== "all"))
         this.abort(open, etcdError("stopped"));

@@ -1,16 +1,16 @@
 /** A failed call of etcd's Lock service withdraws only what no retry can share. */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { emptyBytes } from "../../../src/base/bytes.ts";
-import { allLeases, grantLease } from "../../../src/gateway/etcd/leases/leases.ts";
-import { acquire } from "../../../src/gateway/etcd/leases/locks.ts";
+import { allLeases, grantLease, revokeLease } from "../../../src/gateway/etcd/leases/leases.ts";
+import { acquire, resign } from "../../../src/gateway/etcd/leases/locks.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const timedOut = { message: "etcdserver: request timed out" };
 
-async function start() {
-  const { cluster, store, client, boat } = await simulatedEtcd();
+async function start(level?: number) {
+  const { cluster, store, client, boat } = await simulatedEtcd(1, level);
   const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());
   const { ID } = await grantLease(store, { TTL: 600, ID: 0 });
@@ -61,10 +61,10 @@ test("a lease whose grant times out is kept if the caller has chosen its ID", as
   expect(await heal()).toEqual([0, 2]);
 });
 
-test("a holder that asks again changes nothing, even if that call times out", async () => {
-  const { cluster, store, lock, heal } = await start();
-  const leader = await lock();
-  expect([await lock(), await store.currentRevision()]).toEqual([leader, leader.rev]);
+test("a holder that asks again keeps its key and value, even if that call times out", async () => {
+  const { cluster, boat, lock, heal } = await start();
+  const leader = await lock({ value: Buffer.from("mine") });
+  expect([await lock(), (await boat.get(leader.key)).text()]).toEqual([leader, "mine"]);
   cluster.pause(1);
   expect(await lock()).toMatchObject(timedOut);
   expect(await heal()).toEqual([1, 1]);
@@ -77,7 +77,7 @@ test("a retry at another gateway takes over the key under the caller's lease", a
   expect(await heal()).toEqual([1, 1]);
   const revision = await store.currentRevision();
   expect((await lock({ via: new EtcdStore(client, 0) })).rev).toBe(revision);
-  expect([await heal(), await store.currentRevision()]).toEqual([[1, 1], revision]);
+  expect([await heal(), await store.currentRevision()]).toEqual([[1, 1], revision + 1]);
 });
 
 test.each([
@@ -107,4 +107,70 @@ test("a repeated campaign writes its value while it is still waiting", async () 
   }
   stop.abort();
   await Promise.all(calls);
+  expect((await heal())[0]).toBe(1);
+});
+
+test.each([1, undefined])(
+  "a late clean-up keeps the key with which a retry holds the lock (level %p)",
+  async (level) => {
+    const { client, boat, lock, heal } = await start(level);
+    const slow = new EtcdStore(client, 0);
+    const stall = Promise.withResolvers();
+    spyOn(slow, "list").mockReturnValueOnce(stall.promise);
+    const canceled = lock({ via: slow, signal: AbortSignal.abort() });
+    await heal();
+    const { key } = await lock();
+    stall.resolve({ items: [] });
+    expect(await canceled).toMatchObject({ code: "cancelled" });
+    expect(await boat.get(key)).not.toBeNull();
+  },
+);
+
+test("a retry gets a new key if the adopted one is deleted just before the rewrite", async () => {
+  const { store, client, boat, lock } = await start();
+  const first = await lock();
+  const via = new EtcdStore(client, 0);
+  spyOn(via, "list").mockImplementationOnce((...read) =>
+    store.list(...read).finally(() => resign(store, first)),
+  );
+  expect((await lock({ via })).rev).toBeGreaterThan(first.rev);
+  expect(await boat.count()).toBe(1);
+});
+
+test("a call does not claim a key that another call has created in place of its own", async () => {
+  const { store, client, boat, lock, ID } = await start();
+  const via = new EtcdStore(client, 0);
+  spyOn(via, "list").mockImplementationOnce(async (...read) => {
+    await boat.delete(`a/${ID.toString(16)}`);
+    await lock();
+    return store.list(...read);
+  });
+  expect(await lock({ via })).toMatchObject({ message: "etcdserver: session is expired" });
+  expect(await boat.count()).toBe(1);
+});
+
+test("a waiting retry outlives the first call, and leaves no key if it is canceled too", async () => {
+  const { lock, heal } = await start();
+  await lock({ lease: 0 });
+  const calls = [new AbortController(), new AbortController()];
+  for (const { signal } of calls) {
+    void lock({ signal });
+    await heal();
+  }
+  const keys = [];
+  for (const call of calls) {
+    call.abort();
+    keys.push((await heal())[0]);
+  }
+  expect(keys).toEqual([2, 1]);
+});
+
+test("all calls that share a key fail when its lease is revoked", async () => {
+  const { store, lock, heal, ID } = await start();
+  await lock({ lease: 0 });
+  const calls = [lock(), lock()];
+  await heal();
+  await revokeLease(store, ID);
+  await heal();
+  for (const call of calls) expect((await call).message).toBe("etcdserver: session is expired");
 });
