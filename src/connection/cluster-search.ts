@@ -264,6 +264,7 @@ export async function askGateways(
           gateways.some((url) => /^wss:/i.test(url))
             ? "if its certificate is self-signed, name that file in NODE_EXTRA_CA_CERTS"
             : "unless it listens on loopback, give it a certificate and use wss://",
+          "behind a proxy, the store needs a secret, or `cluster gateway --insecure` if the proxy has its own login",
         ],
       });
       throw Object.assign(error, { cause });

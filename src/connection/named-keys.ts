@@ -159,3 +159,7 @@ export function makeChildKey(
   });
   return parents.map(toChild).map(formatSecret).join("\n");
 }
+
+/** The warning for a named key that is created in a store without a secret. */
+export const unprotectedKeyWarning =
+  "the store has no secret, so a named key protects nothing: a client without any key has full access; give the store a secret (`secretFile` in `open`, or `node --secret-file`), then revoke the key and create it again";

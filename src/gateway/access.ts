@@ -17,7 +17,8 @@ export type HttpRole = Exclude<Role, "peer">;
 const httpRoles = ["operator", "client", "reader"] as const;
 
 export type Access = {
-  readonly keys: RoleKeys;
+  /** The cluster's keys, or null if only `token` is accepted. */
+  readonly keys: RoleKeys | null;
   /**
    * A random token that grants operator permissions. It is included in the link that `cluster up`
    * prints. Null if that link has no token.
@@ -48,7 +49,7 @@ export function roleOf(authorization: string | null, { keys, token }: Access): H
   if (token !== null && isSameMac(encodeUtf8(given), encodeUtf8(readerTokenOf(token))))
     return "reader";
   const secret = parseSecret(given);
-  if (secret === null) return null;
+  if (secret === null || keys === null) return null;
   const givenKeys = keysOf(secret);
   const has = (role: HttpRole): boolean =>
     givenKeys.of(role).some((one) => keys.of(role).some((key) => isSameMac(one.bytes, key.bytes)));
@@ -89,6 +90,22 @@ export function isOwnHost(
 
 const isListed = (host: string | null, names: readonly string[]): boolean =>
   names.some((name) => hostNameOf(name) === hostNameOf(host));
+
+const forwardingHeader =
+  /^(via|(x-(original-)?)?forwarded(-.+)?|x-real-ip|(.+-)?(client|connecting)-ip)$/;
+
+/**
+ * Returns whether a request to a server on loopback has visibly come through a proxy. A proxy that
+ * rewrites the `Host` header and adds no header of its own cannot be recognized.
+ */
+export function isProxied(headers: Headers): boolean {
+  const host = headers.get("host");
+  if (host !== null && !isLoopback(hostNameOf(host))) return true;
+  return [...headers.keys()].some((name) => forwardingHeader.test(name));
+}
+
+export const proxyAdvice =
+  "give the store a secret (`secretFile` in `open`, or `node --secret-file`) and restart the gateway; if the proxy has its own login, run `cluster gateway --insecure` instead";
 
 export type EtcdSite = {
   /** Whether the server listens on loopback. */

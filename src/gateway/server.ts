@@ -19,6 +19,9 @@
  * either. These two endpoints expose no stored data other than queue names. The key of a WebSocket
  * client is checked by the nodes. All other requests need a key (access.ts).
  *
+ * The keys of a cluster without a secret are publicly known, so a request through a proxy can
+ * neither use them nor open the WebSocket.
+ *
  * A server that listens on a network without a certificate only answers health checks. HEAD is
  * handled like GET, but without the body.
  */
@@ -55,7 +58,9 @@ import {
   isClientOrigin,
   isOwnHost,
   isOwnOrigin,
+  isProxied,
   type PageSession,
+  proxyAdvice,
   readerTokenOf,
   roleOf,
   unbufferedHeaders,
@@ -86,6 +91,8 @@ export type GatewayOptions = {
    * Whether the cluster has a secret. If it does not, `keys` are the publicly known default keys.
    */
   readonly hasSecret: boolean;
+  /** Whether to serve clients behind a proxy even if the cluster has no secret (`--insecure`). */
+  readonly trustsProxies: boolean;
   /**
    * The additional allowed origins. These are the origins of reverse proxies and of other websites
    * that may connect to `/client`.
@@ -289,7 +296,7 @@ export class Gateway {
   }
 
   async #respond(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
-    const { origins, path } = this.#options;
+    const { origins, path, keys, token, hasSecret, trustsProxies } = this.#options;
     const host = request.headers.get("host");
     const origin = request.headers.get("origin");
     // A missing Host header is allowed, because HTTP/1.0 health checks omit it and browsers always
@@ -323,7 +330,14 @@ export class Gateway {
         403,
         "without a certificate and a secret, only /livez and /readyz exist",
       );
-    const role = roleOf(request.headers.get("authorization"), this.#options);
+    const acceptsKeys = hasSecret || trustsProxies || !isProxied(request.headers);
+    if (!acceptsKeys && route === "GET /client")
+      return errorResponse(
+        403,
+        `a store without a secret does not serve clients through a proxy: ${proxyAdvice}`,
+      );
+    const access = { keys: acceptsKeys ? keys : null, token };
+    const role = roleOf(request.headers.get("authorization"), access);
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
     const neededRole = needed === "operator" ? needed : "reader";
     if (!isPublic && !includesRole(role, neededRole))
@@ -355,7 +369,7 @@ export class Gateway {
           statusJson(await this.#poll(this.#clusterObserver), this.#options.ownNode),
         );
       case "GET /session": {
-        const { controlsProcesses, token } = this.#options;
+        const { controlsProcesses } = this.#options;
         const linkKey = token === null ? null : readerTokenOf(token);
         const dataFolder = role === "operator" ? this.#options.dataFolder : undefined;
         return Response.json({

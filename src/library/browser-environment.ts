@@ -9,7 +9,7 @@ export const hasUdp = false;
  * Appended to connection errors, because browsers do not tell scripts why a WebSocket was rejected.
  */
 export const noConnectionHint =
-  ". If the server is running, check that its --http-origin includes this site";
+  ". If the server is running, check that its --http-origin includes this site, and that the store has a secret";
 
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
 Pass the text that \`rusty-boat cluster client-secret --secret-file CLUSTER_SECRET_FILE\` prints as the secret option`;

@@ -4,7 +4,9 @@
  */
 import { describeValue } from "../base/describe-value.ts";
 import { explainDenial } from "../client/denial.ts";
+import { realMachine } from "../connection/client.ts";
 import * as keys from "../connection/named-keys.ts";
+import { wellKnownKeys } from "../protocol/encryption.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
 import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";
 import { keysDenial } from "../store/operations/denial.ts";
@@ -122,6 +124,10 @@ function checkName(name: string, call: string): void {
     throw fieldError({ call, name: "name" }, `a name, not ${describeValue(name)}: ${keyNameRule}`);
 }
 
+/** A test cluster, which runs on a simulated clock, cannot have a secret and needs none. */
+const lacksSecret = (calls: Calls): boolean =>
+  calls.currentTarget().keys === wellKnownKeys && calls.machine.clock === realMachine.clock;
+
 /** @internal */
 export async function createKey(
   scope: Scope,
@@ -145,7 +151,10 @@ export async function createKey(
     );
   }
   const result = await keys.createNamedKey(sender(scope.calls, options), { ...key, quotaBytes });
-  if (result.kind === "created") return result.text;
+  if (result.kind === "created") {
+    if (lacksSecret(scope.calls)) warnOnce("no-secret", `${call}: ${keys.unprotectedKeyWarning}`);
+    return result.text;
+  }
   if (result.kind === "exists")
     throw argumentError(`the key "${name}" already exists; revoke it first`, call, "key-exists");
   const limit = `the cluster has reached the limit of ${accessLimits.principalsMax} named keys`;

@@ -205,7 +205,8 @@ function toBoatError(error: OperatorError): BoatError {
   const { code, message, reason } = error.details;
   const { library, commandLine } = errorTable.unreachable;
   const isUnreachable = code === commandLine;
-  return new BoatError(`${message}: ${reason}${isUnreachable ? noConnectionHint : ""}`, {
+  const hasTriedGateways = error.cause instanceof AggregateError;
+  return new BoatError(`${message}: ${reason}${hasTriedGateways ? noConnectionHint : ""}`, {
     code: isUnreachable ? library : code,
     applied: "no",
     cause: error.cause ?? error,

@@ -101,8 +101,9 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
   const { http, etcd, id, listen, dataFolder: data, secretFile } = config;
   const host = hostToReach(listen.host);
   const nodes = `${id}=${formatAddress({ ...listen, host })}`;
+  const insecure = secretFile === null || null;
   const servers = [
-    { server: http, command: "gateway", extra: { local: true } },
+    { server: http, command: "gateway", extra: { local: true, insecure } },
     { server: etcd, command: "etcd", extra: { local: true } },
   ] as const;
   return servers.flatMap(({ server, command, extra }) => {

@@ -16,6 +16,7 @@ import { Callers, commonNameOf } from "./auth/callers.ts";
 import { Passwords } from "./auth/passwords.ts";
 import { findKeyProblem, watchServerKey } from "./auth/server-key.ts";
 import { Tokens } from "./auth/tokens.ts";
+import { readStatus } from "./auth/user-requests.ts";
 import { OpenCalls } from "./calls.ts";
 import { serveGrpc } from "./grpc/grpc.ts";
 import type { Http2Connection } from "./grpc/http2.ts";
@@ -38,7 +39,7 @@ export type EtcdServerOptions = {
   readonly identity: ServerIdentity;
   /**
    * Called when the gateway starts rejecting all client requests because of a problem with its own
-   * key.
+   * key, and if it starts with `hostNames` but without authentication.
    */
   readonly warn?: (problem: string) => void;
   /**
@@ -164,7 +165,24 @@ export class EtcdServer {
       server.#server.once("error", reject);
       server.#server.listen(listen.port, hostToBind(listen.host), resolve);
     });
+    void server.#warnIfProxyIsOpen(options);
     return server;
+  }
+
+  /** The check waits for a leader, because a node's gateway often starts before there is one. */
+  async #warnIfProxyIsOpen({ hostNames = [], tls, warn }: EtcdServerOptions): Promise<void> {
+    if (hostNames.length === 0 || (tls !== null && tls.clientCa !== null)) return;
+    const { store, feed } = this.#services;
+    const status = await feed
+      .repeat(
+        () => readStatus(store),
+        () => this.#server.listening,
+      )
+      .catch(() => null);
+    if (status?.isEnabled === false)
+      warn?.(
+        `authentication is disabled, so every client that reaches ${hostNames.join(" or ")} (--etcd-host) can read and change all keys: add a root user and run \`etcdctl auth enable\`, or require a login in the proxy`,
+      );
   }
 
   get port(): number {

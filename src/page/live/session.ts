@@ -47,7 +47,7 @@ export const askSelf = (requests: Requests): Promise<Self> =>
 async function openNamed(key: string): Promise<Session> {
   const { calls, target } = await connectToNodes(key).catch(() => {
     throw new Error(
-      "a named key needs a WebSocket connection to this server, which could not be opened; if you use a reverse proxy, configure it to forward WebSockets",
+      "a named key needs a WebSocket connection to this server, which could not be opened; if you use a reverse proxy, configure it to forward WebSockets, and give the store a secret",
     );
   });
   try {

@@ -2,9 +2,10 @@
  * Tests the web UI, the WebSocket and the etcd API behind nginx, both with docs/deploy/nginx.conf
  * and with nginx's default settings.
  */
-import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -28,7 +29,8 @@ const ports = {
 const site = `127.0.0.1:${ports.proxy}`;
 const upstream = `127.0.0.1:${ports.http}`;
 
-function configuration(folder: string): string {
+/** `host` stands in for the name that a client would have resolved to reach the proxy. */
+function configuration(folder: string, host = "$host"): string {
   const upgrade =
     "proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;";
   const others = `
@@ -37,6 +39,7 @@ function configuration(folder: string): string {
     location = /socket { proxy_pass http://${upstream}/client; ${upgrade} }
     location /v3/ { proxy_pass http://127.0.0.1:${ports.etcd}; proxy_set_header Host $host; }`;
   const documented = readFileSync(join(import.meta.dir, "../../../docs/deploy/nginx.conf"), "utf8")
+    .replace("$host", () => host)
     .replace("listen 443 ssl;", () => `listen ${site}; ${others}`)
     .replaceAll(/ssl_.*/g, "")
     .replaceAll("127.0.0.1:7100", upstream);
@@ -47,7 +50,9 @@ function configuration(folder: string): string {
     http { access_log off; ${temporary.join(" ")} ${documented} }`;
 }
 
-describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", () => {
+const lacksNginx = lacks("`nginx` on the PATH", nginx !== null);
+
+describe.skipIf(lacksNginx)("behind nginx", () => {
   const processes: Bun.Subprocess[] = [];
   let folder: string;
   let secret: string;
@@ -163,5 +168,116 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
       await page.close();
     }
     await browser.close();
+  });
+});
+
+describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
+  const proxied = `ws://${site}/boat`;
+  const httpFlags = [`--http=${upstream}`, `--http-origin=https://boat.example,http://${site}`];
+  let folder: string;
+  let secretFile: string;
+  let proxy: Bun.Subprocess;
+
+  beforeAll(async () => {
+    await buildExecutable();
+    folder = temporaryFolder();
+    secretFile = join(folder, "secret");
+    ensureSecretFile(secretFile);
+    writeFileSync(join(folder, "nginx.conf"), configuration(folder, "boat.example"));
+    proxy = Bun.spawn([nginx!, "-e", join(folder, "errors"), "-c", join(folder, "nginx.conf")]);
+  });
+
+  afterAll(async () => {
+    proxy.kill();
+    await proxy.exited;
+    rmSync(folder, { recursive: true });
+  });
+
+  /** Runs a server for the data folder `name`. `stop` returns what the server has printed. */
+  async function serve(name: string, ...words: string[]) {
+    const log = Bun.file(join(folder, `${crypto.randomUUID()}.log`));
+    const command = [executable, ...words, `--data=${join(folder, name)}`, ...httpFlags];
+    const env = { ...process.env, RUSTY_BOAT_INSECURE: "true" };
+    const server = Bun.spawn(command, { stderr: log, env });
+    await eventually("the web UI", async () =>
+      (await fetch(`http://${site}/boat/`).catch(() => null))?.ok ? true : null,
+    );
+    const stop = async () => {
+      server.kill();
+      await server.exited;
+      return log.text();
+    };
+    return { log, stop, [Symbol.asyncDispose]: stop };
+  }
+
+  const openStore = (name: string, options = {}) =>
+    open({ data: join(folder, name), timeoutMs: 60_000, log: () => {}, ...options });
+
+  async function write(nodes: string, options = {}): Promise<string> {
+    try {
+      await using boat = await connect({ nodes, timeoutMs: 30_000, ...options });
+      await boat.put("visitor", "was here");
+      return "written";
+    } catch (error) {
+      return error.message;
+    }
+  }
+
+  test("refuses a client without a key, even if the gateway alone has a secret", async () => {
+    await using boat = await openStore("plain");
+    for (const flags of [[], [`--secret-file=${secretFile}`]]) {
+      await boat.delete("visitor");
+      await using gateway = await serve("plain", "cluster", "gateway", ...flags);
+      expect(await write(proxied)).toMatch(/needs a secret.*--insecure/);
+      expect(await boat.get("visitor")).toBeNull();
+      expect(await write(`ws://${upstream}`)).toBe("written");
+      expect(await gateway.stop()).toMatch(/^serving .*warning: the store has no secret/s);
+    }
+  });
+
+  test("is served by `cluster gateway --insecure` and by `node --insecure`", async () => {
+    await using _ = await openStore("trusting");
+    for (const [name, ...words] of [
+      ["trusting", "cluster", "gateway"],
+      ["standalone", "node", "--id=1", `--listen=127.0.0.1:${ports.node}`],
+    ]) {
+      await using server = await serve(name, ...words, "--insecure");
+      expect(await write(proxied)).toBe("written");
+      expect(await server.stop()).not.toContain("the store has no secret");
+    }
+  });
+
+  test("warns of new named keys, which work once the store has been given a secret", async () => {
+    using warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
+    const createKey = (name: string) =>
+      Bun.$`${executable} cluster key create ${name} --write v --data ${folder}/keys`.quiet();
+    const unprotected = await openStore("keys");
+    await unprotected.createKey("library", { write: "v" });
+    expect(warnings.mock.calls.join()).toContain("protects nothing");
+    expect(`${(await createKey("web")).stderr}`).toContain("protects nothing");
+    await unprotected.dispose();
+
+    await using boat = await openStore("keys", { secretFile });
+    await boat.revokeKey("web");
+    const { stdout, stderr } = await createKey("web");
+    await using gateway = await serve("keys", "cluster", "gateway");
+    expect(await write(proxied, { secret: `${stdout}`.trim() })).toBe("written");
+    expect(await write(proxied, { timeoutMs: 1000 })).not.toBe("written");
+    expect(`${stderr}${await gateway.stop()}`).not.toContain("warning");
+  });
+
+  test.skipIf(lacksChromium())("can be changed in the web UI with the link's key", async () => {
+    await using boat = await openStore("console");
+    await using gateway = await serve("console", "cluster", "gateway");
+    const [key] = /#key=\S+/.exec(await gateway.log.text())!;
+    const browser = await TestBrowser.launch();
+    const allowed = new RegExp(`^(data:|http://${site}/boat/)`);
+    const page = await browser.open(`http://${site}/boat/${key}`, { allowed });
+    await button(page, "New key").click();
+    await page.getByLabel("Name", { exact: true }).fill("written");
+    await button(page, "Save").click();
+    await page.getByText(/^Saved at revision/).waitFor();
+    await browser.close();
+    expect(await boat.get("written")).not.toBeNull();
   });
 });

@@ -5,12 +5,14 @@
 
 import { randomBytes } from "node:crypto";
 import { resolve } from "node:path";
-import { type Address, formatAddress } from "../../../base/address.ts";
+import { type Address, formatAddress, isLoopback } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { runAdminRequest } from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
+import { findFolderNode } from "../../../embedded/sharing/folder-client.ts";
+import { proxyAdvice } from "../../../gateway/access.ts";
 import {
   type CertificateFiles,
   CertificateFollower,
@@ -48,6 +50,13 @@ export const gatewayCommand = command({
     }),
     ...tlsArgs,
     local: flag("Report health checks and metrics for the first node in --nodes only"),
+    // RUSTY_BOAT_INSECURE is meant for `node`, where it opens the store only to the same machine.
+    insecure: {
+      ...flag(
+        "If the store has no secret, serve clients through a reverse proxy anyway: the proxy must have its own login",
+      ),
+      hasVariable: false,
+    },
     ...targetArgs,
   },
   examples: {
@@ -72,6 +81,8 @@ export const gatewayCommand = command({
         ? (readClusterFile(resolve(args.data))?.supervisor?.token ?? null)
         : ownToken;
       const isFoundByFolder = target.isLocalCluster || target.embeddedLog !== undefined;
+      const hasSecret = await hasStoreSecret(target, args.data);
+      const trustsProxies = args.insecure === true;
       // The HTTP server is loaded lazily because the etcd server's process does not need it.
       const { Gateway } = await import("../../../gateway/server.ts");
       const gateway = await listenOn(
@@ -88,7 +99,8 @@ export const gatewayCommand = command({
             ownNode: args.local === true ? (nodes[0] ?? null) : null,
             clusterId: target.clusterId,
             keys: target.keys,
-            hasSecret: target.secretFile !== null,
+            hasSecret,
+            trustsProxies,
             datagramBytesMax,
             machine,
             control: (action, members) => executeControl(action, args.data, target, members),
@@ -102,9 +114,25 @@ export const gatewayCommand = command({
       await context.messages.printLine(`serving ${url}`);
       if (ownToken !== null)
         await context.messages.printLine(`the console: ${url}#key=${ownToken}`);
+      // On other addresses, a server without a secret answers only health checks.
+      if (!hasSecret && !trustsProxies && isLoopback(listen.host))
+        await context.messages.printLine(
+          `warning: the store has no secret, so every process on this machine can read and change it through this gateway, and so can the clients of a proxy or tunnel that the gateway does not recognize\n  before you use a proxy, ${proxyAdvice}`,
+        );
       await serveUntilStopped(gateway, context, { files: httpFiles(args), tls });
     }),
 });
+
+/**
+ * Returns whether the nodes require a key. A running embedded node is asked, because passing
+ * `--secret-file` to the gateway alone does not protect the store.
+ */
+async function hasStoreSecret({ secretFile, embeddedLog }: Target, data: string): Promise<boolean> {
+  if (secretFile === null) return false;
+  const node = embeddedLog === undefined ? null : await findFolderNode(resolve(data));
+  // The cluster ID is 0 if the application has not responded.
+  return node === null || node.cluster === 0 || node.secretFile !== null;
+}
 
 const observeMs = 1000;
 

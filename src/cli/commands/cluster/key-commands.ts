@@ -20,6 +20,7 @@ import {
   readUsers,
   revokeNamedKey,
   type SendAccess,
+  unprotectedKeyWarning,
 } from "../../../connection/named-keys.ts";
 import { hasResponse, queryPatiently } from "../../../connection/node-client.ts";
 import { Patience } from "../../../connection/patience.ts";
@@ -117,6 +118,7 @@ const createCommand = command({
         suggestions: ["add --write PREFIX, or omit --quota"],
       });
     return withConnection(call, async (scope) => {
+      const { secretFile } = await resolveTarget(call.args);
       const key = {
         name,
         grants,
@@ -128,6 +130,8 @@ const createCommand = command({
       const result = await createNamedKey(sender(scope, `the creation of the key "${name}"`), key);
       if (result.kind !== "created") throw notCreatedError(name, result.kind);
       await printKey(scope, name, result.text);
+      if (secretFile === null)
+        await scope.context.messages.printLine(`warning: ${unprotectedKeyWarning}`);
       await warnOfPrefixes(scope, name, grants);
     });
   },
