@@ -22,7 +22,7 @@ import { budgetsFor } from "../../src/node/budgets.ts";
 import { nodeLimits } from "../../src/node/config.ts";
 import { channelLimits } from "../../src/protocol/channel/limits.ts";
 import { membershipLimits } from "../../src/raft/membership.ts";
-import { requestLimits } from "../../src/replica/pending-writes.ts";
+import { requestLimits } from "../../src/replica/admission/limits.ts";
 import { accessLimits } from "../../src/store/operations/access-commands.ts";
 import { storeLimits } from "../../src/store/operations/limits.ts";
 import { groupBytesMax } from "../../src/store/operations/queues/timed-steps.ts";

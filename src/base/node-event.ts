@@ -46,6 +46,7 @@ export type NodeEventCode =
   | WarningCode;
 
 const warningCodes = [
+  "client-held-back",
   "quota-near",
   "job-data-dropped",
   "disk-full",

@@ -11,8 +11,8 @@ import { distantPast, type Millis, millis, noDeadline, type StoreId } from "../b
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import {
-  getOperation,
   type Operation,
+  probeOperation,
   type ReadOperation,
   type StoreCommand,
 } from "../store/operations/command.ts";
@@ -363,18 +363,13 @@ function commandBody(
       return { kind: "write", command: encodeCommand({ kind: "register", nonce }) };
     }
     case "probe":
-      return { kind: "read", operation: probe, consistency: "linearizable" };
+      return { kind: "read", operation: probeOperation, consistency: "linearizable" };
     default:
       return unreachable(spec);
   }
 }
 
 const nonceMax = 2 ** 48;
-/**
- * The read that confirms the leader. The key is arbitrary, since a reply to any linearizable read
- * will do.
- */
-const probe = getOperation("\0");
 
 /**
  * Builds the body for an attempt of a read.

@@ -47,6 +47,11 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
    * answered only after that command has been applied.
    */
   followsCommand?(query: Query, command: Command): boolean;
+  /**
+   * Returns true if a client sends the query only to find the leader. The client sends no renewals
+   * until it has the answer, so such a query must not wait for the client's queued writes.
+   */
+  isProbe?(query: Query): boolean;
   /** Generates commands that are triggered by the passage of time. */
   readonly timer?: MachineTimer;
   /**
@@ -65,6 +70,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
    * Cost estimates for scheduling snapshots. If omitted, snapshots are triggered by log size alone.
    */
   readonly costs?: MachineCosts;
+  /** Work estimates for sharing a server among clients. If omitted, requests never wait. */
+  readonly work?: MachineWork<Command, Query>;
 }
 
 /** The log index and cluster time of the entry being applied. */
@@ -93,6 +100,11 @@ export type Proposal<Command> = WriteId & {
    * rate limit while writes are throttled.
    */
   readonly isCoordination?: boolean;
+  /**
+   * True if the command may be proposed before its client's queued writes. This is meant for
+   * renewals, and for registering the session that they may need.
+   */
+  readonly overtakes?: boolean;
   /**
    * The number of operations in the command. Write throttling uses it to estimate the command's
    * cost. Default: 1.
@@ -206,6 +218,20 @@ export type MachineCosts = {
   readonly appliedUs: number;
   /** Returns the time it would take to write a snapshot of the current state. Always positive. */
   snapshotUs(): number;
+};
+
+/**
+ * Time estimates, in microseconds, that a server uses to bound its turns and to let clients take
+ * turns. They affect only when a request runs, so servers need not agree on them.
+ */
+export type MachineWork<Command = unknown, Query = unknown> = {
+  /** The running total of the work that this instance has done for commands and queries. */
+  readonly spentUs: number;
+  /** Returns the work of receiving or sending a message of this size. */
+  messageUs(bytes: number): number;
+  /** Predicts the work of applying a command to the current state. */
+  commandUs(decoded: Command | null, bytes: number): number;
+  queryUs(query: Query): number;
 };
 
 /**

@@ -4,7 +4,7 @@
  */
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
-import { requestLimits } from "../replica/pending-writes.ts";
+import { requestLimits } from "../replica/admission/limits.ts";
 import { backlogLimits } from "../replica/snapshots/backlog.ts";
 import { defaultSnapshotSettings, snapshotLimits } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";

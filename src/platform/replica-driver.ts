@@ -128,10 +128,10 @@ export class ReplicaDriver {
         return this.#turn(this.#options.clock.now(), true);
       this.#loop.schedule();
     }
-    // A `wakeAt` in the past means that the replica has more to do, such as applying entries. We
-    // normally schedule its next turn immediately. If this turn had no inputs, we wait for the
-    // timer instead, to avoid a busy loop.
-    if (effects.wakeAt > now || inputs.length === 0) {
+    // A `wakeAt` in the past means that the replica has more to do, so we normally schedule its next
+    // turn immediately. If this turn had no inputs and has left no work, we wait for the timer
+    // instead, to avoid a busy loop.
+    if (effects.wakeAt > now || (inputs.length === 0 && effects.hasWork !== true)) {
       this.#loop.dropEarlyTimer(now, effects.wakeAt);
       return effects.wakeAt;
     }

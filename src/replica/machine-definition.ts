@@ -27,8 +27,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    */
   readonly codec: ServerCodec;
   /**
-   * Returns the size of the data in a query's reply, which counts toward the per-turn limit on
-   * reads. If omitted, the size is taken to be 0.
+   * Returns the size of the data in a query's reply, which counts toward
+   * `requestLimits.readBytesMax`. If omitted, the size is taken to be 0.
    */
   payloadBytes?(reply: unknown): number;
   /**

@@ -11,6 +11,7 @@
  * 3. Record: changes to the term, vote and log are added to the journal's next write.
  * 4. Send: Raft messages are sent, unless they depend on state that is not yet durable.
  * 5. Apply: committed entries are applied to the state machine, and clients get their responses.
+ *    This work is bounded (admission/turn-budget.ts), and continues in the next turn.
  *
  * All datagrams pass through ReplicaTransport. The driver (platform/replica-driver.ts) performs the
  * effects.
@@ -73,6 +74,8 @@ import type { RecoveredJournal } from "../storage/open-journal.ts";
 import { AccessGate, type AccessSettings } from "./access-gate.ts";
 import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
+import { HeldAppends } from "./admission/held-appends.ts";
+import { requestLimits } from "./admission/limits.ts";
 import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { PaceMonitor } from "./catch-up/pace-monitor.ts";
@@ -192,6 +195,8 @@ export type ReplicaEffects = {
   readonly events: readonly NodeEvent[];
   /** The time at which to call `handle` again, unless an input arrives first. */
   readonly wakeAt: Millis;
+  /** True if the turn has left work for the next one, which should not wait for a timer. */
+  readonly hasWork?: boolean;
   /**
    * The fatal error if the server has failed, and null otherwise. A failed server accepts no more
    * input.
@@ -216,7 +221,7 @@ export const stopEffects = (
 
 /**
  * Maximum number of consecutive turns in which a follower may defer applying committed entries.
- * This bounds how far a busy follower falls behind.
+ * If entries are still unapplied after one more turn, the follower holds back new appends.
  */
 const deferredTurnsMax = 2;
 /**
@@ -364,6 +369,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   };
   /** Number of consecutive turns that have ended with committed entries still unapplied. */
   #deferredTurns = 0;
+  /** False while requests must wait for a fact (`FactKeeper.prepareRequests`). */
+  #isPrepared = true;
+  readonly #heldAppends: HeldAppends;
 
   /** The order matters, because each `#create…` method uses the components created before it. */
   constructor(options: ReplicaOptions<Machine>) {
@@ -374,6 +382,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#supportedLevel = settings.supportedLevel ?? latestLevel;
     this.#journal = journal;
     this.#now = now;
+    this.#heldAppends = new HeldAppends(this.#pendingBytesMax);
     const report = this.#report;
     const transport = this.#createTransport(options);
     this.#transport = transport;
@@ -417,6 +426,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#step(state, now, { kind: "start" });
     if (applier.level > this.#supportedLevel) this.#stopAsTooOld(applier.level);
     this.#checkLevelsOf(recovered.entries);
+  }
+
+  get #pendingBytesMax(): number {
+    return this.#settings.pendingBytesMax ?? requestLimits.writeBytesMax;
   }
 
   #createTransport({ recovered, random }: ReplicaOptions<Machine>): ReplicaTransport {
@@ -492,7 +505,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       applier: this.applier,
       transport: this.#transport,
       counters: this.counters,
-      pendingBytesMax: this.#settings.pendingBytesMax,
+      pendingBytesMax: this.#pendingBytesMax,
       slowdown: () => this.snapshots.backlog.slowdown,
     });
   }
@@ -540,7 +553,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       hasDiskRoom: () => this.#hasSpaceForSnapshot(),
       spareDiskBytes: () => this.#spareDiskBytes(),
       onInstalled: (upTo) => {
-        clientService.pendingWrites.dropWrites(upTo);
+        clientService.writes.pending.dropWrites(upTo);
         // The service holds references to the old state machine. Replacing the service allows the
         // old state machine to be garbage collected. The service's clients reconnect as they would
         // after a restart.
@@ -745,9 +758,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    */
   describe({ showsUsers } = { showsUsers: true }, extra: readonly Sexp[] = []): string {
     const { state, applier, counters } = this;
-    const { pendingWrites, pendingReadCount } = this.clientService;
+    const { admission, pendingReadCount } = this.clientService;
     const waiting = {
-      writes: pendingWrites.count,
+      writes: admission.writeCount,
       reads: pendingReadCount,
       messages: this.persister.durabilityGate.waitingCount,
     };
@@ -769,6 +782,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.backupServer.describe(this.#now),
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
         ...(showsUsers ? this.legacyPeers.describe(this.#now) : []),
+        ...(showsUsers ? admission.heldBack.describe(this.#now) : []),
         ...lostCommitsToSexp(this.#lostCommitCheck.reports),
         ...describeSlowFollowers(this.#pace.slowFollowers),
         ...extra,
@@ -851,7 +865,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const hasInput = inputs.some(({ kind }) => kind !== "tick");
     this.#idle.beginTurn(this.#now, { unixMs: this.#gate.unixMs, hasInput });
     for (const fact of this.#facts) fact.beginTurn(this.#now);
-    this.clientService.resetReadBudget();
+    this.applier.budget.beginTurn();
+    this.clientService.readBudget.beginTurn();
+    this.#releaseAppends();
     for (const input of inputs) {
       if (this.#failure === null) this.#processInput(input);
     }
@@ -871,7 +887,29 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#recorder.onTurn(this.#now, this.state, this.applied, events);
     const isServing = this.clientService.isWaiting || (this.#service?.ageMsMax ?? null) !== null;
     this.#idle.endTurn(this.#now, isServing);
-    return { datagrams, disk, events, wakeAt: this.#wakeAt(), stop: null };
+    const hasWork =
+      this.#canApply ||
+      !this.#heldAppends.isEmpty ||
+      this.clientService.hasReadWork ||
+      (this.#isPrepared && this.clientService.writes.canPropose);
+    const wakeAt = hasWork ? this.#now : this.#wakeAt();
+    return { datagrams, disk, events, wakeAt, hasWork, stop: null };
+  }
+
+  get #canApply(): boolean {
+    return this.applier.applied < this.state.commitIndex && !this.applier.isLoading;
+  }
+
+  /** A server that loads a snapshot is not behind in this sense, because its backlog limits it. */
+  get #isBehindWithApplying(): boolean {
+    return this.#deferredTurns > deferredTurnsMax && !this.applier.isLoading;
+  }
+
+  #releaseAppends(): void {
+    if (this.#heldAppends.isEmpty || this.#isBehindWithApplying) return;
+    for (const message of this.#heldAppends.drain())
+      if (!this.#isStopping && this.#failure === null)
+        this.#onRaftMessage({ kind: "message", message });
   }
 
   /**
@@ -925,11 +963,19 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         // switch to.
         if (this.#otherMembers().length > 0) this.#plannedStop.notifyClients();
         this.#isStopping = true;
+        this.#liftWorkLimits();
         this.#timerProposer.recordTime(this.#now);
         return this.persister.prepareStop(this.#now);
       default:
         return unreachable(input);
     }
+  }
+
+  /** Lets a server that is stopping complete the requests that it has accepted. */
+  #liftWorkLimits(): void {
+    this.clientService.admission.window.lift();
+    this.clientService.readBudget.lift();
+    this.applier.budget.lift();
   }
 
   #onDiskSpaceChanged({ isFull }: DiskSpaceChanged): void {
@@ -1084,6 +1130,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (isAppend && this.snapshots.backlog.refusesEntries && message.term === this.state.term)
       return this.counters.add("ignored-while-backlog-full");
+    if (isAppend && this.#isBehindWithApplying && message.term === this.state.term)
+      return this.#heldAppends.add(message);
     if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
   }
 
@@ -1151,6 +1199,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     // the server therefore refreshes the information that it announces to its peers, such as its
     // capacity.
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
+    this.#isPrepared = isPrepared;
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
     const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
@@ -1237,7 +1286,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#deferredTurns = applier.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
     if (!applier.isLoading)
       this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;
-    if (!this.#timerProposer.holdsReads) clientService.answerConfirmedReads(this.#now);
+    if (!this.#timerProposer.holdsReads) clientService.queueConfirmedReads(this.#now);
+    clientService.answerQueuedReads(this.#now);
     this.#rejection.sendDue();
     this.#broadcastHash();
     this.#limitMonitor.advance(this.#now);
@@ -1262,7 +1312,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #wakeAt(): Millis {
     const { applier } = this;
-    if (applier.applied < this.state.commitIndex && !applier.isLoading) return this.#now;
     const isLeader = this.state.role.kind === "leader";
     if (isLeader && this.#facts.some((fact) => fact.needsTurn)) return this.#now;
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);

@@ -557,7 +557,8 @@ export class ReplicaTransport {
  * string back into an address, so no lookup table is needed. If a table were used, a client's entry
  * could be evicted in the middle of a transfer.
  */
-const clientKey = ({ host, port, holder = "" }: Address): string => `${port} ${host} ${holder}`;
+export const clientKey = ({ host, port, holder = "" }: Address): string =>
+  `${port} ${host} ${holder}`;
 
 function addressOfClientKey(key: string): Address {
   const [port, host = "", holder = ""] = key.split(" ");

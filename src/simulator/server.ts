@@ -92,6 +92,8 @@ export type SimServerSettings = Pick<
    * Number of keys that the store processes in one slice of a large command (see `StoreOptions`).
    */
   readonly sliceKeys?: number | undefined;
+  /** Multiplies the store's work estimates (see `StoreOptions`). */
+  readonly workScale?: number | undefined;
 };
 
 export const limitsOf =
@@ -225,6 +227,7 @@ export class SimServer {
       storeDefinition({
         limitsAt: limitsOf(parts.settings),
         sliceKeys: parts.settings.sliceKeys,
+        workScale: parts.settings.workScale,
         capacity: () => this.capacity,
         chooseId: () => chooseStoreId(this.#random, this.unixMs()),
         clientUrls: () => this.clientUrls,

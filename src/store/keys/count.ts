@@ -14,12 +14,18 @@ import { firstKey, type KeyView } from "./keyspace.ts";
  */
 const changesPerKey = 32;
 
+/** Returns the current number of keys in a range, without a scan. */
+export function countInRange(table: KeyTable, range: KeyRange): number {
+  const { prefix, to } = range;
+  // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
+  const last = `${prefix}\u0100`;
+  return table.countBetween(firstKey(range), to !== "" && to < last ? to : last);
+}
+
 export function countKeys(table: KeyTable, view: KeyView, operation: CountOperation): Reply {
   const { prefix, from, to, after } = operation;
   const range = { prefix, from: after !== "" && after >= from ? `${after}\0` : from, to };
-  // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
-  const last = `${prefix}\u0100`;
-  const current = table.countBetween(firstKey(range), to !== "" && to < last ? to : last);
+  const current = countInRange(table, range);
   const added = addedSince(table, view, range, Math.min(current, table.limits.countKeysMax));
   if (added === null) return countPage(view, range);
   return { kind: "counted", revision: view.revision, keys: current - added, continueAfter: null };

@@ -7,6 +7,8 @@
  * different results. Instead, a read waits until the key has been deleted, and a write is appended
  * to the log after the deletion. Requests for other keys do not wait.
  */
+
+import { countInRange } from "../keys/count.ts";
 import { firstKey, type Keyspace } from "../keys/keyspace.ts";
 import {
   isInRange,
@@ -17,7 +19,6 @@ import {
 } from "../operations/command.ts";
 import { keysReadBy } from "../operations/declarations.ts";
 import { expiryTtlsMax } from "../operations/limits.ts";
-import { rangeInterval } from "../operations/rights.ts";
 
 /**
  * Limits for finding the expired keys in an operation's ranges. If the store has at most
@@ -50,7 +51,7 @@ export function overdueTtls(
     if (typeof seen === "string") check(seen);
     else ranges.push(seen);
   if (ranges.length > 0) {
-    const rangeKeys = ranges.reduce((sum, range) => sum + countIn(store, range), 0);
+    const rangeKeys = ranges.reduce((sum, range) => sum + countInRange(keys, range), 0);
     const due = dueKeys(store, now, Math.min(rangeKeys, dueKeysMax));
     if (due !== null) for (const key of due.filter(isInAny(ranges))) check(key);
     else if (rangeKeys > rangeKeysMax) return "many";
@@ -61,12 +62,6 @@ export function overdueTtls(
 
 const isInAny = (ranges: readonly KeyRange[]) => (key: string) =>
   ranges.some((range) => isInRange(range, key));
-
-function countIn({ keys }: Keyspace, range: KeyRange): number {
-  const { from, to } = rangeInterval(range);
-  // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
-  return keys.countBetween(from, to === "" ? "\u0100" : to);
-}
 
 function* keysIn({ keys }: Keyspace, range: KeyRange): Generator<string> {
   for (const key of keys.keysFrom(firstKey(range))) {

@@ -253,6 +253,12 @@ export const getOperation = (key: string, revision: Revision = noRevision): GetO
   revision,
 });
 
+/**
+ * The read with which clients confirm the leader. The key is arbitrary, since a reply to any
+ * linearizable read will do.
+ */
+export const probeOperation: GetOperation = getOperation("\0");
+
 /** The operations that do not modify the store and therefore need no log entry. */
 export type ReadOperation = Extract<
   Operation,

@@ -119,14 +119,8 @@ describe("the checkers detect", () => {
         service.handleOne = (now, from, caller, request) => {
           const { body } = request;
           if (body.kind === "write") return handleOne(now, from, caller, request);
-          const withAge = body.kind !== "read";
-          const read = {
-            origin: { from, id: request.id },
-            caller,
-            operation: body.operation,
-            withAge,
-          } as const;
-          return service.answerRead(now, read);
+          const stale = { kind: "read", operation: body.operation, consistency: "stale" } as const;
+          return handleOne(now, from, caller, { ...request, body: stale });
         };
       }),
       "I19",

@@ -11,12 +11,12 @@ const names = (...lines: string[]): ReadonlySet<string> => new Set(lines.join(" 
 /** Classes and fields that are not searched. */
 const skipped = names(
   // The simulator and the settings.
-  "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits CostPolicy.rule",
+  "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits CostPolicy.rule RequestMemory.#max",
   // The stored data, which the model checks.
   "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries JournalIndex CompactedTerms",
   // Statistics and estimates.
   "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
-  "Backlog PaceMonitor FactKeeper Replica.#facts ActivityRecorder",
+  "Backlog HeldBackMonitor PaceMonitor FactKeeper Replica.#facts ActivityRecorder",
   // Descriptions of the cluster, the snapshots and the network.
   "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
 );
@@ -34,8 +34,8 @@ const lasting = names(
   "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
   "Replica.state.role.followers[].inflight Replica.state.role.followers[].inflightBytes Replica.state.role.followers[].inflight[].bytes",
   // A deposed leader's writes stay pending until the log has an entry at their index.
-  "PendingWrites.#writeBytes PendingWrites.#writeCount PendingWrites.#writeIndexes PendingWrites.#writeIndexes[]",
-  "SequentialMap.#size SequentialMap.#values[].bytes",
+  "RequestMemory.#total.count RequestMemory.#total.bytes RequestMemory.#byClient RequestMemory.#byClient[].count RequestMemory.#byClient[].bytes",
+  "SequentialMap.#size SequentialMap.#values[].bytes SequentialMap.#values[].reads",
   // The clients' watches are still open.
   "FilterIndex.#byKey FilterIndex.#byKey[] FilterIndex.#byPrefix FilterIndex.#byPrefix[] FilterIndex.#lengths",
   "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",

@@ -75,7 +75,7 @@ export const durabilityMutants: readonly Mutant[] = [
   {
     name: "reply-for-another-entry",
     why: "A client gets the reply of the entry that replaced its write (I21, I5).",
-    file: "replica/client-service.ts",
+    file: "replica/write-service.ts",
     before: "if (write.term !== term) {",
     after: "if (false as boolean) {",
   },
@@ -83,8 +83,8 @@ export const durabilityMutants: readonly Mutant[] = [
     name: "linearizable-read-without-confirmation",
     why: "A linearizable read is answered from the current store without confirming the leader (I19).",
     file: "replica/client-service.ts",
-    before: `    if (!this.#attachToWrite(read)) this.#addRead(read);`,
-    after: `    this.answerRead(now, read);`,
+    before: `this.#admitRead(read)) this.#confirm(read);`,
+    after: `this.#admitRead(read)) this.#enqueue(now, read);`,
   },
   {
     name: "messages-of-a-wiped-peer-accepted",

@@ -7,7 +7,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
 import type { Role } from "../../../src/protocol/encryption.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import { requestLimits } from "../../../src/replica/pending-writes.ts";
+import { requestLimits } from "../../../src/replica/admission/limits.ts";
 import type { ReplicaInput } from "../../../src/replica/replica.ts";
 import {
   getOperation,

@@ -7,7 +7,7 @@ import {
   LogThrottle,
   throttleLimits,
   type WriteKind,
-} from "../../../src/replica/log-throttle.ts";
+} from "../../../src/replica/admission/log-throttle.ts";
 
 const mib = 1 << 20;
 

@@ -159,6 +159,7 @@ test("a follower keeps its old store until a large snapshot has arrived, and rej
         body,
       },
     );
+    replica.clientService.answerQueuedReads(replica.state.now);
     const [, outcome] = answer.mock.calls[0]!;
     return "reply" in outcome ? (outcome.reply as { kind: string }).kind : outcome.kind;
   };

@@ -1,8 +1,8 @@
-/** Tests the limits on pending writes. */
+/** Tests the table of pending writes. */
 import { expect, test } from "bun:test";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { PendingWrites, requestLimits } from "../../../src/replica/pending-writes.ts";
+import { PendingWrites } from "../../../src/replica/pending-writes.ts";
 
 const origin = { from: { host: "127.0.0.1", port: 30_000 }, id: 1 };
 const write = (
@@ -15,45 +15,26 @@ const write = (
   ...{ term: term(parts.term), bytes: parts.bytes },
 });
 
-test("the total size of pending writes is limited, and answering a write frees its space", () => {
-  const pendingWrites = new PendingWrites();
-  const half = requestLimits.writeBytesMax / 2;
-  pendingWrites.addWrite(write(3, 1, { term: 1, bytes: half }));
-  expect(pendingWrites.hasCapacityForWrite()).toBe(true);
-  pendingWrites.addWrite(write(4, 2, { term: 1, bytes: half }));
-  expect(pendingWrites.hasCapacityForWrite()).toBe(false);
+test("a write is released once, whether it is answered, replaced or dropped", () => {
+  const released = [];
+  const pendingWrites = new PendingWrites(({ sequence }) => released.push(sequence));
+  for (const index of [3, 4, 5]) pendingWrites.addWrite(write(index, index, { term: 1, bytes: 1 }));
   pendingWrites.removeWrite(logIndex(3));
-  expect(pendingWrites.hasCapacityForWrite()).toBe(true);
-});
-
-test("replacing a write frees its space", () => {
-  const pendingWrites = new PendingWrites();
-  pendingWrites.addWrite(write(3, 1, { term: 1, bytes: requestLimits.writeBytesMax }));
-  pendingWrites.addWrite(write(3, 2, { term: 2, bytes: 1 }));
-  expect(pendingWrites.hasCapacityForWrite()).toBe(true);
+  pendingWrites.addWrite(write(5, 9, { term: 2, bytes: 1 }));
+  pendingWrites.dropWrites(logIndex(4));
+  expect(released).toEqual([3, 5, 4]);
 });
 
 test("installing a snapshot drops only the pending writes that it covers", () => {
-  const pendingWrites = new PendingWrites();
+  const pendingWrites = new PendingWrites(() => {});
   for (const index of [3, 4, 5]) pendingWrites.addWrite(write(index, index, { term: 1, bytes: 1 }));
   pendingWrites.dropWrites(logIndex(4));
   expect(pendingWrites.count).toBe(1);
   expect(pendingWrites.removeWrite(logIndex(5))).not.toBeNull();
 });
 
-test("pending writes are limited to 64 MiB", () => {
-  const pendingWrites = new PendingWrites();
-  const megabyte = 1 << 20;
-  let count = 0;
-  while (pendingWrites.hasCapacityForWrite()) {
-    count += 1;
-    pendingWrites.addWrite(write(count, count, { term: 1, bytes: megabyte }));
-  }
-  expect(count).toBe(64);
-});
-
 test("a retry is not attached to a write that was proposed in an earlier term", () => {
-  const pendingWrites = new PendingWrites();
+  const pendingWrites = new PendingWrites(() => {});
   pendingWrites.addWrite(write(3, 1, { term: 1, bytes: 1 }));
   const attach = (now: number) =>
     pendingWrites.attachRetry(origin, { session: 2, sequence: 1 }, term(now));
@@ -62,7 +43,7 @@ test("a retry is not attached to a write that was proposed in an earlier term", 
 
 test("a retry is attached exactly if the newest write with its request ID is pending", () => {
   const random = seededRandom(1);
-  const pendingWrites = new PendingWrites();
+  const pendingWrites = new PendingWrites(() => {});
   const indexOf = new Map<number, number>();
   const sequenceAt = new Map<number, number>();
   const remove = (index: number) => {

@@ -15,7 +15,7 @@ const pendingWrite = (id: number, session: number, sequence: number) => ({
 test("a retry is not attached to a different request that has replaced its entry", () => {
   // Entry 6 from term 1 was truncated, and in term 3 that index holds another client's write. A
   // retry of the first request must not receive the response to the second.
-  const pendingWrites = new PendingWrites();
+  const pendingWrites = new PendingWrites(() => {});
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(1, 2, 3), term: term(1) });
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(2, 9, 1), term: term(3) });
   expect(pendingWrites.attachRetry(origin(3), { session: 2, sequence: 3 }, term(3))).toBe(false);
@@ -23,7 +23,7 @@ test("a retry is not attached to a different request that has replaced its entry
 });
 
 test("a replaced write is dropped without a response", () => {
-  const pendingWrites = new PendingWrites();
+  const pendingWrites = new PendingWrites(() => {});
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(1, 2, 3), term: term(1) });
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(2, 9, 1), term: term(3) });
   expect(pendingWrites.count).toBe(1);

@@ -147,7 +147,7 @@ test("pending writes are dropped when a snapshot skips their entries", () => {
   trio.put(3 * every);
   trio.cluster.network.rules.clear();
   trio.until(() => installs(old) === 1);
-  expect(old.replica?.["clientService"].pendingWrites.count).toBe(0);
+  expect(old.replica?.["clientService"].admission.writeCount).toBe(0);
 });
 
 test("a partially received snapshot is removed once the log passes it, and the follower resumes taking snapshots", () => {

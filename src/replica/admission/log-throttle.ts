@@ -6,15 +6,15 @@
  * Large, small and coordination writes each have their own rate limit, so one kind cannot starve
  * another.
  */
-import { addMs, distantPast, type Millis, millis } from "../base/ids.ts";
+import { addMs, distantPast, type Millis, millis } from "../../base/ids.ts";
 import {
   formatSlowdown,
   type Slowdown,
   slowdownAdvice,
   slowedWrites,
-} from "../machine/slowdown.ts";
-import type { Proposal } from "../machine/state-machine.ts";
-import { type RaftState, reportEvent } from "../raft/state.ts";
+} from "../../machine/slowdown.ts";
+import type { Proposal } from "../../machine/state-machine.ts";
+import { type RaftState, reportEvent } from "../../raft/state.ts";
 
 export const throttleLimits = {
   ...slowedWrites,
@@ -28,6 +28,8 @@ export const throttleLimits = {
    * limit.
    */
   smallAheadMs: 200,
+  /** Maximum number of clients whose refusals are counted. */
+  clientsMax: 1024,
   /** Throttling is logged once it has lasted this long, and then at most once every `reportMs`. */
   reportAfterMs: 1000,
   reportMs: 60_000,
@@ -62,6 +64,8 @@ export class LogThrottle {
    * admitted so far will have drained at the allowed rate.
    */
   #period: { readonly since: Millis; step: number; paidAt: Record<Lane, Millis> } | null = null;
+  /** The number of each client's writes that were refused in this period, and the highest one. */
+  #refusals: { readonly byClient: Map<string, number>; most: number } | null = null;
   #reportAt: Millis = distantPast;
 
   constructor(state: RaftState, slowdown: () => (Slowdown & { readonly step: number }) | null) {
@@ -73,14 +77,15 @@ export class LogThrottle {
    * Returns true if a write of this size may be proposed now, and if so charges it against the rate
    * limit.
    */
-  admit(bytes: number, kind: WriteKind): boolean {
+  admit(bytes: number, kind: WriteKind, client: string): boolean {
     const slowdown = this.#slowdown();
     if (slowdown === null) {
       this.#period = null;
+      this.#refusals = null;
       return true;
     }
     const { now } = this.#state;
-    const { bytesPerMs, smallBytesMax, smallAheadMs } = throttleLimits;
+    const { bytesPerMs, smallBytesMax } = throttleLimits;
     const { step } = slowdown;
     this.#period ??= { since: now, step, paidAt: { large: now, small: now, coordination: now } };
     const period = this.#period;
@@ -95,13 +100,32 @@ export class LogThrottle {
     const lane = isSmall ? smallLane : "large";
     const paidAt = period.paidAt[lane];
     const isStopped = step > bytesPerMs.length && lane !== "coordination";
-    if (isStopped || paidAt > addMs(now, isSmall ? smallAheadMs : 0)) {
+    if (isStopped || paidAt > addMs(now, isSmall ? this.#aheadMsOf(client) : 0)) {
+      this.#countRefusal(client);
       this.#report(slowdown, period.since);
       return false;
     }
     const ms = weightOf(bytes, kind) / bytesPerMs[Math.min(step, bytesPerMs.length) - 1]!;
     period.paidAt[lane] = millis(Math.max(paidAt, now) + ms);
     return true;
+  }
+
+  /**
+   * A client that is rarely refused gets up to twice the burst allowance. The clients that flood a
+   * lane cannot use that part, so the others' writes still pass.
+   */
+  #aheadMsOf(client: string): number {
+    const refusals = this.#refusals;
+    const share = refusals === null ? 1 : (refusals.byClient.get(client) ?? 0) / refusals.most;
+    return (2 - share) * throttleLimits.smallAheadMs;
+  }
+
+  #countRefusal(client: string): void {
+    if (this.#refusals === null || this.#refusals.byClient.size >= throttleLimits.clientsMax)
+      this.#refusals = { byClient: new Map(), most: 0 };
+    const count = (this.#refusals.byClient.get(client) ?? 0) + 1;
+    this.#refusals.byClient.set(client, count);
+    this.#refusals.most = Math.max(this.#refusals.most, count);
   }
 
   #report(slowdown: Slowdown, since: Millis): void {

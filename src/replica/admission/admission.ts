@@ -1,0 +1,90 @@
+/**
+ * Decides whether a client's request runs now, waits or is refused, so that a busy client delays
+ * only itself.
+ *
+ * - If memory is short, the request is refused as "busy" when it arrives (request-memory.ts, and
+ *   log-throttle.ts for the memory that a snapshot needs).
+ * - If time is short, the request waits, and the clients take turns (fair-queue.ts). A write waits
+ *   for space in the log (log-window.ts), and a read for a turn with time left (turn-budget.ts).
+ */
+import type { Proposal } from "../../machine/state-machine.ts";
+import type { RaftState } from "../../raft/state.ts";
+import type { Counters } from "../counters.ts";
+import type { Backlog } from "../snapshots/backlog.ts";
+import { HeldBackMonitor } from "./held-back-monitor.ts";
+import { requestLimits } from "./limits.ts";
+import { isPreferred, LogThrottle } from "./log-throttle.ts";
+import { LogWindow } from "./log-window.ts";
+import { ReadQueue } from "./read-queue.ts";
+import { RequestMemory } from "./request-memory.ts";
+import type { PendingRead } from "./requests.ts";
+import { type AcceptedWrite, WriteQueue } from "./write-queue.ts";
+
+type Options = {
+  readonly state: RaftState;
+  readonly counters: Counters;
+  readonly pendingBytesMax: number;
+  readonly slowdown: () => Backlog["slowdown"];
+};
+
+export class Admission {
+  readonly window: LogWindow;
+  readonly writes = new WriteQueue();
+  readonly reads = new ReadQueue();
+  readonly heldBack: HeldBackMonitor;
+  readonly #writeMemory: RequestMemory;
+  readonly #readMemory = new RequestMemory({ count: requestLimits.readsMax, bytes: Infinity });
+  readonly #throttle: LogThrottle;
+  readonly #counters: Counters;
+
+  constructor({ state, counters, pendingBytesMax, slowdown }: Options) {
+    this.window = new LogWindow(state);
+    this.heldBack = new HeldBackMonitor({
+      state,
+      counters,
+      waitingSince: (time) => [...this.writes.waitingSince(time), ...this.reads.waitingSince(time)],
+    });
+    this.#writeMemory = new RequestMemory({
+      count: requestLimits.writesMax,
+      bytes: pendingBytesMax,
+    });
+    this.#throttle = new LogThrottle(state, slowdown);
+    this.#counters = counters;
+  }
+
+  get writeCount(): number {
+    return this.#writeMemory.count;
+  }
+
+  get readCount(): number {
+    return this.#readMemory.count;
+  }
+
+  /** Unless the result is "busy", the write occupies memory until `releaseWrite` is called. */
+  admitWrite(write: AcceptedWrite, proposal: Proposal<unknown>): "propose" | "queue" | "busy" {
+    const { client, bytes, sent, workUs } = write;
+    if (!this.#writeMemory.hasSpace(client, bytes, isPreferred(sent.length, proposal)))
+      return "busy";
+    if (!this.#throttle.admit(sent.length, proposal, client)) {
+      this.#counters.add("writes-slowed");
+      return "busy";
+    }
+    this.#writeMemory.add(client, bytes);
+    return this.writes.isEmpty && this.window.hasSpaceFor(workUs) ? "propose" : "queue";
+  }
+
+  releaseWrite({ client, bytes }: Pick<AcceptedWrite, "client" | "bytes">): void {
+    this.#writeMemory.remove(client, bytes);
+  }
+
+  /** If the result is true, the read occupies memory until `releaseRead` is called. */
+  admitRead({ client }: PendingRead): boolean {
+    if (!this.#readMemory.hasSpace(client, 0)) return false;
+    this.#readMemory.add(client, 0);
+    return true;
+  }
+
+  releaseRead({ client }: PendingRead): void {
+    this.#readMemory.remove(client, 0);
+  }
+}

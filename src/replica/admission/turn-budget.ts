@@ -1,0 +1,38 @@
+/**
+ * Bounds one kind of work in a replica's turn, so that heartbeats and responses are sent in time.
+ * Applying and reading each have a budget, so neither can starve the other. Watches have limits of
+ * their own (`watcherLimits`).
+ */
+import { workLimits } from "./limits.ts";
+
+export class TurnBudget {
+  #maxUs: number = workLimits.turnUs;
+  #spentUs = 0;
+  /**
+   * A task that does not fit is "postponed", so that the turn's responses and appends are sent
+   * first. In the next turn, it is "due" and starts whatever it costs.
+   */
+  #largeTask: "none" | "postponed" | "due" = "none";
+
+  beginTurn(): void {
+    this.#spentUs = 0;
+    this.#largeTask = this.#largeTask === "postponed" ? "due" : "none";
+  }
+
+  /** Returns true if a task may start in this turn. Otherwise the caller must request a new turn. */
+  admit(estimatedUs: number): boolean {
+    if (this.#spentUs >= this.#maxUs) return false;
+    if (this.#spentUs + estimatedUs <= this.#maxUs || this.#largeTask === "due") return true;
+    this.#largeTask = "postponed";
+    return false;
+  }
+
+  /** Lifts the limit for a server that is stopping, and so may not get another turn. */
+  lift(): void {
+    this.#maxUs = Number.POSITIVE_INFINITY;
+  }
+
+  spend(workUs: number): void {
+    this.#spentUs += workUs;
+  }
+}

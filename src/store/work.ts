@@ -1,0 +1,150 @@
+/**
+ * Estimates the time that the store spends on requests, both before and after it runs them. A
+ * replica uses these estimates to share its time among clients (replica/admission/). Unlike those
+ * in costs.ts, they cover reads and scans, and have no effect on when snapshots are taken.
+ */
+import type { MachineWork } from "../machine/state-machine.ts";
+import { countInRange } from "./keys/count.ts";
+import { measuredKeysMax } from "./keys/prefix-sizes.ts";
+import type {
+  Compare,
+  KeyRange,
+  Operation,
+  ReadOperation,
+  StoreCommand,
+} from "./operations/command.ts";
+import { queueOfTake, queuePrefixOf } from "./operations/queues/queue-keys.ts";
+import type { QueueQuery } from "./operations/queues/queue-operations.ts";
+import { sweepPageLimits } from "./queues/sweep.ts";
+import type { Store } from "./store.ts";
+
+/** The estimated cost of each unit of work, in microseconds. */
+const prices = {
+  request: 5,
+  /** Copying, encrypting and storing one byte of a command or a reply. */
+  byte: 0.01,
+  change: 10,
+  /** Adding, moving or deleting a job, which changes several keys and the queue's index. */
+  job: 40,
+  lookup: 2,
+  /** Scanning one group, queue or lease. */
+  scannedItem: 0.1,
+} as const;
+
+/** A request with a limit up to this is assumed to reach the limit, which saves counting keys. */
+const uncountedKeysMax = 16;
+
+export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
+  readonly #store: Store;
+  readonly #scale: number;
+  #addedUs = 0;
+
+  constructor(store: Store, scale = 1) {
+    this.#scale = scale;
+    this.#store = store;
+  }
+
+  get spentUs(): number {
+    return this.#scale * (this.#addedUs + this.#store.keys.lookups * prices.lookup);
+  }
+
+  addCommand(bytes: number): void {
+    this.#addedUs += prices.request + bytes * prices.byte;
+  }
+
+  addChanges(count: number): void {
+    this.#addedUs += count * prices.change;
+  }
+
+  addScannedItem(): void {
+    this.#addedUs += prices.scannedItem;
+  }
+
+  messageUs(bytes: number): number {
+    return this.#scale * (prices.request + bytes * prices.byte);
+  }
+
+  commandUs(command: StoreCommand | null, bytes: number): number {
+    const operationUs = command?.kind === "request" ? this.#operationUs(command.operation) : 0;
+    return this.messageUs(bytes) + this.#scale * operationUs;
+  }
+
+  queryUs(query: ReadOperation): number {
+    return this.#scale * (prices.request + this.#operationUs(query));
+  }
+
+  #operationUs(operation: Operation): number {
+    const { keys, leases } = this.#store;
+    switch (operation.kind) {
+      case "txn": {
+        const { compare, success, failure } = operation;
+        return this.#compareUs(compare) + Math.max(this.#stepsUs(success), this.#stepsUs(failure));
+      }
+      case "get":
+        return prices.lookup;
+      case "list":
+        return this.#count(operation, operation.limit) * prices.lookup;
+      case "sizes":
+        return this.#count(operation, measuredKeysMax) * prices.lookup;
+      case "count": {
+        // A count at an earlier revision looks at the changes since then.
+        const { revision } = operation;
+        const isPast = revision > 0 && revision >= keys.compactRevision && revision < keys.revision;
+        const changes = isPast ? keys.changesEnd - keys.findChange(revision) : 0;
+        return this.#count(operation, Math.min(changes, keys.limits.countKeysMax)) * prices.lookup;
+      }
+      case "queue-query":
+        return this.#queueQueryUs(operation);
+      case "delete-range":
+        return countInRange(keys, operation) * prices.change;
+      case "schedule":
+        return prices.job;
+      case "take": {
+        const queue = queueOfTake(operation);
+        const prefix = queue === undefined ? operation.prefix : queuePrefixOf(queue);
+        return (1 + this.#count(below(prefix), operation.limit)) * prices.job;
+      }
+      case "sweep":
+        return this.#count(below(operation.prefix), sweepPageLimits.writes) * prices.job;
+      case "lease-revoke":
+        return (1 + (leases.byId.get(operation.lease)?.keys.size ?? 0)) * prices.change;
+      case "lease-keys":
+        return (leases.byId.get(operation.lease)?.keys.size ?? 0) * prices.lookup;
+      case "leases":
+        return operation.limit * prices.lookup + leases.byId.size * prices.scannedItem;
+      case "leases-keep-alive":
+        return operation.leases.length * prices.lookup;
+      default:
+        return prices.change;
+    }
+  }
+
+  #stepsUs(steps: readonly Operation[]): number {
+    let sum = 0;
+    for (const step of steps) sum += this.#operationUs(step);
+    return sum;
+  }
+
+  #compareUs(compare: Compare): number {
+    if (compare.kind === "not") return this.#compareUs(compare.operand);
+    if ("operands" in compare)
+      return compare.operands.reduce((sum, operand) => sum + this.#compareUs(operand), 0);
+    const { keys } = compare;
+    if (typeof keys === "string" || compare.kind === "exists") return prices.lookup;
+    return countInRange(this.#store.keys, keys) * prices.lookup;
+  }
+
+  /** The number of keys is an upper bound on the number of groups or queues that a query scans. */
+  #queueQueryUs({ prefix, group, limit, topic }: QueueQuery): number {
+    const keys = countInRange(this.#store.keys, below(prefix));
+    const isScan = group === "" && topic !== "waiting" && topic !== "suspects";
+    return Math.min(keys, limit) * prices.lookup + (isScan ? keys * prices.scannedItem : 0);
+  }
+
+  #count(range: KeyRange, limit: number): number {
+    if (limit <= uncountedKeysMax) return limit;
+    return Math.min(limit, countInRange(this.#store.keys, range));
+  }
+}
+
+const below = (prefix: string): KeyRange => ({ prefix, from: "", to: "" });
