@@ -10,6 +10,7 @@
  *              higher rate for one, and drains the queue again for one
  */
 import { addMs, distantPast, type Millis, millis } from "../../base/ids.ts";
+import type { DatagramSizes } from "./path-mtu.ts";
 
 const tuning = {
   startupGain: 2.77,
@@ -52,6 +53,13 @@ const tuning = {
   pauseMs: 4,
   windowBytesMin: 32 << 10,
   /**
+   * A slow path with a short queue holds less than `windowBytesMin`. The excess would be lost in
+   * every round trip, and retransmissions with it. After an overflow, the minimum window therefore
+   * shrinks to what the path has delivered, but not below `datagramsMin`. It grows again by a factor
+   * of `growth` in each round trip without loss.
+   */
+  narrowPath: { datagramsMin: 4, growth: 1.1 },
+  /**
    * If sending the initial window increases the round-trip time by this much, that window is too
    * large for the path.
    */
@@ -90,6 +98,11 @@ export class CongestionControl {
   nextSendAt: Millis = distantPast;
   /** The minimum window during startup. It applies until the measured rate yields a larger one. */
   #initialWindowBytes: number;
+  /** The minimum window after startup. */
+  #floorBytes: number = tuning.windowBytesMin;
+  readonly #floorBytesMin: number;
+  /** Whether the latest round trip was spent mostly in a queue. Random loss causes no such delay. */
+  #isQueueLong = false;
   #mode: "startup" | "drain" | "cruise" = "startup";
   #deliveredBytes = 0;
   #deliveredAt: Millis = distantPast;
@@ -110,7 +123,8 @@ export class CongestionControl {
   /** Non-null while the shortest round-trip time is being measured again. */
   #refresh: { readonly endsAt: Millis; shortestMs: number } | null = null;
 
-  constructor(initialWindowBytes: number) {
+  constructor(initialWindowBytes: number, { base }: DatagramSizes) {
+    this.#floorBytesMin = tuning.narrowPath.datagramsMin * base;
     this.#initialWindowBytes = initialWindowBytes;
   }
 
@@ -123,7 +137,7 @@ export class CongestionControl {
   }
 
   get #windowBytesMin(): number {
-    return this.#mode === "startup" ? this.#initialWindowBytes : tuning.windowBytesMin;
+    return this.#mode === "startup" ? this.#initialWindowBytes : this.#floorBytes;
   }
 
   get #rate(): number {
@@ -171,6 +185,7 @@ export class CongestionControl {
     const isQueued = ms > this.#shortestMs + tuning.initialQueueMsMax && !isAfterIdle;
     if (isQueued && this.inFlightBytes > tuning.windowBytesMin)
       this.#initialWindowBytes = tuning.windowBytesMin;
+    this.#isQueueLong = ms > 2 * this.#shortestMs + tuning.pauseMs;
     const refresh = this.#refresh;
     if (refresh !== null) refresh.shortestMs = Math.min(refresh.shortestMs, ms);
     const isReplaced = isAfterIdle && ageMs >= tuning.idleRoundTripValidMs;
@@ -226,10 +241,16 @@ export class CongestionControl {
       this.#rates.current = Math.max(rate, rateFactor * this.#rate);
       this.#rates.previous = 0;
       if (this.#mode === "startup") this.#mode = "drain";
+      if (this.#isQueueLong) this.#setFloor(Math.min(this.#floorBytes, bytes - lostBytes));
     }
+    if (lostPackets === 0) this.#setFloor(tuning.narrowPath.growth * this.#floorBytes);
     if (isSenderLimited) return;
     this.#forgetOldRate(now, rate);
     if (this.#mode === "startup") this.#checkPlateau();
+  }
+
+  #setFloor(bytes: number): void {
+    this.#floorBytes = Math.min(Math.max(bytes, this.#floorBytesMin), tuning.windowBytesMin);
   }
 
   #forgetOldRate(now: Millis, latest: number): void {

@@ -117,7 +117,7 @@ export class StreamSender {
   /** Only tests set `firstNumber`. */
   constructor(sizes: DatagramSizes, initialWindowBytes: number, firstNumber = 1) {
     this.#nextNumber = firstNumber;
-    this.#congestion = new CongestionControl(initialWindowBytes);
+    this.#congestion = new CongestionControl(initialWindowBytes, sizes);
     this.#mtu = new PathMtu(sizes);
     this.#baseDatagramBytes = sizes.base;
   }

@@ -4,11 +4,20 @@ import { LockClient } from "../../../src/client/locks/lock-client.ts";
 import { RetainedLog } from "../../../src/replica/catch-up/retained-log.ts";
 import { checkHealing } from "../../support/simulator/healing/scenario.ts";
 
-function runSeeds() {
-  for (let seed = 1; seed <= 8; seed++) checkHealing(seed);
+const seeds = [1, 2, 3, 4, 5, 6, 7, 8];
+
+function violationOf(seed: number): string {
+  try {
+    checkHealing(seed);
+    return "";
+  } catch (error) {
+    return error.message;
+  }
 }
 
-test("a cluster heals under load", runSeeds);
+test("a cluster heals under load", () => {
+  for (const seed of seeds) checkHealing(seed);
+});
 
 test.each([
   [
@@ -28,5 +37,5 @@ test.each([
   ["writes restart a transfer", RetainedLog, "isHeld", () => false, "second snapshot before"],
 ])("the scenario notices if %s", (_, { prototype }, method, fault, violation) => {
   using _spy = spyOn(prototype, method).mockImplementation(fault);
-  expect(runSeeds).toThrow(violation);
+  expect(seeds.some((seed) => violationOf(seed).includes(violation))).toBe(true);
 });

@@ -184,6 +184,26 @@ describe("throughput and congestion control", () => {
     expect(one.sent.bytes / (3 * mebibyte)).toBeLessThan(1.3);
   });
 
+  test("a queue that is smaller than the minimum window does not overflow for long", () => {
+    const bottleneck = { bytesPerMs: 125, queueBytes: 9600 };
+    const { path, one, two } = start({ roundTripMs: 2, bottleneck });
+    const bodies = Array(60).fill(bodyOf(6000));
+    const send = () => {
+      two.streamed.length = 0;
+      one.sent.bytes = 0;
+      one.stream(two, bodies);
+      return path.runUntil(() => two.streamed.length === bodies.length);
+    };
+    send();
+    expect(send()).toBeLessThan((1.2 * 360_000) / 125);
+    expect(one.sent.bytes).toBeLessThan(1.5 * 360_000);
+    const gaps = two.streamed.slice(1).map(({ at }, index) => at - two.streamed[index].at);
+    expect(Math.max(...gaps)).toBeLessThan(400);
+    path.queues.bottleneck = wideLink;
+    send();
+    expect(send()).toBeLessThan(40);
+  });
+
   test("the send rate adapts when the link slows down and when it speeds up again", () => {
     const ends = start({ bottleneck: { bytesPerMs: 5000 } });
     const { path, one, two } = ends;
