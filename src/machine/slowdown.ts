@@ -18,7 +18,7 @@ export const slowedWrites = {
 export type Slowdown = {
   /**
    * The reason for throttling: "snapshot" if `node` is writing a snapshot, or "lag" if `node` is a
-   * follower that is catching up.
+   * follower that is catching up. Only leaders up to release 0.7.0 report "lag".
    */
   readonly cause: "snapshot" | "lag";
   readonly node: number;

@@ -1,7 +1,6 @@
 /**
- * Throttles client writes while any server has a large backlog (snapshots/backlog.ts), or while
- * the disk space for a lagging follower's log is running out (catch-up/retained-log.ts). Without
- * throttling, clients could write faster than a snapshot can be saved or sent.
+ * Throttles client writes while any server has a large backlog (snapshots/backlog.ts). Without
+ * throttling, clients could write faster than a snapshot can be saved.
  *
  * Large, small and coordination writes each have their own rate limit, so one kind cannot starve
  * another.

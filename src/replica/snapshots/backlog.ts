@@ -5,7 +5,7 @@
  *
  * As the backlog approaches its capacity, the leader throttles writes in two steps
  * (log-throttle.ts). A follower also asks the leader to throttle writes if the follower's own
- * snapshot is filling its backlog.
+ * snapshot is filling its backlog. The leader complies only if the quorum needs that follower.
  *
  * If the backlog fills up anyway, the server restricts writes until its snapshot is complete. A
  * leader accepts only small coordination and upkeep writes, such as lock operations and deletes,
@@ -20,6 +20,8 @@ import {
   type NodeId,
 } from "../../base/ids.ts";
 import type { Slowdown } from "../../machine/slowdown.ts";
+import { quorumValue } from "../../raft/quorum.ts";
+import { isCaughtUp } from "../../raft/replication.ts";
 import { knownLeader, type RaftState } from "../../raft/state.ts";
 import type { Applier } from "../applier.ts";
 import type { SnapshotSettings } from "./snapshot-file.ts";
@@ -58,10 +60,10 @@ export const backlogLimits = {
   unmeasuredShare: 1 / 64,
   measureMs: 50,
   /**
-   * A follower's snapshot or a lagging follower counts as stalled after this many election timeouts
-   * without progress. Stalled work may never finish, so writes are not throttled to wait for it.
+   * A follower's snapshot counts as advancing for this many election timeouts after its last
+   * progress. After that, it may never finish, so writes are not throttled to wait for it.
    */
-  stalledElectionTimeouts: 3,
+  recentProgressElectionTimeouts: 3,
 } as const;
 
 /**
@@ -73,8 +75,8 @@ const requestLevel = featureLevel(3);
 const fullStep = backlogLimits.stepShares.length;
 
 /** Returns true if work that last made progress at `at` does not count as stalled yet. */
-export const isRecentProgress = ({ now, settings }: RaftState, at: Millis): boolean =>
-  now < addMs(at, backlogLimits.stalledElectionTimeouts * settings.timing.electionMsMax);
+const isRecentProgress = ({ now, settings }: RaftState, at: Millis): boolean =>
+  now < addMs(at, backlogLimits.recentProgressElectionTimeouts * settings.timing.electionMsMax);
 
 /** How strongly writes are throttled, and why. */
 type Throttling = Slowdown & { readonly step: number };
@@ -111,8 +113,6 @@ export class Backlog {
    */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
-  /** Set while a lagging follower is about to exceed its allowance (catch-up/retained-log.ts). */
-  lagging: Throttling | null = null;
   #askAt: Millis = distantPast;
 
   constructor(options: BacklogOptions) {
@@ -217,18 +217,37 @@ export class Backlog {
    * needed.
    */
   get slowdown(): Throttling | null {
-    const { role, now, settings } = this.#options.state;
+    const { role, settings } = this.#options.state;
     if (role.kind !== "leader") return null;
     if (this.refusesEntries) return { step: fullStep, cause: "snapshot", node: settings.me };
     const step = Math.min(this.#step, fullStep - 1);
-    let result = this.lagging;
-    if (step > (result?.step ?? 0)) result = { step, cause: "snapshot", node: settings.me };
-    for (const [node, { step, askedAt }] of this.#requests) {
+    let result: Throttling | null =
+      step > 0 ? { step, cause: "snapshot", node: settings.me } : null;
+    for (const node of this.#requests.keys()) {
+      const step = this.#requestedStep(node);
       if (!role.followers.has(node)) this.#requests.delete(node);
-      else if (step > (result?.step ?? 0) && now < addMs(askedAt, settings.timing.electionMsMin))
+      else if (step > (result?.step ?? 0) && step <= this.#quorumStep)
         result = { step, cause: "snapshot", node };
     }
     return result;
+  }
+
+  #requestedStep(id: NodeId): number {
+    const { now, settings } = this.#options.state;
+    const request = this.#requests.get(id);
+    if (request === undefined) return 0;
+    return now < addMs(request.askedAt, settings.timing.electionMsMin) ? request.step : 0;
+  }
+
+  /**
+   * The lowest throttling step that satisfies a quorum of voters that have caught up. A follower
+   * that asks for more protects itself by refusing entries, and catches up later.
+   */
+  get #quorumStep(): number {
+    const { state } = this.#options;
+    const stepOf = (id: NodeId): number =>
+      id === state.settings.me || isCaughtUp(state, id) ? this.#requestedStep(id) : fullStep;
+    return -quorumValue(state.membership.current, (id) => -stepOf(id));
   }
 
   // Methods used on a follower.

@@ -42,6 +42,7 @@ class Trio {
   readonly client;
   readonly leader: SimServer;
   readonly follower: SimServer;
+  readonly other: SimServer;
   #next = 0;
 
   constructor(
@@ -66,6 +67,7 @@ class Trio {
     this.until(() => this.cluster.leaders().length === 1);
     this.leader = this.cluster.leaders()[0]!;
     this.follower = this.cluster.server((this.leader.id % 3) + 1);
+    this.other = this.cluster.server((this.follower.id % 3) + 1);
     for (let at = 0; at < keyCount; at++) this.run(this.overwrite());
   }
 
@@ -134,14 +136,38 @@ class Trio {
 
 const smallSlices = { sliceBytes: 10_000 };
 
-test.each(["leader", "follower"] as const)(
-  "writes are throttled while a %s writes a slow snapshot, but locks are not",
-  (role) => {
+test("writes are throttled while the leader writes a slow snapshot, but locks are not", () => {
+  const trio = new Trio(smallSlices);
+  const seen = trio.flood(trio.startSlowSnapshot(trio.leader));
+  expect(seen.peakBytes).toBeLessThan(1.15 * roomBytes);
+  expect([...seen.causes]).toEqual([`snapshot ${trio.leader.id}`]);
+  expect(seen.slowestLockMs).toBeLessThan(200);
+  trio.cluster.clock.advance(1000);
+  expect(replicaOf(trio.leader).describe()).not.toContain("slows-writes");
+});
+
+test("a follower's slow snapshot throttles nothing while the other follower keeps up", () => {
+  const trio = new Trio(smallSlices);
+  const { counters } = replicaOf(trio.follower);
+  trio.startSlowSnapshot(trio.follower);
+  const seen = trio.flood(() => counters.get("ignored-while-backlog-full") > 0, 1);
+  expect(seen.peakBytes).toBeLessThan(1.25 * roomBytes);
+  expect(seen.slowestLockMs).toBeLessThan(200);
+  expect(replicaOf(trio.leader).counters.get("writes-slowed")).toBe(0);
+  trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
+});
+
+test.each(["is dead", "writes one too"])(
+  "a follower's slow snapshot throttles writes if the other follower %s",
+  (condition) => {
     const trio = new Trio(smallSlices);
-    const seen = trio.flood(trio.startSlowSnapshot(trio[role]));
+    if (condition === "is dead") trio.other.kill();
+    trio.cluster.clock.advance(1200);
+    if (trio.other.isRunning) trio.startSlowSnapshot(trio.other);
+    const seen = trio.flood(trio.startSlowSnapshot(trio.follower));
     expect(seen.peakBytes).toBeLessThan(1.15 * roomBytes);
-    expect([...seen.causes]).toEqual([`snapshot ${trio[role].id}`]);
-    expect(seen.slowestLockMs).toBeLessThan(200);
+    expect(seen.causes.size).toBeGreaterThan(0);
+    expect(seen.causes).not.toContain(`snapshot ${trio.leader.id}`);
     trio.cluster.clock.advance(1000);
     expect(replicaOf(trio.leader).describe()).not.toContain("slows-writes");
   },
@@ -165,7 +191,7 @@ test("a throttled write that times out reports the reason", () => {
   });
 });
 
-test("a follower with a stuck snapshot stops accepting entries and throttles the cluster only temporarily", () => {
+test("a follower with a stuck snapshot stops accepting entries until the snapshot is complete", () => {
   const trio = new Trio(smallSlices);
   const { snapshots, applied, counters } = replicaOf(trio.follower);
   const onSynced = spyOn(snapshots, "onSynced").mockReturnValue();

@@ -92,16 +92,32 @@ test("the retained log leaves the disk space for the next snapshot", () => {
   });
 });
 
-test("writes are throttled only when the allowance is nearly used up", () => {
-  const lagBytesMax = 5 * storeBytes;
-  const trio = new LaggingCluster({ lagBytesMax });
-  const isThrottled = () =>
-    trio.leader.replica.describe().includes(`(slows-writes lag ${trio.follower.id})`);
-  trio.writeUntil(4, isThrottled);
-  expect(trio.journalBytes).toBeWithin(0.75 * lagBytesMax, 0.875 * lagBytesMax);
-  trio.writeFor(4, 700);
-  trio.writeUntil(0.1, () => !isThrottled());
-  expect(trio.count("snapshot-sends")).toBe(0);
+/** Returns a cluster whose follower has just exceeded its allowance for the third time. */
+function outrunFollower(): LaggingCluster {
+  const trio = new LaggingCluster({ lagBytesMax: 0 }, 100);
+  trio.leader.spareDiskBytes = () => 0;
+  trio.writeUntil(2, () => trio.count("retained-log-dropped") === 3);
+  return trio;
+}
+
+test("a follower that is too slow delays no write, and its snapshots become rarer", () => {
+  const trio = outrunFollower();
+  const sends = trio.count("snapshot-sends");
+  trio.writeFor(2, 7000);
+  expect(trio.count("snapshot-sends")).toBe(sends);
+  trio.writeUntil(2, () => trio.count("snapshot-sends") > sends, 2000);
+  expect([trio.failedWrites, trio.count("writes-slowed")]).toEqual([0, 0]);
+});
+
+test.each([
+  ["the load falls", 0.5, false],
+  ["the other follower dies", 2, true],
+])("the pause between snapshots ends if %s", (_, share, killsOther) => {
+  const trio = outrunFollower();
+  const sends = trio.count("snapshot-sends");
+  if (killsOther) trio.cluster.server(6 - trio.leader.id - trio.follower.id).kill();
+  trio.writeUntil(share, () => trio.count("snapshot-sends") > sends, 2500);
+  trio.catchUp(0.02);
 });
 
 test.each([
