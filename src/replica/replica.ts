@@ -221,7 +221,7 @@ export const stopEffects = (
 
 /**
  * Maximum number of consecutive turns in which a follower may defer applying committed entries.
- * If entries are still unapplied after one more turn, the follower holds back new appends.
+ * This bounds how far a busy follower falls behind.
  */
 const deferredTurnsMax = 2;
 /**
@@ -382,7 +382,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#supportedLevel = settings.supportedLevel ?? latestLevel;
     this.#journal = journal;
     this.#now = now;
-    this.#heldAppends = new HeldAppends(this.#pendingBytesMax);
     const report = this.#report;
     const transport = this.#createTransport(options);
     this.#transport = transport;
@@ -396,6 +395,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.applier = new Applier(recoveredState(recovered, definition.create), this.#divergenceCheck);
     this.state = this.#createRaftState(options);
     const { state, applier } = this;
+    this.#heldAppends = new HeldAppends({ state, applier, pendingBytesMax: this.#pendingBytesMax });
     this.#lostCommitCheck = new LostCommitCheck(state, transport);
     const levels = this.#createLevelKeeper();
     this.#levels = levels;
@@ -889,7 +889,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#idle.endTurn(this.#now, isServing);
     const hasWork =
       this.#canApply ||
-      !this.#heldAppends.isEmpty ||
+      this.#heldAppends.canRelease ||
       this.clientService.hasReadWork ||
       (this.#isPrepared && this.clientService.writes.canPropose);
     const wakeAt = hasWork ? this.#now : this.#wakeAt();
@@ -900,14 +900,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.applier.applied < this.state.commitIndex && !this.applier.isLoading;
   }
 
-  /** A server that loads a snapshot is not behind in this sense, because its backlog limits it. */
-  get #isBehindWithApplying(): boolean {
-    return this.#deferredTurns > deferredTurnsMax && !this.applier.isLoading;
-  }
-
   #releaseAppends(): void {
-    if (this.#heldAppends.isEmpty || this.#isBehindWithApplying) return;
-    for (const message of this.#heldAppends.drain())
+    if (!this.#heldAppends.canRelease) return;
+    for (const message of this.#heldAppends.release())
       if (!this.#isStopping && this.#failure === null)
         this.#onRaftMessage({ kind: "message", message });
   }
@@ -1130,8 +1125,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (isAppend && this.snapshots.backlog.refusesEntries && message.term === this.state.term)
       return this.counters.add("ignored-while-backlog-full");
-    if (isAppend && this.#isBehindWithApplying && message.term === this.state.term)
-      return this.#heldAppends.add(message);
+    if (isAppend && message.term === this.state.term && this.#heldAppends.hold(message)) return;
     if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
   }
 
@@ -1283,6 +1277,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       const at = { index: indexAfter(applier.applied), level: applier.level };
       this.#failure = unknownCommandError(this.#settings.me, at);
     }
+    if (!isDeferred) this.#heldAppends.measure();
     this.#deferredTurns = applier.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
     if (!applier.isLoading)
       this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;

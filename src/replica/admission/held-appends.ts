@@ -1,37 +1,73 @@
 /**
- * Bounds a follower's unapplied work. While the follower is behind with applying, it leaves new
- * appends unanswered, so the leader's in-flight window closes. Heartbeats are not affected. To
+ * Bounds a follower's unapplied work. While the follower is too far behind with applying, it leaves
+ * new appends unanswered, so the leader's in-flight window closes. Heartbeats are not affected. To
  * Raft, a held append is just a delayed message.
  */
+import type { LogIndex } from "../../base/ids.ts";
 import { estimatedEntryBytes } from "../../raft/log.ts";
 import type { AppendRequest } from "../../raft/message.ts";
+import type { RaftState } from "../../raft/state.ts";
+import type { Applier } from "../applier.ts";
+import { workLimits } from "./limits.ts";
 
 /** The memory of an append without its entries. */
 const appendBytes = 256;
+/** Limits the committed entries that wait to be applied, which are not packed in memory. */
+const unappliedBytesMax = 4 << 20;
+
+type Options = {
+  readonly state: Pick<RaftState, "log" | "commitIndex" | "role">;
+  readonly applier: Pick<Applier, "applied" | "spentUs" | "isLoading">;
+  /** The memory for pending writes, which a follower does not otherwise use. */
+  readonly pendingBytesMax: number;
+};
 
 export class HeldAppends {
-  readonly #bytesMax: number;
+  readonly #options: Options;
   readonly #appends: AppendRequest[] = [];
   #bytes = 0;
+  /** The commit indexes that have not been applied, each with the total work when it was reached. */
+  readonly #commits: { readonly index: LogIndex; readonly spentUs: number }[] = [];
+  #isBehind = false;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  constructor(options: Options) {
+    this.#options = options;
   }
 
-  get isEmpty(): boolean {
-    return this.#appends.length === 0;
+  get canRelease(): boolean {
+    return !this.#isBehind && this.#appends.length > 0;
   }
 
-  /** An append beyond the limit is dropped, and the leader sends it again. */
-  add(append: AppendRequest): void {
-    if (this.#bytes >= this.#bytesMax) return;
+  /** Returns true if the append must not be handled now. Beyond the memory limit, it is dropped. */
+  hold(append: AppendRequest): boolean {
+    if (!this.#isBehind) return false;
+    if (this.#bytes >= this.#options.pendingBytesMax) return true;
     this.#appends.push(append);
     this.#bytes += appendBytes;
     for (const entry of append.entries) this.#bytes += estimatedEntryBytes(entry);
+    return true;
   }
 
-  drain(): readonly AppendRequest[] {
+  release(): readonly AppendRequest[] {
     this.#bytes = 0;
     return this.#appends.splice(0);
+  }
+
+  /** Measures how far the follower is behind. Call it after applying entries. */
+  measure(): void {
+    const { state, applier, pendingBytesMax } = this.#options;
+    const { log, commitIndex, role } = state;
+    const { applied } = applier;
+    const commits = this.#commits;
+    while (commits.length > 0 && commits[0]!.index <= applied) commits.shift();
+    this.#isBehind = false;
+    // While a snapshot is loading, the backlog limits the entries (snapshots/backlog.ts).
+    if (applied >= commitIndex || applier.isLoading || role.kind === "leader") return;
+    const { spentUs } = applier;
+    if (commits.at(-1)?.index !== commitIndex) commits.push({ index: commitIndex, spentUs });
+    const bytes = Math.min(unappliedBytesMax, pendingBytesMax / 4);
+    this.#isBehind =
+      spentUs - commits[0]!.spentUs > workLimits.followerLagUs ||
+      log.compactionPoint(commitIndex, { entries: commitIndex - applied, bytes }) > applied;
   }
 }

@@ -24,6 +24,8 @@ export const workLimits = {
   smallUs: 1000,
   /** The work that may be proposed but not applied, if entries commit without delay. */
   windowUs: 40_000,
+  /** A follower holds back appends once a committed entry has waited behind this much work. */
+  followerLagUs: 200_000,
 } as const;
 
 assert(workLimits.smallUs < workLimits.turnUs, "a small request fits in a turn");

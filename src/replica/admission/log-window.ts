@@ -69,12 +69,12 @@ export class LogWindow {
   }
 
   /**
-   * Adds an entry, and returns the amount to pass to `remove`. An entry takes at most half of the
-   * window, so that the next one can be replicated while it is applied.
+   * Adds an entry, and returns the amount to pass to `remove`. An entry takes at most a third of the
+   * window. While it is applied, a second one can then be acknowledged and a third one sent.
    */
   add(index: LogIndex, workUs: number, now: Millis): number {
     if (this.#usedUs === 0) this.#timed = { index, proposedAt: now };
-    const windowUs = Math.ceil(Math.min(workUs, this.#sizeUs / 2));
+    const windowUs = Math.ceil(Math.min(workUs, this.#sizeUs / 3));
     this.#usedUs += windowUs;
     return windowUs;
   }
