@@ -98,9 +98,16 @@ const forwardingHeader =
  * Returns whether a request to a server on loopback has visibly come through a proxy. A proxy that
  * rewrites the `Host` header and adds no header of its own cannot be recognized.
  */
-export function isProxied(headers: Headers): boolean {
+export function isProxied(
+  headers: Headers,
+  { port, origins }: { readonly port: number; readonly origins: readonly string[] },
+): boolean {
   const host = headers.get("host");
   if (host !== null && !isLoopback(hostNameOf(host))) return true;
+  // A remote client can send `Host: localhost`, which nginx's `$host` passes on without a port. A
+  // direct client omits the port only if it is the scheme's default.
+  const lacksPort = host !== null && !/:\d+$/.test(host) && port !== 80 && port !== 443;
+  if (lacksPort && origins.length > 0) return true;
   return [...headers.keys()].some((name) => forwardingHeader.test(name));
 }
 

@@ -330,7 +330,8 @@ export class Gateway {
         403,
         "without a certificate and a secret, only /livez and /readyz exist",
       );
-    const acceptsKeys = hasSecret || trustsProxies || !isProxied(request.headers);
+    const acceptsKeys =
+      hasSecret || trustsProxies || !isProxied(request.headers, { port: this.port, origins });
     if (!acceptsKeys && route === "GET /client")
       return errorResponse(
         403,

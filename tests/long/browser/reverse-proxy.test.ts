@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
+import { testCluster } from "../../../src/testing.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
@@ -29,8 +30,7 @@ const ports = {
 const site = `127.0.0.1:${ports.proxy}`;
 const upstream = `127.0.0.1:${ports.http}`;
 
-/** `host` stands in for the name that a client would have resolved to reach the proxy. */
-function configuration(folder: string, host = "$host"): string {
+function configuration(folder: string): string {
   const upgrade =
     "proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;";
   const others = `
@@ -39,7 +39,6 @@ function configuration(folder: string, host = "$host"): string {
     location = /socket { proxy_pass http://${upstream}/client; ${upgrade} }
     location /v3/ { proxy_pass http://127.0.0.1:${ports.etcd}; proxy_set_header Host $host; }`;
   const documented = readFileSync(join(import.meta.dir, "../../../docs/deploy/nginx.conf"), "utf8")
-    .replace("$host", () => host)
     .replace("listen 443 ssl;", () => `listen ${site}; ${others}`)
     .replaceAll(/ssl_.*/g, "")
     .replaceAll("127.0.0.1:7100", upstream);
@@ -183,7 +182,7 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     folder = temporaryFolder();
     secretFile = join(folder, "secret");
     ensureSecretFile(secretFile);
-    writeFileSync(join(folder, "nginx.conf"), configuration(folder, "boat.example"));
+    writeFileSync(join(folder, "nginx.conf"), configuration(folder));
     proxy = Bun.spawn([nginx!, "-e", join(folder, "errors"), "-c", join(folder, "nginx.conf")]);
   });
 
@@ -251,6 +250,9 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     using warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
     const createKey = (name: string) =>
       Bun.$`${executable} cluster key create ${name} --write v --data ${folder}/keys`.quiet();
+    await using simulated = await testCluster({ nodes: 1 });
+    await (await simulated.connect()).createKey("test", { write: "v" });
+    expect(warnings).not.toHaveBeenCalled();
     const unprotected = await openStore("keys");
     await unprotected.createKey("library", { write: "v" });
     expect(warnings.mock.calls.join()).toContain("protects nothing");

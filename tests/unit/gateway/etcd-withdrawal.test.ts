@@ -174,3 +174,24 @@ test("all calls that share a key fail when its lease is revoked", async () => {
   await heal();
   for (const call of calls) expect((await call).message).toBe("etcdserver: session is expired");
 });
+
+test("a canceled call leaves the key with which an earlier call holds the lock", async () => {
+  const { boat, lock } = await start();
+  const { key } = await lock();
+  expect(await lock({ signal: AbortSignal.abort() })).toMatchObject({ code: "cancelled" });
+  expect(await boat.get(key)).not.toBeNull();
+});
+
+test("waiting campaigns write each new value once, so the latest value is elected", async () => {
+  const { store, boat, lock, heal, ID } = await start();
+  const holder = await lock({ lease: 0 });
+  for (const text of "aabc") {
+    void lock({ value: Buffer.from(text) });
+    await heal();
+  }
+  expect(await store.currentRevision()).toBe(holder.rev + 3);
+  await resign(store, holder);
+  await heal();
+  const versions = await boat.history(`a/${ID.toString(16)}`);
+  expect(versions.map((version) => version.text()).join("")).toMatch(/^c+ba$/);
+});

@@ -36,6 +36,7 @@ const roles = ["reader", "client", "operator"];
 const paths = {
   direct: {},
   "public name": { host: "boat.example" },
+  "loopback name without a port": { host: "localhost" },
   "forwarding header": { "x-forwarded-for": "192.0.2.1" },
 };
 const [read, write] = [getOperation("a"), putOperation("a", emptyBytes)];
@@ -69,14 +70,22 @@ test("the manual lists every route of the HTTP server", () => {
 });
 
 test("a proxy is recognized by the host name or by a forwarding header", () => {
+  const server = { port: 7100, origins: [] };
   const names = [
     ...["Forwarded", "Via", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-IP", "Client-IP"],
     ...["X-Original-Forwarded-For", "True-Client-IP", "CF-Connecting-IP"],
   ];
-  expect(names.filter((name) => !isProxied(new Headers({ [name]: "" })))).toEqual([]);
+  expect(names.filter((name) => !isProxied(new Headers({ [name]: "" }), server))).toEqual([]);
   const hosts = ["LocalHost.:80", "127.0.0.2", "[::1]:7100", "localhost.example"];
-  expect(hosts.filter((host) => isProxied(new Headers({ host })))).toEqual(["localhost.example"]);
-  expect(isProxied(new Headers({ trivia: "1", viable: "1" }))).toBe(false);
+  expect(hosts.filter((host) => isProxied(new Headers({ host }), server))).toEqual([
+    "localhost.example",
+  ]);
+  expect(isProxied(new Headers({ trivia: "1", viable: "1" }), server)).toBe(false);
+  const withoutPort = new Headers({ host: "[::1]" });
+  const origins = ["https://boat.example"];
+  expect([80, 443, 7100].filter((port) => isProxied(withoutPort, { port, origins }))).toEqual([
+    7100,
+  ]);
 });
 
 describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
