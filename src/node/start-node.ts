@@ -228,7 +228,7 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   const addresses = addressSettings(config, log);
   const keys = keysOf(config, log);
   const push = (input: ReplicaInput): void => driver.push(input);
-  const disk = claim.openDisk(push, new FsyncPolicy({ isAlwaysInline: !host.ownsThreadPool }));
+  const disk = claim.openDisk(push, new FsyncPolicy({ sharesPool: !host.ownsThreadPool }));
   const checked = await checkBootstrap(config, { disk, keys, log, machine, stopRequested });
   if (checked === "stopped") return;
   garbageCollector.setMemoryMax(config.memoryBytesMax);

@@ -56,9 +56,9 @@ export type RaftInput =
   /** Time has passed. */
   | { readonly kind: "tick" }
   /**
-   * The leader has been idle since its last input, and no leases exist. Cluster time normally
-   * advances by at most two heartbeat intervals per input, but this input advances it by the full
-   * elapsed time.
+   * The leader has been idle since its last input and no leases exist, or it has been waiting for a
+   * blocking sync. Cluster time normally advances by at most two heartbeat intervals per input, but
+   * this input advances it by the full elapsed time.
    */
   | { readonly kind: "idled" }
   /**
@@ -100,6 +100,8 @@ export type RaftInput =
   | { readonly kind: "compact-log"; readonly compactIndex: LogIndex }
   /** This server's disk is not responding. If the server is the leader, it steps down. */
   | { readonly kind: "disk-stalled" }
+  /** This server's link cannot carry the writes. If the server is the leader, it steps down. */
+  | { readonly kind: "link-saturated" }
   /**
    * This server's disk is full, so the server stops participating until space is available again.
    */
@@ -176,6 +178,8 @@ function handleInput(state: RaftState, input: RaftInput): void {
       return compactLog(state, input.compactIndex);
     case "disk-stalled":
       return onDiskStalled(state);
+    case "link-saturated":
+      return onLinkSaturated(state);
     case "disk-full":
       return becomeFollower(state, null);
     case "flush":
@@ -207,6 +211,21 @@ function onDiskStalled(state: RaftState): void {
   if (state.role.kind !== "leader") return;
   reportEvent(state, "disk-stalled", `n${state.settings.me} steps down: its disk does not respond`);
   becomeFollower(state, null);
+}
+
+/**
+ * A leader that steps down for its link has the longest log, so it would win again. It therefore
+ * gives the others this many election timeouts to elect one of themselves.
+ */
+const yieldedElectionTimeouts = 5;
+
+function onLinkSaturated(state: RaftState): void {
+  if (state.role.kind !== "leader") return;
+  const { me, timing } = state.settings;
+  const text = `n${me} steps down: its network link is too slow for the writes`;
+  reportEvent(state, "stepped-down", text);
+  becomeFollower(state, null);
+  state.electionDeadline = addMs(state.now, yieldedElectionTimeouts * timing.electionMsMax);
 }
 
 function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {

@@ -12,6 +12,7 @@
 import { assert, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, noDeadline, type Term } from "../base/ids.ts";
 import type { Message } from "../raft/message.ts";
+import { tallyVotes } from "../raft/quorum.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { EntryId, HardState } from "../raft/types.ts";
 import type { DiskEffect } from "../storage/disk.ts";
@@ -24,6 +25,15 @@ import type { PendingActivation, SnapshotManager } from "./snapshots/manager.ts"
  * will not mistake the damage for a torn write.
  */
 const idleTrailerMs = 200;
+
+/** The disk counts as slow while its latest fsync has taken longer than this. */
+const slowSyncMs = 100;
+
+/**
+ * How long a sole voter with a slow disk waits for an fsync before it steps down. No other server
+ * could take over, and the election would need more fsyncs.
+ */
+const soleVoterStallMs = 10_000;
 
 type WaitingMessage = { readonly message: Message; readonly waitsFor: JournalPosition };
 
@@ -44,6 +54,7 @@ export class Persister {
   /** The time at which to append a trailer to the journal, unless another write comes first. */
   #trailerAt: Millis = noDeadline;
   #isStopping = false;
+  #isDiskSlow = false;
 
   constructor(options: {
     journal: Journal;
@@ -59,12 +70,16 @@ export class Persister {
   }
 
   /**
-   * Returns true if the current fsync has been running for the maximum election timeout. If so, a
-   * leader must step down.
+   * Returns true if the current fsync has been running for too long, which is normally the maximum
+   * election timeout. If so, a leader must step down.
    */
   isStalled(now: Millis): boolean {
     if (this.#pendingSync === null) return false;
-    return now >= addMs(this.#pendingSync.startedAt, this.#state.settings.timing.electionMsMax);
+    const { settings, membership } = this.#state;
+    const runningMs = now - this.#pendingSync.startedAt;
+    if (runningMs < settings.timing.electionMsMax) return false;
+    const isSoleVoter = tallyVotes(membership.current, (id) => id === settings.me) === "won";
+    return !isSoleVoter || !this.#isDiskSlow || runningMs >= soleVoterStallMs;
   }
 
   /**
@@ -81,6 +96,7 @@ export class Persister {
     const durable = this.#journal.onSynced(operationId);
     this.#trailerAt = this.#isStopping ? now : addMs(now, idleTrailerMs);
     const durationMs = now - pendingSync.startedAt;
+    this.#isDiskSlow = durationMs > slowSyncMs;
     return { durable, last: pendingSync.last, durationMs };
   }
 
@@ -148,7 +164,8 @@ export class Persister {
   }
 
   #flushJournal(now: Millis): readonly DiskEffect[] {
-    const effects = this.#journal.flush({ commitIndex: this.#state.commitIndex });
+    const { commitIndex } = this.#state;
+    const effects = this.#journal.flush({ commitIndex, isDiskSlow: this.#isDiskSlow });
     if (effects.length > 0) {
       this.#pendingSync = { startedAt: now, last: this.#state.log.last };
       this.#trailerAt = noDeadline;

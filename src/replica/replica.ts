@@ -102,6 +102,7 @@ import { CatchUpMonitor } from "./failover/catch-up-monitor.ts";
 import { LeaderMonitor } from "./failover/leader-monitor.ts";
 import { PlannedStop } from "./failover/planned-stop.ts";
 import { RemovalMonitor } from "./failover/removal-monitor.ts";
+import { SaturationMonitor } from "./failover/saturation-monitor.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
 import { IdlePolicy } from "./idle/idle-policy.ts";
 import { LegacyPeers } from "./legacy-peers.ts";
@@ -113,6 +114,7 @@ import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
 import { RejectionMonitor } from "./rejection-monitor.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
+import { RepeatedStalls } from "./repeated-stalls.ts";
 import { SnapshotManager } from "./snapshots/manager.ts";
 import {
   completeSnapshotSettings,
@@ -349,6 +351,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #rejection: RejectionMonitor;
   readonly #strangers: StrangerFilter;
   readonly #idle: IdlePolicy;
+  readonly #stalls: RepeatedStalls;
+  readonly #saturation: SaturationMonitor;
   /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
   #now: Millis;
@@ -406,6 +410,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.clientService = this.#createClientService();
     const checksCatchUp = settings.checksCatchUp === true;
     this.#catchUp = new CatchUpMonitor({ state, reads: this.clientService, checksCatchUp });
+    this.#stalls = new RepeatedStalls({ state, step: this.#step });
+    this.#saturation = this.#createSaturationMonitor();
     this.#removal = this.#createRemovalMonitor();
     this.#rejection = this.#createRejectionMonitor();
     this.#strangers = new StrangerFilter({ state, transport, linkMonitor: this.#linkMonitor });
@@ -507,6 +513,17 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters: this.counters,
       pendingBytesMax: this.#pendingBytesMax,
       slowdown: () => this.snapshots.backlog.slowdown,
+    });
+  }
+
+  #createSaturationMonitor(): SaturationMonitor {
+    return new SaturationMonitor({
+      state: this.state,
+      step: this.#step,
+      applier: this.applier,
+      streamTo: this.#transport.streamTo,
+      hasQueuedWritesSince: (time) =>
+        this.clientService.admission.writes.waitingSince(time).length > 0,
     });
   }
 
@@ -864,6 +881,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#gate.advanceTo(this.#now);
     const hasInput = inputs.some(({ kind }) => kind !== "tick");
     this.#idle.beginTurn(this.#now, { unixMs: this.#gate.unixMs, hasInput });
+    this.#stalls.beginTurn(this.#now, this.#gate.unixMs, this.#timerProposer.holdsReads);
     for (const fact of this.#facts) fact.beginTurn(this.#now);
     this.applier.budget.beginTurn();
     this.clientService.readBudget.beginTurn();
@@ -1208,6 +1226,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
     this.#pace.advance();
+    this.#saturation.advance();
     // Propose per-member information (fact-keeper.ts) before timer commands such as lease
     // expirations. The information cannot be proposed while a timer command is in flight. In the
     // opposite order, a steady stream of expirations could delay it indefinitely.

@@ -65,7 +65,7 @@ import {
   statusResponseSchema,
   stopNoticeSchema,
 } from "../protocol/status-messages.ts";
-import { type StreamTo, smallFirst } from "../protocol/stream/status.ts";
+import { type Route, type StreamTo, smallFirst } from "../protocol/stream/status.ts";
 import type { Message } from "../raft/message.ts";
 import type { FollowerRoute } from "../raft/state.ts";
 import type { Configuration, MemberInfo } from "../raft/types.ts";
@@ -274,6 +274,8 @@ export class ReplicaTransport {
   addressText(node: NodeId | null): string | null {
     return this.peers.addressText(node);
   }
+
+  readonly streamTo = (peer: NodeId): Route => this.#peerRoutes.routeTo(peer);
 
   readonly routeTo = (follower: NodeId): FollowerRoute => {
     const { wholeBytesMax, windowBytes, keepsOrder, pendingSince } =

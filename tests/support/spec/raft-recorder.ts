@@ -309,6 +309,7 @@ export class RaftRecorder {
         return hasChanged ? one(before.role === "leader" ? "StepDown" : "ForgetLeader") : [];
       case "tick":
       case "disk-stalled":
+      case "link-saturated":
         if (before.role === "leader") return hasChanged ? one("StepDown") : [];
         return hasChanged || sent.length > 0 ? one("ElectionTimeout") : [];
       case "propose":

@@ -183,9 +183,9 @@ test("if the node fails, its calls, watches and locks fail too, and the folder i
   expect((await again.get("k"))?.bytes.length).toBe(1 << 20);
 });
 
-test("a disk that always syncs inline reports each sync before the call returns", () => {
+test("an ordinary disk that shares the thread pool reports each sync before the call returns", () => {
   const synced: number[] = [];
-  const policy = new FsyncPolicy({ isAlwaysInline: true });
+  const policy = new FsyncPolicy({ sharesPool: true });
   const disk = new FileDisk(at("disk"), ({ operationId }) => synced.push(operationId), policy);
   disk.create("file", new Uint8Array(0));
   disk.append("file", new Uint8Array(1 << 20));

@@ -1,0 +1,115 @@
+/**
+ * Makes a leader step down if its network link cannot carry the writes. Heartbeats bypass the queued
+ * entries, so no follower would start an election. A leadership transfer would not work either,
+ * because no follower has the whole log.
+ *
+ * The monitor looks at the streams to the followers. A stream acknowledges bytes when they arrive,
+ * so a follower that is slow to sync or apply them does not look like a slow link.
+ */
+import { assert } from "../../base/assert.ts";
+import { addMs, distantPast, indexAfter, type Millis, type NodeId } from "../../base/ids.ts";
+import type { Route } from "../../protocol/stream/status.ts";
+import { tallyVotes } from "../../raft/quorum.ts";
+import type { step } from "../../raft/raft.ts";
+import { isResponsive } from "../../raft/replication.ts";
+import type { Leader, RaftState } from "../../raft/state.ts";
+import type { Applier } from "../applier.ts";
+
+const limits = {
+  sampleMs: 100,
+  /** Replication is behind if a write has waited this long. */
+  lagMs: 2000,
+  /**
+   * A link is saturated if its oldest undelivered message is this old. A cluster with long round
+   * trips has a longer election timeout, which raises the limit.
+   */
+  delivery: { msMin: 400, electionShare: 1 / 2 },
+  /** The leader steps down when the bad samples outnumber the good ones by this many. */
+  badSamplesMax: 25,
+  /**
+   * The minimum time until this server steps down again, in any later term. It grows each time,
+   * because another election does not help if all links are equally slow.
+   */
+  backoffMs: { min: 30_000, factor: 4, max: 30 * 60_000 },
+  backoffResetMs: 60 * 60_000,
+} as const;
+
+assert(limits.backoffResetMs > limits.backoffMs.max, "a lasting overload keeps its backoff");
+
+type SaturationMonitorOptions = {
+  readonly state: RaftState;
+  readonly step: typeof step;
+  readonly applier: Pick<Applier, "applied">;
+  readonly streamTo: (peer: NodeId) => Pick<Route, "pendingSince" | "cancelUnsent">;
+  /** Returns true if writes have been waiting to be proposed since `time` or longer. */
+  readonly hasQueuedWritesSince: (time: Millis) => boolean;
+};
+
+export class SaturationMonitor {
+  readonly #options: SaturationMonitorOptions;
+  #sampleAt: Millis = distantPast;
+  #sampledCommitIndex = 0;
+  #badSamples = 0;
+  #steppedDownAt: Millis = distantPast;
+  #backoffMs = 0;
+
+  constructor(options: SaturationMonitorOptions) {
+    this.#options = options;
+  }
+
+  /** Takes a sample if one is due. Called once per replica turn. */
+  advance(): void {
+    const { state, applier } = this.#options;
+    const { role, now } = state;
+    if (now < this.#sampleAt) return;
+    this.#sampleAt = addMs(now, limits.sampleMs);
+    const isApplying = applier.applied < this.#sampledCommitIndex;
+    this.#sampledCommitIndex = state.commitIndex;
+    if (role.kind !== "leader" || now < addMs(this.#steppedDownAt, this.#backoffMs)) {
+      this.#badSamples = 0;
+      return;
+    }
+    const isBad = !isApplying && this.#isBehind(role) && this.#waitsForNetwork();
+    this.#badSamples = Math.max(0, this.#badSamples + (isBad ? 1 : -1));
+    if (this.#badSamples >= limits.badSamplesMax) this.#stepDown(role);
+  }
+
+  /** Returns true if writes wait for seconds before they are proposed, committed or delivered. */
+  #isBehind({ clusterTime, followers }: Leader): boolean {
+    const { log, commitIndex, now } = this.#options.state;
+    // A single large write delays no other write, and an election would only make it start over.
+    if (log.lastIndex - commitIndex < 2) return false;
+    if (clusterTime - log.entryAt(indexAfter(commitIndex)).time >= limits.lagMs) return true;
+    // Streams do not share a link evenly. One can keep up while the link drops replies to clients.
+    for (const [id, { mode }] of followers)
+      if (mode === "replicating" && this.#deliveryMs(id) >= limits.lagMs) return true;
+    return this.#options.hasQueuedWritesSince(addMs(now, -limits.lagMs));
+  }
+
+  /** Returns true if every quorum needs a saturated link, and the others could elect a leader. */
+  #waitsForNetwork(): boolean {
+    const { state } = this.#options;
+    const { msMin, electionShare } = limits.delivery;
+    const saturatedMs = Math.max(msMin, electionShare * state.settings.timing.electionMsMin);
+    const isQuorum = (isIncluded: (id: NodeId) => boolean): boolean =>
+      tallyVotes(state.membership.current, isIncluded) === "won";
+    const isUnhindered = (id: NodeId): boolean =>
+      id === state.settings.me || (isResponsive(state, id) && this.#deliveryMs(id) < saturatedMs);
+    return !isQuorum(isUnhindered) && isQuorum((id) => isResponsive(state, id));
+  }
+
+  #deliveryMs(follower: NodeId): number {
+    return this.#options.state.now - this.#options.streamTo(follower).pendingSince;
+  }
+
+  #stepDown({ followers }: Leader): void {
+    const { state, step, streamTo } = this.#options;
+    const { min, factor, max } = limits.backoffMs;
+    const isRepeated = state.now < addMs(this.#steppedDownAt, limits.backoffResetMs);
+    this.#backoffMs = isRepeated ? Math.min(factor * this.#backoffMs, max) : min;
+    this.#steppedDownAt = state.now;
+    // Each queued append would reset its follower's election timer when it arrives.
+    for (const id of followers.keys()) streamTo(id).cancelUnsent();
+    step(state, state.now, { kind: "link-saturated" });
+  }
+}
