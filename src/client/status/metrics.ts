@@ -138,6 +138,12 @@ export const metrics: readonly Metric[] = [
     samples: ({ counters }) => counters.get("writes-failed") ?? 0,
   },
   {
+    names: ["rusty_boat_clients_held_back_total"],
+    type: "counter",
+    help: "Clients whose requests had to wait for their turn for several seconds.",
+    samples: ({ counters }) => counters.get("clients-held-back") ?? 0,
+  },
+  {
     names: ["rusty_boat_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"],
     type: "histogram",
     help: "Duration of a journal write, including its fsync.",

@@ -27,6 +27,7 @@ import {
   loneNodeLines,
 } from "../../../client/status/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
+import { findHeldBackClients } from "../../../client/status/held-back-clients.ts";
 import {
   formatLegacyHandshakeUse,
   legacyHandshakeUse,
@@ -39,6 +40,7 @@ import { ClusterObserver, unresolvedError } from "../../../connection/cluster-ob
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { noSuspects } from "../../../library/queue/suspects.ts";
+import { formatHeldBack } from "../../../machine/held-back.ts";
 import { formatSlowFollower } from "../../../machine/slowdown.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
@@ -102,6 +104,7 @@ export const doctorCommand = command({
     const notReady = failedChecks(messages);
     const slowFollowers = findSlowFollowers(messages);
     const space = clusterSpace(statuses);
+    const heldBack = findHeldBackClients(messages);
     const limits = clusterLimits(statuses);
     const mark = restoreMarkOf(statuses);
     const lostCommits = combineLostCommits(statuses);
@@ -133,6 +136,7 @@ export const doctorCommand = command({
           ...(skews === null || !isNew(skews) ? [] : [`  ${skews}`]),
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
+          ...heldBack.map((one) => `  ${escapeControl(formatHeldBack(one))}`),
           ...stuckJobLines(level, space),
           ...levelLines(level),
           ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
@@ -153,6 +157,7 @@ export const doctorCommand = command({
         slowFollowers,
         space,
         limits: limitsJson(limits),
+        heldBack,
         restore: restoreJson(mark),
         lostCommits,
         ...levelJson(level),
