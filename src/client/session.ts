@@ -36,13 +36,17 @@ export class ClientSession {
     this.#idleMsMax = limits.idleMsMax;
   }
 
+  /** The number of writes that are waiting for their replies. */
+  get pendingCount(): number {
+    return this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
+  }
+
   /**
    * Returns whether the session can accept a new write. If the result is "full", the caller must
    * wait for replies. If the result is "exhausted", the caller must register a new session.
    */
   state(now: Millis): "open" | "full" | "exhausted" {
-    const pending = this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
-    if (pending === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
+    if (this.pendingCount === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
     // A full window normally drains as replies arrive. However, if the oldest write in the window
     // has timed out, only a retry of that write can unblock the window. The caller may never retry,

@@ -101,10 +101,14 @@ export type Proposal<Command> = WriteId & {
    */
   readonly isCoordination?: boolean;
   /**
-   * True if the command may be proposed before its client's queued writes. This is meant for
+   * Set if the command may be proposed before its client's queued writes. This is meant for
    * renewals, and for registering the session that they may need.
+   *
+   * If a session's replies are evicted, its overtaken writes fail (sessions.ts). The command may
+   * therefore overtake writes of its own session only while at most `busyClientsMax` clients have
+   * large writes queued.
    */
-  readonly overtakes?: boolean;
+  readonly overtakes?: { readonly busyClientsMax: number } | undefined;
   /**
    * The number of operations in the command. Write throttling uses it to estimate the command's
    * cost. Default: 1.

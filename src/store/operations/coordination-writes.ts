@@ -33,6 +33,9 @@ export function isCoordination(operation: Operation): boolean {
   }
 }
 
+export const isRenewal = ({ kind }: Operation): boolean =>
+  kind === "lease-keep-alive" || kind === "leases-keep-alive";
+
 /** Returns the number of steps in an operation. For a transaction, both branches are counted. */
 export const countSteps = (operation: Operation): number =>
   operation.kind === "txn"
