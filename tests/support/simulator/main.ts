@@ -12,6 +12,7 @@ import { RaftRecorder } from "../spec/raft-recorder.ts";
 import { prepareTlc } from "../spec/tlc.ts";
 import { checkTraces } from "../spec/traces.ts";
 import { Coverage, coverageCounters } from "./coverage.ts";
+import { checkGreedyClient } from "./greedy-client.ts";
 import { checkHealing } from "./healing/scenario.ts";
 import { checkOverlaps } from "./overlaps.ts";
 import {
@@ -46,13 +47,19 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     "only-overlaps": toggle(
       "run only the scenario in which a member installs a snapshot during a sliced command, and then leads (L9)",
     ),
+    "only-greedy": toggle("run only the scenario with a greedy client (L10)"),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
   },
 });
 
 /** The scenarios that run on a cluster of their own. */
-const scenarios = { stores: checkStores, healing: checkHealing, overlaps: checkOverlaps } as const;
+const scenarios = {
+  stores: checkStores,
+  healing: checkHealing,
+  overlaps: checkOverlaps,
+  greedy: checkGreedyClient,
+} as const;
 const scenarioNames = Object.keys(scenarios) as (keyof typeof scenarios)[];
 const [onlyScenario, secondScenario] = scenarioNames.filter((name) => flags[`only-${name}`]);
 
@@ -170,7 +177,7 @@ function runOneSeed(
   const reports = failure === null ? [] : [describeFailure(run.plan, failure)];
   if (
     failure !== null &&
-    !["I33", "L7", "L8", "L9"].includes(failure.invariant) &&
+    !["I33", "L7", "L8", "L9", "L10"].includes(failure.invariant) &&
     shouldShrink &&
     !trace &&
     without.size === 0
@@ -244,7 +251,7 @@ class Summary {
   printExtraChecks(): void {
     const count = (name: string) => this.#extraChecks.filter((check) => check === name).length;
     print(
-      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}`,
+      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}; greedy clients: ${count("greedy")}`,
     );
   }
 }

@@ -61,6 +61,7 @@ const toSimulationPlan = (plan: OverlapPlan): SimulationPlan => ({
   timing: defaultRaftTiming,
   preVote: true,
   syncMs: 1,
+  workScale: 1,
   hasOldClients: false,
   storeLimits,
   raisedLimits: {},

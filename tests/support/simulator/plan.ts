@@ -268,6 +268,8 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
      * several parts.
      */
     sliceKeys: seededRandom(seed + 2 ** 44).below(2) === 0 ? 1 : undefined,
+    /** In a third of the runs, requests seem so expensive that they queue, and turns end early. */
+    workScale: pick(seededRandom(seed + 2 ** 49), [1, 1, 1, 1, 300, 3000]),
     /** Each server's memory and disk capacity. Empty if the run has no quota. */
     capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),

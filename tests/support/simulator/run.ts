@@ -13,6 +13,7 @@ import { LivenessChecker, type LivenessExemption } from "./checkers/liveness.ts"
 import type { RequestRecord } from "./checkers/oracle.ts";
 import type { Coverage } from "./coverage.ts";
 import { FaultInjector } from "./faults/injector.ts";
+import { checkGreedyClient } from "./greedy-client.ts";
 import { checkHealing } from "./healing/scenario.ts";
 import { checkHistory } from "./linearizability/check.ts";
 import { checkOverlaps } from "./overlaps.ts";
@@ -157,6 +158,7 @@ const extraCheckIntervals = {
   stores: 4,
   healing: 9,
   overlaps: 7,
+  greedy: 11,
 } as const;
 type ExtraCheck = keyof typeof extraCheckIntervals;
 
@@ -179,6 +181,7 @@ export function runAndVerify(seed: number, options: RunOptions = {}): VerifiedRu
     if (extraChecks.includes("stores")) checkStores(seed);
     if (extraChecks.includes("healing")) checkHealing(seed);
     if (extraChecks.includes("overlaps")) checkOverlaps(seed);
+    if (extraChecks.includes("greedy")) checkGreedyClient(seed);
     return { run, extraChecks, failure: null };
   } catch (error) {
     const where = { phase: "liveness", step: run.steps, at: run.simulatedMs } as const;

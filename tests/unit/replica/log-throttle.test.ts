@@ -21,10 +21,10 @@ function throttleAt(firstStep: number) {
   const admitted = (ms: number, bytes: number, kind: WriteKind = {}): number => {
     let count = 0;
     for (const end = state.now + ms; state.now < end; state.now++)
-      for (let at = 0; at < 20; at++) count += Number(throttle.admit(bytes, kind));
+      for (let at = 0; at < 20; at++) count += Number(throttle.admit(bytes, kind, "flood"));
     return count;
   };
-  return { world, admitted, events: state.effects.events };
+  return { world, throttle, admitted, events: state.effects.events };
 }
 
 test("large writes are limited to 2 MB/s at step 1, a sixteenth of that at step 2, and not at all without a backlog", () => {
@@ -71,5 +71,14 @@ test("a new throttling period does not inherit the debt of the previous one", ()
   for (const step of [1, 0, 1]) {
     world.step = step;
     expect(admitted(1, mib)).toBeGreaterThan(0);
+  }
+});
+
+test("a client's occasional writes pass while another client floods their lane", () => {
+  const { throttle, admitted } = throttleAt(2);
+  admitted(100, 100);
+  for (let round = 0; round < 50; round++) {
+    expect(admitted(10, 100)).toBeLessThan(10);
+    expect(throttle.admit(100, {}, "bystander")).toBe(true);
   }
 });

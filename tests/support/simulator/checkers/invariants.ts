@@ -42,6 +42,7 @@ export const invariants = {
   L7: "under writes that its link can carry, a member catches up in time with one snapshot, and no write fails",
   L8: "a lock whose caller has given up is free soon after the fault has ended",
   L9: "a member installs a snapshot during a sliced command, and can then lead and serve from its journal",
+  L10: "beside a greedy client, the leader stays, locks are kept and small calls stay quick",
   crash: "no input causes an exception",
 } as const;
 

@@ -608,6 +608,7 @@ export function idleProblem({ id, disk, replica }: SimServer, absentCount: numbe
   const complete = snapshotNames(id, disk.list()).filter((name) => name.endsWith(".snap"));
   const counts = {
     "pending reads": clientService.pendingReadCount,
+    "queued writes": clientService.admission.writeCount - clientService.writes.pending.count,
     "messages that wait for the disk": persister.durabilityGate.waitingCount,
     "committed entries that are not applied": state.commitIndex - replica.applied,
     "snapshots in progress": (taking === null ? 0 : 1) + (receiving === null ? 0 : 1),

@@ -48,6 +48,7 @@ export const toSimulationPlan = (
   timing: defaultRaftTiming,
   preVote: true,
   syncMs: 1,
+  workScale: 1,
   datagramBytesMax: 1200,
   segmentBytesMax: 1 << 16,
   // With the usual window, all the entries that a member lacks would be in flight at once.

@@ -1,0 +1,186 @@
+/** Tests what happens to requests that have to wait for their turn. */
+import { describe, expect, spyOn, test } from "bun:test";
+import { emptyBytes } from "../../../../src/base/bytes.ts";
+import { findHeldBackClients } from "../../../../src/client/status/held-back-clients.ts";
+import { SimCluster } from "../../../../src/simulator/cluster.ts";
+import {
+  getOperation,
+  listAllKeys,
+  probeOperation,
+  putOperation,
+  storeLimits,
+} from "../../../../src/store/operations/command.ts";
+import {
+  drawGreedyPlan,
+  GreedyScenario,
+  greedyLoads,
+  greedyWorkMs,
+} from "../../../support/simulator/greedy-client.ts";
+
+/** A cluster in which every write is large, so three of them fill the log's window. */
+function busyCluster({ servers = 1, ...settings } = {}) {
+  const cluster = new SimCluster({
+    seed: 1,
+    servers,
+    settings: { workScale: 100_000, ...settings },
+  });
+  cluster.start();
+  const [client, other] = [cluster.client(), cluster.client()];
+  const send = (operation, from = client, options = {}) =>
+    from.submit(operation, { timeoutMs: 60_000, ...options });
+  const until = (isDone) => expect(cluster.runUntil(isDone, 60_000)).toBe(true);
+  const resultOf = (request) => {
+    until(() => request.result !== null);
+    return request.result;
+  };
+  for (const from of [client, other]) resultOf(send(putOperation("first", emptyBytes), from));
+  const [leader] = cluster.leaders();
+  const { replica } = leader;
+  const burst = (count, syncMs = 10, from = client) => {
+    for (const server of cluster.servers.values()) server.nextSyncMs = () => syncMs;
+    const puts = Array.from({ length: count }, (_, at) =>
+      send(putOperation(`k${at}`, emptyBytes), from),
+    );
+    cluster.clock.advance(2);
+    expect(replica.clientService.admission.writes.isEmpty).toBe(false);
+    return puts;
+  };
+  return { cluster, leader, replica, other, send, until, resultOf, burst };
+}
+
+describe("queued writes", () => {
+  test("are proposed once and in order, although their client retries them", () => {
+    const { replica, burst, resultOf } = busyCluster();
+    const indexes = burst(40, 100).map((put) => resultOf(put).index);
+    expect(indexes).toEqual(indexes.toSorted((a, b) => a - b));
+    expect(replica.state.log.lastIndex).toBe(indexes.at(-1));
+    expect(replica.clientService.admission.writeCount).toBe(0);
+  });
+
+  test("are seen by their client's later read, but delay neither its probe nor another client", () => {
+    const { burst, send, other, resultOf, replica } = busyCluster();
+    const last = burst(40).at(-1);
+    const read = send(getOperation("k39"));
+    resultOf(send(probeOperation));
+    resultOf(send(putOperation("other", emptyBytes), other));
+    expect(resultOf(send(getOperation("k39"), other)).reply.kind).toBe("absent");
+    expect(last.result).toBeNull();
+    expect(resultOf(read).reply.kind).toBe("found");
+    expect(replica.clientService.pendingReadCount).toBe(0);
+  });
+
+  const smallCache = { ...storeLimits, replyBytesMax: 256 };
+  test.each([
+    ["are overtaken by a renewal in their session", storeLimits, true],
+    ["are not overtaken in their session if its replies could be evicted", smallCache, false],
+  ])("%s", (_, limits, overtakes) => {
+    const { burst, send, other, resultOf } = busyCluster({ storeLimits: limits });
+    const { lease } = resultOf(send({ kind: "lease-grant", ttlMs: 60_000, lease: 0 })).reply;
+    burst(10, 10, other);
+    const last = burst(3).at(-1);
+    const renewal = resultOf(send({ kind: "lease-keep-alive", lease }));
+    expect(renewal.requestId.session).toBe(resultOf(last).requestId.session);
+    expect(renewal.index < last.result.index).toBe(overtakes);
+  });
+
+  test("survive an eviction of replies after a renewal has overtaken their burst", () => {
+    const { burst, send, other, resultOf } = busyCluster({ storeLimits: smallCache });
+    const { lease } = resultOf(send({ kind: "lease-grant", ttlMs: 60_000, lease: 0 })).reply;
+    const puts = burst(24, 2);
+    resultOf(send({ kind: "lease-keep-alive", lease }));
+    resultOf(send(putOperation("evicts", emptyBytes), other));
+    expect(puts.at(-1).result).toBeNull();
+    for (const put of puts) expect(resultOf(put).reply.kind).toBe("written");
+  });
+
+  test("are checked for access when they are proposed", () => {
+    const { burst, send, replica, resultOf } = busyCluster();
+    const last = burst(10).at(-1);
+    const read = send(getOperation("k9"));
+    const denial = { kind: "role", name: "", action: "write", needs: "operator" };
+    using _ = spyOn(replica.machine.access, "admit").mockReturnValue(denial);
+    expect(resultOf(last).reason.kind).toBe("denied");
+    expect(resultOf(read).reply.kind).toBe("absent");
+  });
+
+  test("move to the next leader, and leave nothing behind", () => {
+    const { burst, leader, replica, resultOf, until } = busyCluster({ servers: 3 });
+    const puts = burst(30);
+    leader.push({ kind: "transfer-leadership", target: null });
+    expect(new Set(puts.map((put) => resultOf(put).reply.revision)).size).toBe(30);
+    expect(replica.state.role.kind).toBe("follower");
+    until(() => replica.clientService.admission.writeCount === 0);
+  });
+
+  test("are completed by a single server that stops", () => {
+    const { burst, leader, resultOf } = busyCluster();
+    const puts = burst(60);
+    leader.shutDown();
+    expect(resultOf(puts.at(-1)).reply.kind).toBe("written");
+  });
+});
+
+test("a client that waits for seconds is named once, until a minute has passed", () => {
+  const { cluster, leader, replica, burst, resultOf } = busyCluster();
+  const named = (showsUsers = true) =>
+    findHeldBackClients([
+      { activity: replica.activity({ id: 1, after: 0, entriesAfter: 0 }, showsUsers) },
+    ]);
+  resultOf(burst(30, 100).at(-1));
+  expect(named()).toEqual([]);
+  resultOf(burst(150, 100).at(-1));
+  expect(named()).toEqual([{ node: 1, client: "host 127.0.0.1" }]);
+  expect(named(false)).toEqual([]);
+  expect(leader.events.filter(({ code }) => code === "client-held-back")).toHaveLength(1);
+  expect(replica.counters.get("clients-held-back")).toBe(1);
+  expect(replica.describe()).not.toContain("slow");
+  cluster.clock.advance(61_000);
+  expect(named()).toEqual([]);
+});
+
+test("large reads share a query only if they are identical and come from the same client and user", () => {
+  const { replica, send, other, resultOf } = busyCluster();
+  using query = spyOn(replica.machine.access, "query");
+  const reads = [
+    ...[1, 2, 3].map(() => send(listAllKeys)),
+    send({ ...listAllKeys, prefix: "none" }),
+    send(listAllKeys, other),
+    send(listAllKeys, undefined, { onBehalfOf: "/" }),
+  ];
+  expect(reads.map((read) => resultOf(read).reply.items.length)).toEqual([1, 1, 1, 0, 1, 1]);
+  expect(query).toHaveBeenCalledTimes(4);
+});
+
+test.each([
+  ["work", { workScale: 5000 }, 0],
+  ["bytes", { workScale: 250, pendingBytesMax: 100_000 }, 4000],
+])("slow followers limit their unapplied %s by accepting less", (_, settings, bytes) => {
+  const { cluster, leader, replica, send, resultOf } = busyCluster({ servers: 3, ...settings });
+  const { term } = replica.state;
+  let lagMax = 0;
+  for (const server of cluster.servers.values()) {
+    const afterStep = () => {
+      lagMax = Math.max(lagMax, server.replica.state.commitIndex - server.replica.applied);
+      server.pause();
+      cluster.clock.after(40, () => server.resume());
+    };
+    if (server !== leader) server.hooks.push({ afterStep });
+  }
+  for (let round = 0; round < 30; round++)
+    Array.from({ length: 8 }, () => send(putOperation("k", new Uint8Array(bytes)))).map(resultOf);
+  // A follower notices the lag after eight turns, in each of which it can accept a round.
+  expect(lagMax).toBeWithin(8, bytes === 0 ? 64 : 25);
+  expect(replica.state.term).toBe(term);
+});
+
+describe("where work takes time", () => {
+  const plan = { ...drawGreedyPlan(1), servers: 3, misestimate: 1, followerSlowness: 1 };
+
+  test.each(greedyLoads)(
+    "a burst of %s harms no other client, and gets the whole server despite a delay of 50 ms",
+    (load) => {
+      const scenario = new GreedyScenario({ ...plan, load, connections: 1, delayMs: 25 });
+      expect(scenario.run()).toBeLessThan(1.15 * greedyWorkMs);
+    },
+  );
+});
