@@ -14,6 +14,7 @@ await runSubcommand({
     soak: "whether the heaps of clients and nodes level off under jobs, watches, mirrors and locks",
     startup: "the start of a small store after few and after many jobs, beside a new store",
     restart: "the time to restart and the slowest writes of a large store, beside Valkey and etcd",
+    neighbors: "what one busy application does to the small calls and the lock of another",
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
     "named-keys": "puts with 1,000 named keys, in turns with role keys alone",
