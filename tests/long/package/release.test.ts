@@ -90,12 +90,9 @@ function createUser(name: string, options: { runtime: string; registry: URL }): 
 
 const isOurName = (name: string): boolean => name.includes("rusty-boat");
 
-test("the library is smaller than 10 MB when unpacked", async () => {
+test("the library is smaller than 3.5 MB when packed", () => {
   expect(readdirSync(release).sort()).toEqual(["SHA256SUMS", libraryFile, executableFile]);
-  const files = await new Bun.Archive(await Bun.file(join(release, libraryFile)).bytes()).files();
-  const bytes = new Blob([...files.values()]).size;
-  expect(bytes).toBeGreaterThan(5_000_000);
-  expect(bytes).toBeLessThan(10_000_000);
+  expect(Bun.file(join(release, libraryFile)).size).toBeWithin(1_500_000, 3_500_000);
 });
 
 const users = [
