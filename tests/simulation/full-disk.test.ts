@@ -10,6 +10,7 @@ import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../src/simulator/server.ts";
 import { type Operation, putOperation } from "../../src/store/operations/command.ts";
+import { sampled } from "../support/harness/sweep.ts";
 
 const roomy = { memoryBytes: 1 << 20, diskBytes: 1 << 20, historyBytes: 5000 };
 
@@ -64,7 +65,12 @@ function free(server: SimServer): void {
 }
 
 // Depending on the count, the first failed write goes to the journal, a new segment or a snapshot.
-test.each(Array.from({ length: 24 }, (_, writes) => [writes]))(
+test.each(
+  sampled(
+    Array.from({ length: 24 }, (_, writes) => [writes]),
+    5,
+  ),
+)(
   "if a minority's disks fill up after %d writes, locks keep working, and those nodes warn and catch up later",
   (writes) => {
     const { cluster, lockAndWrite, diagnose } = startCluster(writes + 1, writes % 4 === 3 ? 5 : 3);

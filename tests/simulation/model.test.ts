@@ -3,6 +3,7 @@
  * tests/long/simulation/recipes.test.ts runs more.
  */
 import { expect, test } from "bun:test";
+import { sampled } from "../support/harness/sweep.ts";
 import { Application, Claims } from "../support/model/application.ts";
 import { drawProgram } from "../support/model/programs/draw.ts";
 import { type Failure, play } from "../support/model/programs/play.ts";
@@ -16,7 +17,7 @@ const seeds = Array.from({ length: 60 }, (_, at) => at + 1);
 
 // Each seed is a separate test, so that `verify mutants` can run only the seeds that reach a
 // mutant.
-test.each(seeds)("the program for seed %d agrees with the model", (seed) => {
+test.each(sampled(seeds, 4))("the program for seed %d agrees with the model", (seed) => {
   expect(play(drawProgram(seed)).failure).toBeNull();
 });
 

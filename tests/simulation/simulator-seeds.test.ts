@@ -3,6 +3,7 @@
  * more.
  */
 import { expect, test } from "bun:test";
+import { sweepTest } from "../support/harness/sweep.ts";
 import { checkOverlaps, drawOverlapPlan } from "../support/simulator/overlaps.ts";
 import { runAndVerify, runSeed } from "../support/simulator/run.ts";
 
@@ -29,7 +30,7 @@ test.each([
   },
 );
 
-test("the same seed produces the same events", () => {
+sweepTest("the same seed produces the same events", () => {
   const hashes = new Set();
   for (const seed of [3, 8]) {
     const [one, other] = [runSeed(seed, { steps }), runSeed(seed, { steps })];

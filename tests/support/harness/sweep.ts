@@ -1,8 +1,9 @@
 /**
  * Lets an expensive test run a sample of its cases in `npm test`. The tier "sweeps"
- * (scripts/verify/tests.ts) runs every test file that imports this module again, with all cases.
+ * (scripts/verify/tests.ts) runs every test file that imports this module with all cases.
  */
 import { test } from "bun:test";
+import { posixTest } from "./skip.ts";
 
 const isWholeSweep = process.env["TEST_SWEEPS"] === "1";
 
@@ -17,4 +18,9 @@ export const sampled = <Case>(cases: readonly Case[], stride: number): Case[] =>
 /** Defines a test that cannot be made smaller, and so runs only in a whole sweep. */
 export function sweepTest(name: string, body: Parameters<typeof test>[1]): void {
   if (isWholeSweep) test(name, body);
+}
+
+/** Like `sweepTest`, but the test is skipped on Windows. */
+export function posixSweepTest(name: string, body: Parameters<typeof test>[1]): void {
+  if (isWholeSweep) posixTest(name, body);
 }

@@ -15,8 +15,7 @@ import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { type Recording, recordings } from "../../support/harness/application-data.ts";
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
-import { posixTest } from "../../support/harness/skip.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { posixSweepTest, sweep } from "../../support/harness/sweep.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
@@ -49,7 +48,7 @@ test.each(sweep({ sample: older.slice(0, 1), whole: older }))(
   },
 );
 
-posixTest(
+posixSweepTest(
   "the level is not raised while a client from an earlier release is connected",
   async () => {
     const { options, warnings, raised } = await oldFolder("beside", recordings[0]!);

@@ -22,8 +22,7 @@ import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
-import { posixTest } from "../../support/harness/skip.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
+import { posixSweepTest, sweepTest } from "../../support/harness/sweep.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
@@ -76,7 +75,7 @@ sweepTest("only one of four clients starts a thread to take over the node", asyn
   expect([threads, sums.toSorted()]).toEqual([1, [1, 2, 3, 4]]);
 });
 
-posixTest(
+posixSweepTest(
   "an owner without `shared` still serves clients and the CLI, and a second unshared `open` suggests the option",
   async () => {
     const data = at("plain");
@@ -257,7 +256,7 @@ test.each([
   },
 );
 
-posixTest(
+posixSweepTest(
   "a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store",
   async () => {
     const data = at(".next/state");

@@ -5,6 +5,7 @@
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import type { Boat } from "../../../src/index.ts";
+import { sweepTest } from "../../support/harness/sweep.ts";
 import { useWarnings } from "./jobs/support.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
@@ -93,7 +94,7 @@ test.each([
   },
 );
 
-test("a reservation lasts long enough for a very slow client's attempt", async () => {
+sweepTest("a reservation lasts long enough for a very slow client's attempt", async () => {
   const { distant, queue } = await busySchedule();
   const operations = await slowDown(distant, 1500);
   expect((await queue.repeat("beat", "new", { everyMs: 100 })).changed).toBe(true);
@@ -212,17 +213,20 @@ test.each([
   expect(warnings.map(({ code }) => code)).toEqual(times(2, () => "transact-conflicts"));
 });
 
-test("`cancel` fails with advice if a job reruns faster than a round trip, and the advice works", async () => {
-  const { queue, operations } = await busyJob();
-  expect(await errorOf(queue.cancel("poll"))).toMatchObject({
-    ...{ code: "conflict", applied: "no" },
-    message:
-      'cancel: job "poll" starts or ends a run between each read and the change (attempts: 20): pause the queue first',
-  });
-  expect(operations.filter(({ kind }) => kind === "txn").length).toBe(20);
-  await queue.pause();
-  expect(await queue.cancel("poll")).toBe(true);
-});
+sweepTest(
+  "`cancel` fails with advice if a job reruns faster than a round trip, and the advice works",
+  async () => {
+    const { queue, operations } = await busyJob();
+    expect(await errorOf(queue.cancel("poll"))).toMatchObject({
+      ...{ code: "conflict", applied: "no" },
+      message:
+        'cancel: job "poll" starts or ends a run between each read and the change (attempts: 20): pause the queue first',
+    });
+    expect(operations.filter(({ kind }) => kind === "txn").length).toBe(20);
+    await queue.pause();
+    expect(await queue.cancel("poll")).toBe(true);
+  },
+);
 
 /**
  * Starts two jobs that hang while their leases are renewed three times per second. Returns their

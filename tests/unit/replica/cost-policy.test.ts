@@ -19,6 +19,7 @@ import {
   type Operation,
   putOperation,
 } from "../../../src/store/operations/command.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 const replicaOf = ({ replica }: SimServer) => must(replica, "the server runs");
 const snapshotIndexOf = (server: SimServer) =>
@@ -254,11 +255,16 @@ test("a member of a larger cluster reads the log that it keeps for its followers
   expect([snapshotIndexOf(server) > 20, replicaOf(server).state.log.base.index]).toEqual([true, 0]);
 });
 
-test.each([
-  ["is within the size that a node retains", { keptEntriesMax: 2 }, 20, 10],
-  // The leader keeps up to an eighth of the store's 4 MB.
-  ["is a small enough fraction of a large store", { keptBytesMax: 1000 }, 20, 4_000_000],
-])(
+test.each(
+  sampled(
+    [
+      ["is within the size that a node retains", { keptEntriesMax: 2 }, 20, 10],
+      // The leader keeps up to an eighth of the store's 4 MB.
+      ["is a small enough fraction of a large store", { keptBytesMax: 1000 }, 20, 4_000_000],
+    ],
+    2,
+  ),
+)(
   "a returning follower catches up without a snapshot if the log that it missed %s",
   (_, limits, rounds, storeBytes) => {
     const world = new World(3, { costRule: { ...eager, replayFactor: 0.1 }, ...limits });

@@ -21,6 +21,10 @@ const learningLimits = (path: string) => ({
   ms: 300_000,
 });
 
+/** Mutants face all programs of model.test.ts, although `npm test` runs only a sample. */
+export const environmentOf = (path: string): Record<string, string> =>
+  path === "tests/simulation/model.test.ts" ? { TEST_SWEEPS: "1" } : {};
+
 /**
  * For each source file, the index of its first probe and the names of its probes in index order.
  */
@@ -133,7 +137,7 @@ export async function learnCoverage(
       const preload = "--preload=./tests/support/mutants/sample/report-probes.ts";
       const run = await copy.run(["test", preload, `./${path}`], {
         ...learningLimits(path),
-        env: { MUTANTS_PROBES: probesPath },
+        env: { ...environmentOf(path), MUTANTS_PROBES: probesPath },
       });
       const learned = { ...parseProbeReports(run.output), table };
       // A file that fails without any passing test is not cached, because the failure may be

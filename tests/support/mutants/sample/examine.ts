@@ -3,7 +3,9 @@
  * mutant and fail again with it. This prevents false detections from tests that are broken, flaky
  * or slowed down by a busy machine.
  */
+
 import type { Run, TreeCopy } from "../tree-copy.ts";
+import { environmentOf } from "./coverage.ts";
 import { applyChange, type GeneratedMutant } from "./generate.ts";
 import { type Batch, cpuMsOf } from "./plan.ts";
 
@@ -38,7 +40,7 @@ function runBatch(tree: Tree, batch: Batch, share: number): Promise<Run> {
   const pattern = `^ ?(?:${tests.map(({ name }) => patternOf(name)).join("|")})$`;
   const filter = pattern.length > 60_000 || pattern.includes("\0") ? [] : ["-t", pattern];
   return tree.run(["test", "--bail", ...filter, `./${file.path}`], {
-    env: { TEST_TIMEOUT_MS: `${Math.ceil(share * testMs)}` },
+    env: { ...environmentOf(file.path), TEST_TIMEOUT_MS: `${Math.ceil(share * testMs)}` },
     cpuMs: share * cpuMs,
     ms: share * (10 * cpuMs + testMs),
   });

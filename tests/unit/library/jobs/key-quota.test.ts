@@ -1,5 +1,6 @@
 /** Tests how far the jobs of a named key can exceed its quota by using the reserve. */
 import { expect, test } from "bun:test";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
@@ -17,11 +18,16 @@ async function start() {
 const usedBytes = async () => (await t.boat.namedKeys())[0].usedBytes;
 
 const throws = () => Promise.reject(Object.assign(new Error(text), { stack: text }));
-test.each([
-  ["results", () => text, { failed: 0 }],
-  ["errors", throws, { failed: 60 }],
-  ["progress", (_, { progress }) => progress(text.slice(0, 9000)).then(throws), { failed: 60 }],
-])(
+test.each(
+  sampled(
+    [
+      ["results", () => text, { failed: 0 }],
+      ["errors", throws, { failed: 60 }],
+      ["progress", (_, { progress }) => progress(text.slice(0, 9000)).then(throws), { failed: 60 }],
+    ],
+    3,
+  ),
+)(
   "job %s can use at most half of the quota reserve, and all jobs still finish",
   async (_, handler, counts) => {
     const { boat, queue } = await start();

@@ -1,5 +1,6 @@
 /** Tests that jobs that crash their workers, and handlers that hang, do not block other jobs. */
 import { describe, expect, test } from "bun:test";
+import { sweepTest } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { atLevel, useWarnings } from "./support.ts";
 
@@ -204,7 +205,7 @@ describe("a job's last run", () => {
       expect(await stateOf("other")).toBe("waiting");
     });
 
-    test("the last run does not wait forever for such a handler", async () => {
+    sweepTest("the last run does not wait forever for such a handler", async () => {
       const queue = t.boat.queue("q");
       await queue.add(0, { id: "last" });
       await crash();
