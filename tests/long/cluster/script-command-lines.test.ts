@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../../scripts/shared/programs.ts";
+import { isSoak } from "../../support/harness/real-cluster.ts";
 
 function run(program: string, ...words: string[]): { exit: number; out: string; err: string } {
   const main = join(root, "scripts", program, "main.ts");
@@ -14,7 +15,8 @@ describe.each(["build", "measure", "verify"])("%s", (program) => {
   test("every subcommand listed in the help has its own help", () => {
     const names = [...run(program, "--help").out.matchAll(/^ {2}(\S+)/gm)].map(([, name]) => name!);
     expect(names.length).toBeGreaterThan(5);
-    for (const name of names) {
+    // Each subcommand loads its whole program, so only a soak run starts all of them.
+    for (const name of isSoak ? names : names.slice(0, 3)) {
       const out = expect.stringContaining(`\n\nusage: bun run ${program} ${name} `);
       expect(run(program, name, "--help")).toEqual({ exit: 0, out, err: "" });
     }

@@ -128,7 +128,8 @@ testInstallation(
     await user.call(node, "-e", loadAll);
     await user.followReadme({ command, runtime: bun, basePort: await freePorts() });
 
-    // Simulate a package that `npm pack` built on another platform.
+    // Simulate a package that `npm pack` built on another platform. This needs a second build.
+    if (!isSoak) return;
     await Bun.write(join(installed, "dist", "platform"), "another-platform");
     expect((await user.attempt(...command, "--version")).stderr).toContain("built dist/rusty-boat");
   },

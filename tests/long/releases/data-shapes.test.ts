@@ -1,9 +1,10 @@
 /**
- * Fills a store of each of the last two releases to its quota with generated shapes of data, and
- * checks that this build holds, upgrades and restores the same data with the same settings.
+ * Fills a store of the last release to its quota with generated shapes of data, and checks that this
+ * build holds, upgrades and restores the same data with the same settings.
  *
  * The stores run in this process, from each release's source. The settings are those of an embedded
- * node on Bun, whose quota has grown least. `--soak` uses its real minimum of memory.
+ * node on Bun, whose quota has grown least. `--soak` uses its real minimum of memory, and the last
+ * two releases.
  */
 import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -99,7 +100,7 @@ async function backUpAndRestore(writes) {
   expect(warnings.some((text) => text.includes("exceeds its quota"))).toBe(isOverQuota);
 }
 
-for (const name of releaseNames.slice(-2))
+for (const name of releaseNames.slice(isSoak ? -2 : -1))
   describe.skipIf(lacksRelease(name))(`a store that ${name} has filled`, () => {
     test.each(kindNames.map((kind, at) => [kind, firstSeed + at]))(
       "with %s fits, upgrades and restores",

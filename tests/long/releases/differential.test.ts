@@ -1,6 +1,7 @@
 /**
- * Checks that programs written for the last two releases produce the same results with this
- * checkout (see tests/support/differential).
+ * Checks that programs written for the last release produce the same results with this checkout
+ * (see tests/support/differential). That release has passed the same check against its
+ * predecessor, which only a soak run compares again.
  */
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
@@ -10,7 +11,7 @@ import { lacksRelease } from "../../support/harness/skip.ts";
 
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
 
-for (const old of releaseNames.slice(-2)) {
+for (const old of releaseNames.slice(isSoak ? -2 : -1)) {
   test.skipIf(lacksRelease(old))(
     `programs written for ${old} produce the same results`,
     async () => {

@@ -1,14 +1,24 @@
 /** Runs the suite of public behavior against releases, and their copies of it against this build. */
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
-import { canRunSuite, compareWithSuite } from "../../support/differential/suite.ts";
+import {
+  canRunSuite,
+  compareWithSuite,
+  runReleasedSuite,
+} from "../../support/differential/suite.ts";
 import { isSoak } from "../../support/harness/real-cluster.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
 
 // Releases before 0.5.0 contain no suite that could run against this build.
 const withOwnSuite = releaseNames.slice(releaseNames.indexOf("f4ce60a5"));
+const latest = releaseNames.at(-1)!;
 
-for (const old of isSoak ? releaseNames.filter(canRunSuite) : withOwnSuite.slice(-2))
+for (const old of withOwnSuite)
+  test.skipIf(lacksRelease(old))(`the suite of ${old} passes with this build`, async () => {
+    expect(await runReleasedSuite(old, { later: null, marksFrom: latest })).toEqual([]);
+  });
+
+for (const old of isSoak ? releaseNames.filter(canRunSuite) : [latest])
   test.skipIf(lacksRelease(old))(`every difference from ${old} is marked`, async () => {
     const { breaks, passedCount } = await compareWithSuite(old, null);
     expect(breaks).toEqual([]);

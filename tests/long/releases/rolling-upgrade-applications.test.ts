@@ -17,6 +17,7 @@ import {
   buildExecutable,
   eventually,
   executable,
+  isSoak,
   runProgram,
 } from "../../support/harness/real-cluster.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
@@ -43,7 +44,10 @@ const releases = [
   { commit: "d64cebbd", version: "0.7.0", level: 7 },
 ] as const;
 
-for (const { commit, version, level } of releases)
+/** Outside a soak run, only the oldest and the last two, so that the gate does not keep growing. */
+const testedReleases = isSoak ? releases : [releases[0], ...releases.slice(-2)];
+
+for (const { commit, version, level } of testedReleases)
   describe.skipIf(lacksRelease(commit))(`a cluster running ${commit}`, () => {
     const hasLowerLevel = level < latestLevel;
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);

@@ -1,7 +1,7 @@
 /**
  * Runs the corruption grid with servers that repair their journals. It covers every combination of
  * damage to 4 entries on 3 servers, and to 2 entries on 5 servers. Outside a soak run, the 3
- * servers have only 3 entries.
+ * servers have only 3 entries, and the 5 servers only 1.
  */
 import { expect, test } from "bun:test";
 import { writeJournals } from "../../simulation/corruption-grid.ts";
@@ -28,10 +28,12 @@ test(`three servers repair themselves if every entry has an intact copy (${8 ** 
   });
 });
 
-test("five servers repair themselves if every entry has an intact copy (1024 combinations)", () => {
-  expect(tallyOf({ servers: 5, present: 5, entries: 2 })).toEqual({
-    repaired: 31 ** 2,
-    refused: 63,
+const entriesOnFive = isSoak ? 2 : 1;
+
+test(`five servers repair themselves if every entry has an intact copy (${32 ** entriesOnFive} combinations)`, () => {
+  expect(tallyOf({ servers: 5, present: 5, entries: entriesOnFive })).toEqual({
+    repaired: 31 ** entriesOnFive,
+    refused: 32 ** entriesOnFive - 31 ** entriesOnFive,
   });
 });
 

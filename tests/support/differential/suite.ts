@@ -126,6 +126,22 @@ export function findBrokenPromises(
   return released.filter((result) => hasFailed(result) && !corrected.includes(result.name));
 }
 
+/**
+ * Runs a release's own copy of the suite against a later build, and describes the failures that the
+ * current suite does not excuse. Its marks are read from a run against the release `marksFrom`.
+ */
+export async function runReleasedSuite(
+  old: ReleaseName,
+  { later, marksFrom }: { readonly later: ReleaseName | null; readonly marksFrom: ReleaseName },
+): Promise<readonly string[]> {
+  const setups = comparedSetups;
+  const { tree } = await buildRelease(old);
+  const released = await runSuite({ suite: tree, build: later, setups });
+  const current = await runSuite({ suite: root, build: marksFrom, setups });
+  const broken = findBrokenPromises(released, { current, release: old });
+  return broken.map((result) => `of ${old}: ${formatFailure(result)}`);
+}
+
 /** Compares a release with a later release, or with this checkout if `later` is null. */
 export async function compareWithSuite(
   old: ReleaseName,
@@ -140,11 +156,8 @@ export async function compareWithSuite(
     breaks.push(...findRegressions(current, after).map(formatFailure));
   }
   const { tree } = await buildRelease(old);
-  if (existsSync(join(tree, "tests", "public"))) {
-    const released = await runSuite({ suite: tree, build: later, setups });
-    const broken = findBrokenPromises(released, { current, release: old });
-    breaks.push(...broken.map((result) => `of ${old}: ${formatFailure(result)}`));
-  }
+  if (existsSync(join(tree, "tests", "public")))
+    breaks.push(...(await runReleasedSuite(old, { later, marksFrom: old })));
   return {
     passedCount: current.filter((result) => !hasFailed(result)).length,
     breaks: breaks.map((text) => `suite ${text}`),
