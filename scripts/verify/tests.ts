@@ -6,7 +6,7 @@
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { jitEnvironment } from "../../src/platform/jit-tiers.ts";
@@ -22,6 +22,7 @@ import {
 } from "../shared/programs.ts";
 import { buildRelease, hasRelease, releaseNames } from "../shared/releases.ts";
 import { type Counts, formatCounts, TestOutput } from "./test-output.ts";
+import { TestTimings } from "./test-timings.ts";
 
 const { operands, flags } = parseCommandLine({
   name: "verify tests",
@@ -30,7 +31,7 @@ everything else. "sweeps" runs all cases of the tests of which "quick" runs a sa
   operands: { placeholder: "[TIER…]", choices: ["quick", "cluster", "sweeps", "long"] },
   flags: {
     soak: toggle(
-      "repeat faults more often, and use the shipped JIT settings everywhere (docs/verification.md)",
+      "add more faults, more releases and the tests of the checkers, and use the shipped JIT settings everywhere (docs/verification.md)",
     ),
   },
 });
@@ -58,7 +59,7 @@ type Suite = {
   readonly flags: readonly string[];
   /** The files or folders to run, relative to tests/. */
   readonly paths: readonly string[];
-  readonly ignoredFolders?: readonly string[];
+  readonly ignoredPaths?: readonly string[];
   readonly environment: Environment;
   /** If true, the suite runs at a lower priority than the suites beside it. */
   readonly isBackground?: boolean;
@@ -77,17 +78,17 @@ const testFiles = readdirSync(join(root, "tests"), { recursive: true, encoding: 
   .filter((file) => file.endsWith(".test.ts"))
   .map((file) => file.replaceAll("\\", "/"));
 
-function filesOf({ paths, ignoredFolders = [] }: Suite): readonly string[] {
+function filesOf({ paths, ignoredPaths = [] }: Suite): readonly string[] {
   const isIn = (file: string, places: readonly string[]): boolean =>
     places.some((place) => file.startsWith(place));
-  return testFiles.filter((file) => isIn(file, paths) && !isIn(file, ignoredFolders));
+  return testFiles.filter((file) => isIn(file, paths) && !isIn(file, ignoredPaths));
 }
 
 const quick: Suite = {
   name: "quick",
   flags: inProcess,
   paths: [""],
-  ignoredFolders: ["cluster/", "long/"],
+  ignoredPaths: ["cluster/", "long/"],
   environment: shortRunEnvironment,
 };
 
@@ -108,6 +109,13 @@ const cluster: Suite = {
   environment: {},
 };
 
+/** These files test the checkers instead of the product, so only a soak run includes them. */
+const checkerTests: readonly string[] = [
+  "long/simulation/large-histories.test.ts",
+  "long/simulation/planted-bugs.test.ts",
+  "long/simulation/two-stores.test.ts",
+];
+
 /**
  * Simulations have no real deadlines, so they use the CPU time that the real clusters leave. A real
  * node that has to wait for the CPU misses heartbeats, which causes elections.
@@ -116,6 +124,7 @@ const longSimulation: Suite = {
   name: "long/simulation",
   flags: inProcess,
   paths: ["long/simulation/"],
+  ignoredPaths: flags.soak ? [] : checkerTests,
   environment: { ...shortRunEnvironment, TEST_TIMEOUT_MS: `${30 * 60_000}` },
   isBackground: true,
 };
@@ -136,24 +145,21 @@ const longProcesses: Suite = {
   name: "long, with real processes",
   flags: withProcesses,
   paths: ["long/"],
-  ignoredFolders: ["long/simulation/", "long/hosts/"],
+  ignoredPaths: ["long/simulation/", "long/hosts/"],
   environment: shortProcessEnvironment,
 };
 
-/** Records the duration of each test file if `TEST_TIMINGS_FOLDER` is set. */
-function timingFlags(name: string): readonly string[] {
-  const folder = process.env["TEST_TIMINGS_FOLDER"];
-  if (folder === undefined) return [];
-  return ["--update-timings", `--timings=${join(folder, `${name.replaceAll(/\W+/g, "-")}.json`)}`];
-}
+const timingsFolder = process.env["TEST_TIMINGS_FOLDER"];
+const timings = timingsFolder ? new TestTimings(resolve(timingsFolder)) : null;
+const slowestFilesShown = 20;
 
 function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
-  const { name, paths, ignoredFolders = [], environment } = suite;
+  const { name, paths, ignoredPaths = [], environment } = suite;
   const args = [
     "--timeout=600000",
-    ...timingFlags(name),
+    ...(timings?.record(name) ?? []),
     ...suite.flags,
-    ...ignoredFolders.map((folder) => `--path-ignore-patterns=**/tests/${folder}**`),
+    ...ignoredPaths.map((path) => `--path-ignore-patterns=**/tests/${path}**`),
     ...paths.map((path) => `./tests/${path}`),
   ];
   return Bun.spawn([process.execPath, "test", ...args], {
@@ -161,7 +167,7 @@ function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
     stdio: ["ignore", "inherit", "pipe"],
     env: {
       ...(flags.soak ? { TEST_SOAK: "1" } : environment),
-      ...(suite === sweeps ? { TEST_SWEEPS: "1" } : {}),
+      ...(tiers.has("sweeps") && [quick, sweeps].includes(suite) ? { TEST_SWEEPS: "1" } : {}),
       ...plainTestEnvironment(),
     },
   });
@@ -207,6 +213,8 @@ async function run(suite: Suite): Promise<void> {
 
 function printSummary(): void {
   say("");
+  if (timings !== null)
+    say(["the slowest files:", ...timings.formatSlowest(slowestFilesShown), ""].join("\n"));
   for (const { name, output, hasPassed, seconds } of results)
     say(
       `${name}: ${hasPassed ? "passed" : "FAILED"} in ${seconds} s (${formatCounts(output.counts)})`,
@@ -229,7 +237,8 @@ async function buildPrograms(): Promise<void> {
 
 if (tiers.has("cluster") || tiers.has("long")) await buildPrograms();
 await Promise.all([quick, cluster].filter(({ name }) => tiers.has(name)).map(run));
-if (tiers.has("sweeps")) await run(sweeps);
+// If both tiers are selected, "quick" has already run the whole sweeps.
+if (tiers.has("sweeps") && !tiers.has("quick")) await run(sweeps);
 if (tiers.has("long"))
   await Promise.all([run(longSimulation), run(longHosts).then(() => run(longProcesses))]);
 printSummary();

@@ -4,6 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
 import { TestOutput } from "../../scripts/verify/test-output.ts";
+import { TestTimings } from "../../scripts/verify/test-timings.ts";
 
 test.each([{}, { GITHUB_ACTIONS: "true" }])("only failures are shown with %j", (env) => {
   const cwd = temporaryFolder();
@@ -20,4 +21,23 @@ test.each([{}, { GITHUB_ACTIONS: "true" }])("only failures are shown with %j", (
   expect(shown).not.toMatch(/good|works|waits/);
   expect(output.counts).toEqual({ pass: 1, fail: 1, skip: 1 });
   expect([output.files.size, [...output.missing]]).toEqual([2, ["fish"]]);
+});
+
+test("the slowest files of all runs are listed, without those of an earlier run", () => {
+  const cwd = temporaryFolder();
+  const timings = new TestTimings(join(cwd, "timings"));
+  const write = (suite, files) =>
+    writeFileSync(join(cwd, "timings", `${suite}.json`), JSON.stringify({ version: 1, files }));
+  write("real", { "deleted.test.ts": 9e9 });
+  writeFileSync(join(cwd, "real.test.ts"), 'test("works", () => {});');
+  Bun.spawnSync([process.execPath, "test", ...timings.record("real")], { cwd });
+  timings.record("crashed");
+  timings.record("long");
+  write("long", { "slow.test.ts": 900_000, "slowest.test.ts": 1_000_100 });
+  const slowest = [" 1000.1 s  slowest.test.ts", "  900.0 s  slow.test.ts"];
+  expect(timings.formatSlowest(2)).toEqual(slowest);
+  expect(timings.formatSlowest(9)).toEqual([
+    ...slowest,
+    expect.stringContaining("s  real.test.ts"),
+  ]);
 });
