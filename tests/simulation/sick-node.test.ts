@@ -3,6 +3,7 @@
  * sweeps the severity of each fault.
  */
 import { describe, expect, test } from "bun:test";
+import { findSlowLeader } from "../../src/client/status/slow-leader.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { SickCluster, unharmed } from "../support/harness/sick-cluster.ts";
 
@@ -131,5 +132,38 @@ describe("a slow link", () => {
     for (const follower of sick.followers) sick.bandwidth(follower, 200);
     expect(sick.request(put(200_000), 20_000).kind).toBe("committed");
     expect(stepDowns(sick)).toBe(0);
+  });
+});
+
+describe("the advice about slow commits", () => {
+  function observe(sick: SickCluster) {
+    const poll = () =>
+      [...sick.cluster.servers.values()].map(({ id, replica }) => ({
+        node: id,
+        activity: replica.activity({ id: 1, after: 0, entriesAfter: 0 }),
+      }));
+    sick.offer(2000);
+    const earlier = poll();
+    sick.offer(1000);
+    return findSlowLeader(poll(), earlier);
+  }
+
+  test("names a distant leader, and the suggested transfer cures the problem", () => {
+    const sick = new SickCluster();
+    sick.delay(sick.leader, 75);
+    const { node, commitMs, fasterNode } = observe(sick);
+    expect(node).toBe(sick.leader.id);
+    expect(commitMs).toBeWithin(150, 170);
+    sick.leader.push({ kind: "transfer-leadership", target: fasterNode });
+    expect(observe(sick)).toBeNull();
+  });
+
+  test.each([
+    ["slowSyncs", 300],
+    ["delay", 70],
+  ])("suggests no transfer if all nodes have the fault %s", (fault, ms) => {
+    const sick = new SickCluster();
+    for (const server of sick.cluster.servers.values()) sick[fault](server, ms);
+    expect(observe(sick)).toMatchObject({ node: sick.leader.id, fasterNode: null });
   });
 });

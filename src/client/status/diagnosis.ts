@@ -5,7 +5,7 @@
 
 import { formatAddress } from "../../base/address.ts";
 import { formatSlowdown } from "../../machine/slowdown.ts";
-import type { Durations, LinkReport } from "../../protocol/activity.ts";
+import type { LinkReport } from "../../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
 import { explainRestore } from "../restore-mark.ts";
 import { formatConflict } from "../stores/store-conflict.ts";
@@ -20,6 +20,7 @@ import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-che
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import type { NodeStatus } from "./node-status.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
+import { findSlowLeader, formatSlowLeader, meanMs } from "./slow-leader.ts";
 
 export type Diagnosis = {
   /**
@@ -268,7 +269,7 @@ function findProblem(
   if (near !== undefined) return formatClusterLimit(near);
   return (
     explainSkews(leader.clocks) ??
-    findLag(leader, members) ??
+    findLag(leader, members, earlier) ??
     findSlowDisk(members, earlier) ??
     findLoss(members)
   );
@@ -329,10 +330,20 @@ export function formatSpaceAdvice({ resource, limitedBy, isEnforced }: ClusterSp
   return `${effect}: delete keys, or ${remedy} ${nodes}${option}.`;
 }
 
-function findLag(leader: NodeStatus, members: readonly ObservedNode[]): string | null {
+function findLag(
+  leader: NodeStatus,
+  members: readonly ObservedNode[],
+  earlier: readonly FeedMessage[],
+): string | null {
   for (const { id, status } of members) {
     const lag = leader.commit - (status?.applied ?? leader.commit);
-    if (lag > diagnosisLimits.lagEntriesMax) return `node ${id} is ${lag} log entries behind`;
+    if (lag <= diagnosisLimits.lagEntriesMax) continue;
+    const slow = findSlowLeader(
+      members.map(({ message }) => message),
+      earlier,
+    );
+    if (slow !== null && slow.fasterNode !== null) return formatSlowLeader(slow);
+    return `node ${id} is ${lag} log entries behind`;
   }
   return null;
 }
@@ -357,13 +368,6 @@ function findSlowDisk(
   if (slowest.mean < Math.max(syncMsMin, members.length === 1 ? 0 : slownessMin * fastest.mean))
     return null;
   return `the disk of node ${slowest.id} is slow: a sync takes ${Math.round(slowest.mean)} ms`;
-}
-
-/** Returns the mean of the durations recorded since `before`, or null if there are none. */
-function meanMs(now: Durations | undefined, before: Durations | undefined): number | null {
-  const sum = (counts: readonly number[] = []) => counts.reduce((total, count) => total + count, 0);
-  const count = sum(now?.counts) - sum(before?.counts);
-  return now === undefined || count <= 0 ? null : (now.sumMs - (before?.sumMs ?? 0)) / count;
 }
 
 function findLoss(members: readonly ObservedNode[]): string | null {

@@ -340,3 +340,27 @@ test.each([
     expect(clusterSpace(statuses.slice(4))).toBeNull();
   },
 );
+
+test.each([
+  [
+    [100, 100, 20],
+    "node 1 needs about 100 ms to commit a write, because it or its link is slow; run `rusty-boat cluster transfer 2`",
+  ],
+  [[100, 99, 1], "node 2 is 4000 log entries behind"],
+  [[300, 300, 61], "node 2 is 4000 log entries behind"],
+])(
+  "with round trips of %j ms, a follower's lag is explained as: %s",
+  ([two, three, between], text) => {
+    const messages = messagesOf(
+      3,
+      says(2, { commit: 1000, applied: 1000 }),
+      link(1, 2, { roundTripMs: two }),
+      link(1, 3, { roundTripMs: three }),
+      link(3, 2, { roundTripMs: between }),
+    );
+    expect(diagnoseCluster(messages)).toEqual({
+      state: "degraded",
+      text: `Node 1 is the leader, but ${text}.`,
+    });
+  },
+);

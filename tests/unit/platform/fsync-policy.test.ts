@@ -1,6 +1,9 @@
 /** Tests FsyncPolicy, which runs syncs inline in the event loop only if the disk is fast. */
-import { expect, test } from "bun:test";
-import { FsyncPolicy, fsyncLimits } from "../../../src/platform/disk.ts";
+import { expect, spyOn, test } from "bun:test";
+import * as fs from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { FileDisk, FsyncPolicy, fsyncLimits } from "../../../src/platform/disk.ts";
 
 const { fastSyncsNeeded, bytesMax } = fsyncLimits;
 const smallBytes = 4096;
@@ -83,4 +86,53 @@ test("fast syncs do not read the cgroup's files", () => {
   let reads = 0;
   recordSyncs(100, fsyncLimits.slowMs - 1, new FsyncPolicy({ countThrottles: () => ++reads }));
   expect(reads).toBe(0);
+});
+
+test.each([
+  [[101, 101, 101], 0, true],
+  [[100, 100, 100], 0, false],
+  [[5000, 5000], 0, false],
+  [[500, 500, 1, 500, 500], 0, false],
+  [[500, 500, 500, 1], 0, false],
+  [[150, 150, 150], 4 << 20, false],
+  [[250, 250, 250], 4 << 20, true],
+])("after syncs of %j ms and %d bytes, a shared pool is used: %p", (durationsMs, bytes, isUsed) => {
+  const policy = new FsyncPolicy({ sharesPool: true });
+  for (const ms of durationsMs) policy.record(ms, bytes);
+  expect(policy.isDiskSlow).toBe(isUsed);
+});
+
+test.each([
+  ["uses a shared pool that has a free thread", false],
+  ["syncs inline while the application occupies the pool", true],
+])("a slow disk %s", async (_, isOccupied) => {
+  const folder = fs.mkdtempSync(join(tmpdir(), "shared-pool-"));
+  const policy = recordSyncs(3, 500, new FsyncPolicy({ sharesPool: true }));
+  spyOn(policy, "record").mockReturnValue();
+  const queued = [];
+  using _pool = spyOn(fs, "access").mockImplementation((_, done) => queued.push(done));
+  using fileSyncs = spyOn(fs, "fdatasync");
+  using folderSyncs = spyOn(fs, "fsync");
+  let onSynced: (kind: string) => void;
+  const disk = new FileDisk(folder, ({ outcome }) => onSynced(outcome.kind), policy);
+  const sync = (start, hasThread) =>
+    new Promise((resolve) => {
+      onSynced = resolve;
+      start();
+      if (hasThread) queued.pop()?.();
+    });
+  try {
+    disk.create("file", new Uint8Array(1));
+    expect(await sync(() => disk.startSync("file", 1), !isOccupied)).toBe("durable");
+    expect(await sync(() => disk.startFolderSync(2), !isOccupied)).toBe("durable");
+    expect(fileSyncs).toHaveBeenCalledTimes(isOccupied ? 0 : 1);
+    expect(folderSyncs).toHaveBeenCalledTimes(isOccupied || process.platform === "win32" ? 0 : 1);
+    expect(queued).toHaveLength(isOccupied ? 1 : 0);
+    queued.pop()?.();
+    await sync(() => disk.startSync("file", 3), true);
+    expect(fileSyncs).toHaveBeenCalledTimes(isOccupied ? 1 : 2);
+  } finally {
+    disk.close();
+    fs.rmSync(folder, { recursive: true });
+  }
 });

@@ -45,6 +45,13 @@ describe("group commit", () => {
     expect(journal.flush(none)).toEqual([]);
   });
 
+  test.each([false, true])("skips an optional rotation if the disk is slow: %p", (isDiskSlow) => {
+    const { journal } = createJournal();
+    journal.segmentLimit = { entries: 1, bytes: 1 };
+    journal.recordState({ term: term(1), votedFor: me });
+    expect(kindsOf(journal.flush({ ...none, isDiskSlow })).includes("rotate")).toBe(!isDiskSlow);
+  });
+
   test("defers records that are added during a sync to the next batch", () => {
     const { disk, journal } = createJournal();
     journal.recordState({ term: term(1), votedFor: me });

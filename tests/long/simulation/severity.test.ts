@@ -1,0 +1,36 @@
+/**
+ * Sweeps the severity of the faults that make one node slow, because a mild fault can do more harm
+ * than a severe one. From 20 s after the fault begins, no call may fail, and a lock must be kept.
+ */
+import { expect, test } from "bun:test";
+import { SickCluster, unharmed } from "../../support/harness/sick-cluster.ts";
+
+const syncMs = [10, 130, 500, 1000, 2000];
+const syncFaults = ["slowSyncs", "embeddedSyncs", "blockingSyncs"];
+
+const sweeps = [
+  ...syncFaults.flatMap((fault) => [
+    ["the leader", fault, syncMs],
+    ["a follower", fault, [130, 2000]],
+    ["a single node", fault, [130, 1000]],
+  ]),
+  ["the leader", "delay", [50, 280, 400]],
+  // From 20 to 50 percent, the leader can stay although some clients' calls do not get through.
+  ["the leader", "loss", [5, 70]],
+  ["the leader", "bandwidth", [30, 100, 250, 330, 600]],
+  ["a follower", "delay", [50, 1000]],
+  ["a follower", "loss", [10, 50]],
+  ["a follower", "bandwidth", [30, 150]],
+];
+
+test.each(sweeps.flatMap(([who, fault, values]) => values.map((value) => [who, fault, value])))(
+  "calls succeed if %s has the fault %s at %d",
+  (who, fault, severity) => {
+    const sick = new SickCluster({ servers: who === "a single node" ? 1 : 3 });
+    if (syncFaults.includes(fault)) sick.load.intervalMs = 125;
+    sick[fault](who === "a follower" ? sick.followers[0] : sick.leader, severity);
+    // A sick follower gets no time to settle, because it must do no harm at all.
+    if (who === "the leader") sick.offer(20_000);
+    expect(sick.measure(10_000)).toEqual(unharmed);
+  },
+);

@@ -1,0 +1,80 @@
+/** Tests when a leader gives up on its link. tests/simulation/sick-node.test.ts has real links. */
+import { expect, test } from "bun:test";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { SaturationMonitor } from "../../../src/replica/failover/saturation-monitor.ts";
+
+const healthy = {
+  /** The age of the oldest undelivered message to each follower. */
+  deliveryMs: [0, 0],
+  uncommittedMs: 0,
+  queuedMs: 0,
+  unapplied: 0,
+  mode: "replicating",
+  electionMsMin: defaultRaftTiming.electionMsMin,
+};
+
+/** Returns the seconds at which a leader steps down, if it is always elected again. */
+function stepDownsOf(conditionsAt, seconds = 10): number[] {
+  const times = [];
+  let conditions = healthy;
+  const state = {
+    now: 0,
+    commitIndex: 10,
+    membership: { current: { voters: [1, 2, 3], outgoing: [] } },
+    log: { lastIndex: 12, entryAt: () => ({ time: -conditions.uncommittedMs }) },
+  };
+  const applier = { applied: 10 };
+  const monitor = new SaturationMonitor({
+    state,
+    applier,
+    step: () => times.push(Math.round(state.now / 1000)),
+    streamTo: (id) => ({
+      pendingSince: state.now - conditions.deliveryMs[id - 2],
+      cancelUnsent() {},
+    }),
+    hasQueuedWritesSince: (time) => state.now - conditions.queuedMs <= time,
+  });
+  for (; state.now < 1000 * seconds; state.now += 100) {
+    conditions = { ...healthy, ...conditionsAt(state.now / 1000) };
+    const { mode, electionMsMin, unapplied } = conditions;
+    const followers = new Map([2, 3].map((id) => [id, { mode, lastContactAt: state.now }]));
+    state.role = { kind: "leader", clusterTime: 0, followers };
+    state.settings = { me: 1, timing: { ...defaultRaftTiming, electionMsMin } };
+    applier.applied = state.commitIndex - unapplied;
+    monitor.advance();
+  }
+  return times;
+}
+
+const saturated = { deliveryMs: [500, 500], uncommittedMs: 3000 };
+
+test.each([
+  ["commits wait for the links", saturated],
+  ["queued writes wait for the links", { deliveryMs: [500, 500], queuedMs: 3000 }],
+  ["one stream is delayed, and the other starved", { deliveryMs: [500, 3000] }],
+])("the leader steps down if %s", (_, conditions) => {
+  expect(stepDownsOf(() => conditions)).toEqual([2]);
+});
+
+test.each([
+  [
+    "the links are slow, but keep up",
+    { deliveryMs: [900, 900], uncommittedMs: 900, queuedMs: 900 },
+  ],
+  ["it queues a busy client's writes", { deliveryMs: [100, 100], queuedMs: 60_000 }],
+  ["the followers hold back delivered entries", { uncommittedMs: 9000, queuedMs: 9000 }],
+  ["it is behind with applying", { ...saturated, unapplied: 1 }],
+  ["only a snapshot is far behind", { deliveryMs: [500, 3000], mode: "snapshot" }],
+  ["its election timeout allows for long round trips", { ...saturated, electionMsMin: 3000 }],
+])("the leader stays if %s", (_, conditions) => {
+  expect(stepDownsOf(() => conditions)).toEqual([]);
+});
+
+test("brief periods of saturation do not add up", () => {
+  expect(stepDownsOf((second) => (second % 5 < 2 ? saturated : {}), 60)).toEqual([]);
+});
+
+test("a leader steps down ever more rarely, until it has been well for an hour", () => {
+  const times = stepDownsOf((second) => (second < 2500 || second > 6100 ? saturated : {}), 6200);
+  expect(times).toEqual([2, 35, 157, 640, 2442, 6103, 6135]);
+});
