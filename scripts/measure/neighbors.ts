@@ -2,8 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "../../src/index.ts";
-import { secretPath } from "../../src/platform/secret-file.ts";
-import { type Cluster, statusOf, withCluster } from "../shared/cluster.ts";
+import { type Cluster, connectOptionsOf, statusOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine, text } from "../shared/command-line.ts";
 import {
   buildExecutable,
@@ -37,11 +36,10 @@ async function measure(cluster: Cluster, task: string): Promise<void> {
   const build = cluster.program === executable ? "this" : "other";
   say(`${task}, ${build} build`);
   const before = await statusOf(cluster);
-  const nodes = before.nodes.map(({ address }) => address).join();
-  const secretFile = secretPath(cluster.folder);
+  const { nodes, secretFile } = await connectOptionsOf(cluster);
   const boat = await connect({ nodes, secretFile });
   const lock = await boat.lock(task);
-  const words = [nodes, secretFile, task, `${flags.items}`, `${flags.connections}`];
+  const words = [`${nodes}`, secretFile, task, `${flags.items}`, `${flags.connections}`];
   const busy = Bun.spawn([process.execPath, `${import.meta.dir}/neighbors/run-task.ts`, ...words]);
   const forget = stopAtExit(() => busy.kill());
   const startedAt = performance.now();
