@@ -521,7 +521,7 @@ ForgetLeader(i) ==
     /\ server[i].role.kind # "leader"
     /\ Complete(i, BecomeFollower(server[i], None), messages)
 
-\* The leader steps down because of check-quorum (dissertation 6.2) or an unresponsive disk.
+\* The leader steps down because of check-quorum (dissertation 6.2), a stalled disk or a slow link.
 StepDown(i) ==
     /\ server[i].role.kind = "leader"
     /\ Complete(i, BecomeFollower(server[i], None), messages)

@@ -35,6 +35,7 @@ import {
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import type { NodeStatus } from "../../../client/status/node-status.ts";
 import { findSlowFollowers } from "../../../client/status/slow-followers.ts";
+import { findSlowLeader, formatSlowLeader } from "../../../client/status/slow-leader.ts";
 import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
@@ -102,7 +103,9 @@ export const doctorCommand = command({
     const level = clusterLevel(statuses);
     const releases = statuses.map(({ id: node, release }) => ({ node, release }));
     const notReady = failedChecks(messages);
-    const slowFollowers = findSlowFollowers(messages);
+    const slowLeader = findSlowLeader(messages, earlier);
+    // If the leader's own link is slow, a follower that falls behind is not to blame.
+    const slowFollowers = slowLeader?.fasterNode == null ? findSlowFollowers(messages) : [];
     const space = clusterSpace(statuses);
     const heldBack = findHeldBackClients(messages);
     const limits = clusterLimits(statuses);
@@ -127,6 +130,7 @@ export const doctorCommand = command({
           ...lostCommitLines(lostCommits).filter(isNew),
           ...notReady
             .map(formatFailedCheck)
+            .concat(slowLeader === null ? [] : formatSlowLeader(slowLeader))
             .filter(isNew)
             .map((line) => `  ${line}`),
           ...slowFollowers.map((one) => `  ${formatSlowFollower(one)}`),
@@ -155,6 +159,7 @@ export const doctorCommand = command({
         stopped: stopped.map(stoppedNodeJson),
         notReady,
         slowFollowers,
+        slowLeader,
         space,
         limits: limitsJson(limits),
         heldBack,
