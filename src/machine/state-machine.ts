@@ -17,6 +17,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
    * Validates a client's command on the leader before it is proposed. Returns null to reject it.
    */
   validate(command: Uint8Array): Proposal<Command> | null;
+  /** Returns a command's request ID without decoding the rest, or null if it has none. */
+  requestIdOf?(command: Uint8Array): WriteId | null;
   /**
    * Applies a committed command and returns the reply. `decoded` comes from `validate` if this
    * server proposed the command. If the command is unknown, the method leaves the state unchanged

@@ -72,7 +72,10 @@ export class ReplicaDriver {
     this.push({ kind: "datagram", datagram });
     const bytes = datagram.body.length * (datagram.kind === "watch-filters" ? filtersWeight : 1);
     this.#inboxBytes += bytes;
-    if (this.#inboxBytes >= inboxBytesMax) this.#loop.run();
+    if (this.#inboxBytes >= inboxBytesMax) {
+      this.#inbox.push({ kind: "flooded" });
+      this.#loop.run();
+    }
     garbageCollector.onTraffic(bytes);
   }
 

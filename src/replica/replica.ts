@@ -146,6 +146,11 @@ export type ReplicaInput =
   /** Wakes the replica because a deadline has passed, or just to report the current time. */
   | { readonly kind: "tick" }
   /**
+   * The driver runs this turn while it is still reading a flood of datagrams. It cannot report
+   * completed fsyncs until it has read them all, so the turn should be short.
+   */
+  | { readonly kind: "flooded" }
+  /**
    * Transfers leadership to `target`, or to the responsive voter with the longest log if `target`
    * is null.
    */
@@ -231,6 +236,9 @@ const deferredTurnsMax = 2;
  * entries, it is faster to apply them immediately than to run an extra replica turn.
  */
 const deferredEntriesMin = 3;
+
+/** During a flood, a leader applies entries and answers reads in one of this many turns. */
+const floodedTurnsMax = 4;
 
 /** Interval between incremental memory reclamation steps on an idle server. */
 const reclaimMs = 1;
@@ -375,6 +383,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #deferredTurns = 0;
   /** False while requests must wait for a fact (`FactKeeper.prepareRequests`). */
   #isPrepared = true;
+  /** Whether this turn has a "flooded" input, and how many such turns have skipped their work. */
+  #isFlooded = false;
+  #floodedTurns = 0;
   readonly #heldAppends: HeldAppends;
 
   /** The order matters, because each `#create…` method uses the components created before it. */
@@ -886,6 +897,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.applier.budget.beginTurn();
     this.clientService.readBudget.beginTurn();
     this.#releaseAppends();
+    this.#isFlooded = false;
     for (const input of inputs) {
       if (this.#failure === null) this.#processInput(input);
     }
@@ -895,6 +907,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const effects = drainEffects(this.state);
     this.#events.push(...effects.events);
     this.#sendMessages(effects);
+    this.#shortenIfFlooded();
     this.#apply(effects, this.#canDeferApply(inputs));
     const { divergence } = this.#divergenceCheck;
     if (divergence !== null) this.#failure = storeDivergedError(this.#settings.me, divergence);
@@ -918,6 +931,18 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.applier.applied < this.state.commitIndex && !this.applier.isLoading;
   }
 
+  /**
+   * If every turn of a flood did its usual work, clients could refill the socket faster than the
+   * leader reads it. Some turns still work, in case the flood does not end.
+   */
+  #shortenIfFlooded(): void {
+    const isFlooded = this.#isFlooded && this.state.role.kind === "leader";
+    this.#floodedTurns = isFlooded ? (this.#floodedTurns + 1) % floodedTurnsMax : 0;
+    if (this.#floodedTurns === 0) return;
+    this.applier.budget.skipTurn();
+    this.clientService.readBudget.skipTurn();
+  }
+
   #releaseAppends(): void {
     if (!this.#heldAppends.canRelease) return;
     for (const message of this.#heldAppends.release())
@@ -931,7 +956,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    * For an entry to be committed, followers must fsync the entry but need not apply it. A follower
    * therefore writes and acknowledges entries first. The follower applies the entries in the next
    * turn that has no inputs, or after `deferredTurnsMax` turns at the latest. In contrast, the
-   * leader always applies entries immediately because clients are waiting for the results.
+   * leader does not defer entries, because clients are waiting for the results.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
@@ -955,6 +980,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "disk-room":
         return this.#onDiskSpaceChanged(input);
       case "tick":
+        return;
+      case "flooded":
+        this.#isFlooded = true;
         return;
       case "transfer-leadership":
         return this.#transferLeadership(input.target);
@@ -1214,7 +1242,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#isPrepared = isPrepared;
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
-    const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
+    const kind = !this.#isFlooded && this.persister.isStalled(now) ? "disk-stalled" : "tick";
     this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
     // The tick elects a single server, whose first write must already contain its level.
     this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);

@@ -12,7 +12,7 @@ import type { RaftState } from "../../raft/state.ts";
 import type { Counters } from "../counters.ts";
 import type { Backlog } from "../snapshots/backlog.ts";
 import { HeldBackMonitor } from "./held-back-monitor.ts";
-import { requestLimits } from "./limits.ts";
+import { requestLimits, workLimits } from "./limits.ts";
 import { isPreferred, LogThrottle } from "./log-throttle.ts";
 import { LogWindow } from "./log-window.ts";
 import { ReadQueue } from "./read-queue.ts";
@@ -36,6 +36,7 @@ export class Admission {
   readonly #readMemory = new RequestMemory({ count: requestLimits.readsMax, bytes: Infinity });
   readonly #throttle: LogThrottle;
   readonly #counters: Counters;
+  readonly #slowdown: Options["slowdown"];
 
   constructor({ state, counters, pendingBytesMax, slowdown }: Options) {
     this.window = new LogWindow(state);
@@ -50,6 +51,7 @@ export class Admission {
     });
     this.#throttle = new LogThrottle(state, slowdown);
     this.#counters = counters;
+    this.#slowdown = slowdown;
   }
 
   get writeCount(): number {
@@ -65,12 +67,28 @@ export class Admission {
     const { client, bytes, sent, workUs } = write;
     if (!this.#writeMemory.hasSpace(client, bytes, isPreferred(sent.length, proposal)))
       return "busy";
-    if (!this.#throttle.admit(sent.length, proposal, client)) {
-      this.#counters.add("writes-slowed");
-      return "busy";
-    }
+    if (!this.passesThrottle(write, proposal)) return "busy";
     this.#writeMemory.add(client, bytes);
     return this.writes.isEmpty && this.window.hasSpaceFor(workUs) ? "propose" : "queue";
+  }
+
+  /** True if a large write would be queued, and nothing but its size could refuse it now. */
+  get queuesUnchecked(): boolean {
+    const isFull = !this.writes.isEmpty || !this.window.hasSpaceFor(workLimits.turnUs);
+    return isFull && this.#slowdown() === null;
+  }
+
+  /** Like `admitWrite`, for a write that is not decoded yet. It must pass the throttle later. */
+  admitUnchecked({ client, bytes }: AcceptedWrite): "queue" | "busy" {
+    if (!this.#writeMemory.hasSpace(client, bytes)) return "busy";
+    this.#writeMemory.add(client, bytes);
+    return "queue";
+  }
+
+  passesThrottle({ sent, client }: AcceptedWrite, proposal: Proposal<unknown>): boolean {
+    const passes = this.#throttle.admit(sent.length, proposal, client);
+    if (!passes) this.#counters.add("writes-slowed");
+    return passes;
   }
 
   releaseWrite({ client, bytes }: Pick<AcceptedWrite, "client" | "bytes">): void {

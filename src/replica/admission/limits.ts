@@ -1,5 +1,7 @@
 /** The limits on the memory and the work that clients can demand of a server. */
+
 import { assert } from "../../base/assert.ts";
+import { slowedWrites } from "../../machine/slowdown.ts";
 
 /** Memory limits. A request that exceeds one of them gets a "busy" response. */
 export const requestLimits = {
@@ -26,6 +28,14 @@ export const workLimits = {
   windowUs: 40_000,
   /** A follower holds back appends once a committed entry has waited behind this much work. */
   followerLagUs: 200_000,
+} as const;
+
+/** Decoding is work too, and a burst can bring dozens of megabytes at once. */
+export const decodingLimits = {
+  /** A larger command is not decoded while it waits in the queue. */
+  eagerBytesMax: slowedWrites.smallBytesMax,
+  /** The size of the commands that one turn may take from the queue. */
+  turnBytesMax: 1 << 20,
 } as const;
 
 assert(workLimits.smallUs < workLimits.turnUs, "a small request fits in a turn");

@@ -63,6 +63,10 @@ export class LogWindow {
     this.#sizeUs = Number.POSITIVE_INFINITY;
   }
 
+  get isLifted(): boolean {
+    return this.#baseUs === Number.POSITIVE_INFINITY;
+  }
+
   /** Small writes get twice the window, so they need not wait for a large write to leave it. */
   hasSpaceFor(workUs: number): boolean {
     return this.#usedUs < (workUs <= workLimits.smallUs ? 2 : 1) * this.#sizeUs;

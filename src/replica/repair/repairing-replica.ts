@@ -216,6 +216,7 @@ export class RepairingReplica {
       case "disk-room":
       case "transfer-leadership":
       case "port-refused":
+      case "flooded":
       case "legacy-refused":
       case "snapshot-before-stop":
       case "hand-over":

@@ -74,6 +74,16 @@ export function viewPlainPut(encoded: Uint8Array, from = 0): EncodedPut | null {
   return sharedView;
 }
 
+/** Reads the request ID with which every request begins. Returns null for any other command. */
+export function viewRequestId(
+  encoded: Uint8Array,
+): { session: SessionId; sequence: number } | null {
+  if (!unpacker.begin(encoded, 0) || unpacker.uint48() !== requestCode) return null;
+  const session = unpacker.uint48();
+  const sequence = unpacker.uint48();
+  return session && sequence ? { session, sequence } : null;
+}
+
 const sharedView: EncodedPut = {
   session: 0,
   sequence: 0,
