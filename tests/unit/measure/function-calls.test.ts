@@ -5,12 +5,11 @@
  * before the JIT compiler has optimized them. Each new feature adds a few calls to every replica or
  * client turn, which is too little to show up in any single timing measurement.
  */
-import { expect } from "bun:test";
+import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parse } from "@babel/parser";
-import { sweepTest } from "../../support/harness/sweep.ts";
 
 type SyntaxNode = { type?: string; start: number; end: number; body?: SyntaxNode };
 type Insertion = { readonly at: number; readonly text: string };
@@ -61,7 +60,7 @@ async function runBun(...words: readonly string[]): Promise<string> {
   return output;
 }
 
-sweepTest("a put and other common calls stay within their function call budgets", async () => {
+test("a put and other common calls stay within their function call budgets", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-calls-"));
   try {
     const bundle = await runBun("build", "--target=bun", join(import.meta.dir, "daily-calls.ts"));
