@@ -13,7 +13,7 @@ import type {
   ReadOperation,
   StoreCommand,
 } from "./operations/command.ts";
-import { queueOfTake, queuePrefixOf } from "./operations/queues/queue-keys.ts";
+import { queueOfTake, queuePrefixOf, queuesPrefix } from "./operations/queues/queue-keys.ts";
 import type { QueueQuery } from "./operations/queues/queue-operations.ts";
 import { sweepPageLimits } from "./queues/sweep.ts";
 import type { Store } from "./store.ts";
@@ -24,8 +24,9 @@ const prices = {
   /** Copying, encrypting and storing one byte of a command or a reply. */
   byte: 0.01,
   change: 10,
-  /** Adding, moving or deleting a job, which changes several keys and the queue's index. */
-  job: 40,
+  /** Changing a key of a queue, which also updates the queue's index. */
+  queueChange: 40,
+  transaction: 30,
   lookup: 2,
   /** Scanning one group, queue or lease. */
   scannedItem: 0.1,
@@ -78,8 +79,12 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
     switch (operation.kind) {
       case "txn": {
         const { compare, success, failure } = operation;
-        return this.#compareUs(compare) + Math.max(this.#stepsUs(success), this.#stepsUs(failure));
+        const stepsUs = Math.max(this.#stepsUs(success), this.#stepsUs(failure));
+        return prices.transaction + this.#compareUs(compare) + stepsUs;
       }
+      case "put":
+      case "delete":
+        return changeUs(operation.key);
       case "get":
         return prices.lookup;
       case "list":
@@ -96,16 +101,17 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       case "queue-query":
         return this.#queueQueryUs(operation);
       case "delete-range":
-        return countInRange(keys, operation) * prices.change;
+        return countInRange(keys, operation) * changeUs(operation.prefix);
       case "schedule":
-        return prices.job;
+        return prices.queueChange;
       case "take": {
         const queue = queueOfTake(operation);
         const prefix = queue === undefined ? operation.prefix : queuePrefixOf(queue);
-        return (1 + this.#count(below(prefix), operation.limit)) * prices.job;
+        // A job moves from one key to another.
+        return (1 + 2 * this.#count(below(prefix), operation.limit)) * prices.queueChange;
       }
       case "sweep":
-        return this.#count(below(operation.prefix), sweepPageLimits.writes) * prices.job;
+        return this.#count(below(operation.prefix), sweepPageLimits.writes) * prices.queueChange;
       case "lease-revoke":
         return (1 + (leases.byId.get(operation.lease)?.keys.size ?? 0)) * prices.change;
       case "lease-keys":
@@ -148,3 +154,6 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
 }
 
 const below = (prefix: string): KeyRange => ({ prefix, from: "", to: "" });
+
+const changeUs = (key: string): number =>
+  key.startsWith(queuesPrefix) ? prices.queueChange : prices.change;

@@ -67,9 +67,9 @@ export class LogWindow {
     return this.#baseUs === Number.POSITIVE_INFINITY;
   }
 
-  /** Small writes get twice the window, so they need not wait for a large write to leave it. */
+  /** Small writes get extra space, so they need not wait for a large write to leave the window. */
   hasSpaceFor(workUs: number): boolean {
-    return this.#usedUs < (workUs <= workLimits.smallUs ? 2 : 1) * this.#sizeUs;
+    return this.#usedUs < (workUs <= workLimits.smallUs ? 1.5 : 1) * this.#sizeUs;
   }
 
   /**

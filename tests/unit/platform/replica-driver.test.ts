@@ -105,7 +105,7 @@ test("datagrams are handled as soon as 1 MiB has accumulated, and each is handle
   const driver = new ReplicaDriver({
     replica: {
       handle(_, inputs) {
-        handled.push(inputs.length);
+        handled.push(inputs.map(({ kind }) => kind));
         return { datagrams: [], events: [], disk: [], stop: null, wakeAt: Infinity };
       },
     },
@@ -116,5 +116,36 @@ test("datagrams are handled as soon as 1 MiB has accumulated, and each is handle
   });
   for (let count = 0; count < 12; count++) driver.onDatagram({ body: new Uint8Array(1 << 18) });
   driver.stop();
-  expect(handled).toEqual([4, 4, 4]);
+  expect(handled).toEqual(Array(3).fill([...Array(4).fill("datagram"), "flooded"]));
 });
+
+test.each([
+  [true, 3],
+  [false, 1],
+])(
+  "with hasWork %p, a turn without inputs leads to %d turns before any timer fires",
+  (hasWork, expected) => {
+    const deferred = [];
+    let turns = 0;
+    const handle = () => {
+      turns += 1;
+      return {
+        datagrams: [],
+        events: [],
+        disk: [],
+        stop: null,
+        wakeAt: 0,
+        hasWork: hasWork && turns < 3,
+      };
+    };
+    const driver = new ReplicaDriver({
+      replica: { handle },
+      clock: { now: () => 0, scheduleAt: () => () => {}, defer: (run) => deferred.push(run) },
+      send() {},
+      onStopped: (error) => expect.unreachable(error),
+    });
+    for (const run of deferred) run();
+    driver.stop();
+    expect(turns).toBe(expected);
+  },
+);

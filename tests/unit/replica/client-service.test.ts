@@ -97,6 +97,30 @@ function withLimits(limits: { readsMax?: number; readBytesMax?: number }, act: (
   }
 }
 
+describe("during a flood of datagrams, a leader", () => {
+  test("applies entries in every fourth turn", () => {
+    const lone = leaderWithSession();
+    lone.request(put(1, 1));
+    lone.finishSyncs();
+    const { replica } = lone;
+    const applied = [1, 2, 3, 4].map(() => {
+      replica.handle(replica.state.now, [lone.fromPeer(accepted(two, 3)), { kind: "flooded" }]);
+      return replica.applied;
+    });
+    expect(applied).toEqual([2, 2, 2, 3]);
+  });
+
+  test("does not blame its disk for an fsync whose completion it cannot have seen", () => {
+    const lone = leaderWithSession();
+    lone.request(put(1, 1));
+    const { replica } = lone;
+    const later = replica.state.now + 1000;
+    replica.handle(later, [lone.fromPeer(accepted(two, 3)), { kind: "flooded" }]);
+    expect(replica.state.role.kind).toBe("leader");
+    expect(replica.handle(later, []).events.map(({ code }) => code)).toContain("disk-stalled");
+  });
+});
+
 describe("writes", () => {
   test("that expire leases are rejected, because only the leader may propose them", () => {
     const request = writeRequest(7, { kind: "expire", leases: [] });

@@ -120,6 +120,51 @@ describe("queued writes", () => {
   });
 });
 
+describe("large writes that have to wait", () => {
+  const large = putOperation("large", new Uint8Array(20_000));
+  const isLarge = (command) => command.length > large.value.length;
+
+  test("are decoded once, however often they are retried, and keep their place", () => {
+    const { burst, send, replica, resultOf } = busyCluster();
+    const before = burst(30, 100).at(-1);
+    using validate = spyOn(replica.machine, "validate");
+    const [put, ...after] = [send(large), ...burst(9, 100)];
+    expect(resultOf(put).index).toBeWithin(resultOf(before).index, resultOf(after[0]).index);
+    expect(validate.mock.calls.flat().filter(isLarge)).toHaveLength(1);
+  });
+
+  test("are still validated before they are proposed", () => {
+    const { burst, send, replica, resultOf } = busyCluster();
+    burst(10);
+    const validate = replica.machine.validate.bind(replica.machine);
+    replica.machine.validate = (command) => (isLarge(command) ? null : validate(command));
+    expect(resultOf(send(large)).kind).toBe("rejected");
+  });
+
+  test("stay within the memory limit, without crowding out another client", () => {
+    const { cluster, burst, send, replica, other, resultOf } = busyCluster({
+      pendingBytesMax: 50_000,
+    });
+    burst(10, 50);
+    const puts = Array.from({ length: 6 }, () => send(large));
+    cluster.clock.advance(20);
+    send(putOperation("other", emptyBytes), other);
+    cluster.clock.advance(2);
+    expect(replica.clientService.admission.writeCount).toBe(10 + 3 + 1);
+    for (const put of puts) expect(resultOf(put).kind).toBe("committed");
+  });
+
+  test("obey a throttle that begins while they wait", () => {
+    const { cluster, burst, send, replica, resultOf } = busyCluster();
+    burst(10);
+    const put = send(large, undefined, { timeoutMs: 500 });
+    cluster.clock.advance(5);
+    const value = { step: 3, cause: "snapshot", node: 1 };
+    Object.defineProperty(replica.snapshots.backlog, "slowdown", { value });
+    expect(resultOf(put).kind).toBe("rejected");
+  });
+});
+
 test("a client that waits for seconds is named once, until a minute has passed", () => {
   const { cluster, leader, replica, burst, resultOf } = busyCluster();
   const named = (showsUsers = true) =>

@@ -175,7 +175,7 @@ describe("the log's window", () => {
 
   test("holds three large entries, and small ones beyond them", () => {
     const { fill } = createWindow();
-    expect([fill(1e6), fill(2000), fill(1000)]).toEqual([3, 0, 40]);
+    expect([fill(1e6), fill(2000), fill(1000)]).toEqual([3, 0, 20]);
   });
 
   test("grows with a lasting commit latency, but not with a stall", () => {

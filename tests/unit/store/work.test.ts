@@ -1,0 +1,85 @@
+/** Tests that the work estimates tell cheap requests from small requests that are expensive. */
+import { expect, test } from "bun:test";
+import { emptyBytes } from "../../../src/base/bytes.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { workLimits } from "../../../src/replica/admission/limits.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { queueKeysOf, queuePrefixOf } from "../../../src/store/operations/queues/queue-keys.ts";
+
+const machine = storeDefinition().create();
+machine.setLevel(latestLevel);
+let index = 0;
+const apply = (command) => machine.apply(encodeCommand(command), { index: ++index, time: 0 }, null);
+const { session } = apply({ kind: "register", nonce: 1 });
+const request = (operation) => ({
+  kind: "request",
+  session,
+  sequence: index,
+  acknowledged: 1,
+  operation,
+});
+const txn = (parts) => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success: [],
+  failure: [],
+  ...parts,
+});
+const range = (name) => ({ prefix: queuePrefixOf(name), from: "", to: "" });
+const leaseOf = (name) => (name === "full" ? 7 : 8);
+apply(request({ kind: "lease-grant", ttlMs: 1000, lease: 7 }));
+const expiry = { kind: "lease", lease: 7 };
+const puts = Array.from({ length: 1000 }, (_, at) =>
+  putOperation(queuePrefixOf("full") + at, emptyBytes, { expiry }),
+);
+apply(request(txn({ success: puts })));
+
+const operations = {
+  list: (name) => ({ ...listAllKeys, ...range(name) }),
+  sizes: (name) => ({ kind: "sizes", ...range(name) }),
+  "earlier count": (name) => ({ kind: "count", ...range(name), revision: 1 }),
+  "queue query": (name) => ({
+    kind: "queue-query",
+    topic: "groups",
+    ...range(name),
+    group: "",
+    limit: 480,
+  }),
+  sweep: (name) => ({ kind: "sweep", ...range(name) }),
+  take: (name) => ({
+    kind: "take",
+    prefix: queueKeysOf(name).waiting,
+    into: queueKeysOf(name).running,
+    limit: 100,
+  }),
+  revocation: (name) => ({ kind: "lease-revoke", lease: leaseOf(name) }),
+  "list of a lease's keys": (name) => ({ kind: "lease-keys", lease: leaseOf(name) }),
+  "range delete in an else branch": (name) =>
+    txn({ failure: [{ kind: "delete-range", ...range(name) }] }),
+  "nested comparison": (name) =>
+    txn({
+      compare: {
+        kind: "or",
+        operands: [{ kind: "not", operand: { kind: "value", keys: range(name) } }],
+      },
+    }),
+};
+
+test.each(Object.entries(operations))("a %s is large only if it meets many keys", (_, create) => {
+  expect(machine.work.commandUs(request(create("full")), 50)).toBeGreaterThan(workLimits.smallUs);
+  expect(machine.work.commandUs(request(create("empty")), 50)).toBeWithin(1, 100);
+});
+
+test("a count of the current keys is small", () => {
+  for (const revision of [0, machine.store.keys.revision])
+    expect(machine.work.queryUs({ kind: "count", ...range("full"), revision })).toBeWithin(1, 100);
+});
+
+test("a read counts as work, but does not bring the next snapshot closer", () => {
+  const [{ spentUs }, { appliedUs }] = [machine.work, machine.costs];
+  machine.query(listAllKeys, null);
+  expect((machine.work.spentUs - spentUs) / machine.work.queryUs(listAllKeys)).toBeCloseTo(1, 1);
+  expect(machine.costs.appliedUs).toBe(appliedUs);
+});
