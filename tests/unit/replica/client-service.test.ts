@@ -114,8 +114,12 @@ describe("during a flood of datagrams, a leader", () => {
     const lone = leaderWithSession();
     lone.request(put(1, 1));
     const { replica } = lone;
-    const later = replica.state.now + 1000;
-    replica.handle(later, [lone.fromPeer(accepted(two, 3)), { kind: "flooded" }]);
+    const later = replica.state.now + 2000;
+    while (replica.state.now < later)
+      replica.handle(replica.state.now + 50, [
+        lone.fromPeer(accepted(two, 3)),
+        { kind: "flooded" },
+      ]);
     expect(replica.state.role.kind).toBe("leader");
     expect(replica.handle(later, []).events.map(({ code }) => code)).toContain("disk-stalled");
   });
