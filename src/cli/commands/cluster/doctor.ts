@@ -107,7 +107,7 @@ export const doctorCommand = command({
     // If the leader's own link is slow, a follower that falls behind is not to blame.
     const slowFollowers = slowLeader?.fasterNode == null ? findSlowFollowers(messages) : [];
     const space = clusterSpace(statuses);
-    const heldBack = findHeldBackClients(messages);
+    const busyClients = findHeldBackClients(messages);
     const limits = clusterLimits(statuses);
     const mark = restoreMarkOf(statuses);
     const lostCommits = combineLostCommits(statuses);
@@ -140,7 +140,7 @@ export const doctorCommand = command({
           ...(skews === null || !isNew(skews) ? [] : [`  ${skews}`]),
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
-          ...heldBack.map((one) => `  ${escapeControl(formatHeldBack(one))}`),
+          ...busyClients.map((one) => `  ${escapeControl(formatHeldBack(one))}`),
           ...stuckJobLines(level, space),
           ...levelLines(level),
           ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
@@ -162,7 +162,7 @@ export const doctorCommand = command({
         slowLeader,
         space,
         limits: limitsJson(limits),
-        heldBack,
+        busyClients,
         restore: restoreJson(mark),
         lostCommits,
         ...levelJson(level),
