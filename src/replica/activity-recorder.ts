@@ -255,7 +255,8 @@ function compareProgress(
     const progress = followers?.get(node);
     if (progress === undefined) return "sampled";
     const newSent = sentIndex(progress);
-    isChanged ||= newSent !== sent || progress.matchIndex !== acknowledged;
+    if (newSent === sent && progress.matchIndex === acknowledged) continue;
+    isChanged = true;
     isSampled ||=
       isSampledBetween(sent, newSent) || isSampledBetween(acknowledged, progress.matchIndex);
   }

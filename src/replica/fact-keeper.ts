@@ -138,6 +138,11 @@ export class FactKeeper {
     if (wantsAnswer) this.#send(from);
   }
 
+  /** If false, `beginTurn`, `prepareRequests` and `needsTurn` have nothing to do. */
+  get hasPrecondition(): boolean {
+    return this.#fact.precondition !== undefined;
+  }
+
   beginTurn(now: Millis): void {
     this.#wasLeader = this.#options.state.role.kind === "leader";
     if (this.#wasLeader) this.#fact.precondition?.beginTurn(now);
@@ -156,12 +161,13 @@ export class FactKeeper {
     this.#awaitsApply = false;
     if (precondition === undefined || role.kind !== "leader") return true;
     if (!this.#wasLeader) precondition.beginTurn(now);
-    if (applier.level >= levels.announced && precondition.needsRound(now)) this.#announce(now);
+    const { level } = applier;
+    if (level >= levels.announced && precondition.needsRound(now)) this.#announce(now);
     // Until the leader has applied the entries from earlier terms, it does not even know the
     // current feature level.
     this.#awaitsApply = applier.applied < role.firstIndexOfTerm;
     if (this.#awaitsApply) return false;
-    if (applier.level < levels.proposed) return true;
+    if (level < levels.proposed) return true;
     if (this.#isCheckDue || precondition.needsCheck(now)) {
       const command = () => this.#fact.command(this.#heard, now);
       this.#isCheckDue = !proposer.proposeBeforeRequests(now, command);
@@ -187,17 +193,17 @@ export class FactKeeper {
   advance(now: Millis): void {
     const { applier, proposer, state } = this.#options;
     const { levels, isUrgent, followsLevel = false } = this.#fact;
-    if (applier.level < levels.announced) return;
+    const { level } = applier;
+    if (level < levels.announced) return;
     if (isUrgent && state.membership.current !== this.#configuration) {
       this.#configuration = state.membership.current;
       this.#urgentUntil = addMs(now, timing.urgentForMs);
       this.#announceAt = now;
     }
-    const isOutdated = followsLevel && applier.level !== this.#announcedLevel;
+    const isOutdated = followsLevel && level !== this.#announcedLevel;
     if (now >= this.#announceAt || isOutdated) this.#announce(now);
     if (this.#fact.precondition !== undefined) return;
-    if (!this.#isCheckDue || state.role.kind !== "leader" || applier.level < levels.proposed)
-      return;
+    if (!this.#isCheckDue || state.role.kind !== "leader" || level < levels.proposed) return;
     this.#isCheckDue = !proposer.proposeIfReady(now, () => this.#fact.command(this.#heard, now));
   }
 

@@ -237,7 +237,10 @@ const deferredTurnsMax = 2;
  */
 const deferredEntriesMin = 3;
 
-/** During a flood, a leader applies entries and answers reads in one of this many turns. */
+/**
+ * During a flood, a leader applies entries and answers reads in only one of this many turns.
+ * Otherwise clients could refill the socket faster than the leader reads it.
+ */
 const floodedTurnsMax = 4;
 
 /** Interval between incremental memory reclamation steps on an idle server. */
@@ -343,6 +346,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
   readonly #facts: readonly FactKeeper[];
+  /** The facts that must be in the log before requests are handled. */
+  readonly #preconditions: readonly FactKeeper[];
   readonly #supportedLevel: FeatureLevel;
   readonly #identityHandshake: IdentityHandshake;
   readonly adminHandler: AdminHandler;
@@ -381,8 +386,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   };
   /** Number of consecutive turns that have ended with committed entries still unapplied. */
   #deferredTurns = 0;
-  /** False while requests must wait for a fact (`FactKeeper.prepareRequests`). */
-  #isPrepared = true;
   /** Whether this turn has a "flooded" input, and how many such turns have skipped their work. */
   #isFlooded = false;
   #floodedTurns = 0;
@@ -438,6 +441,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#service = this.#createService();
     this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
     this.#facts = this.#createFactKeepers();
+    this.#preconditions = this.#facts.filter((fact) => fact.hasPrecondition);
     this.#limitMonitor = this.#createLimitMonitor();
     this.legacyPeers = this.#createLegacyPeers();
     this.#step(state, now, { kind: "start" });
@@ -891,12 +895,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (now > this.#now) this.#now = now;
     this.#gate.advanceTo(this.#now);
     const hasInput = inputs.some(({ kind }) => kind !== "tick");
-    this.#idle.beginTurn(this.#now, { unixMs: this.#gate.unixMs, hasInput });
-    this.#stalls.beginTurn(this.#now, this.#gate.unixMs, this.#timerProposer.holdsReads);
-    for (const fact of this.#facts) fact.beginTurn(this.#now);
-    this.applier.budget.beginTurn();
-    this.clientService.readBudget.beginTurn();
-    this.#releaseAppends();
+    const { unixMs } = this.#gate;
+    this.#idle.beginTurn(this.#now, { unixMs, hasInput });
+    this.#stalls.beginTurn(this.#now, unixMs, this.#timerProposer.holdsReads);
+    for (const fact of this.#preconditions) fact.beginTurn(this.#now);
+    if (this.#heldAppends.canRelease) this.#releaseAppends();
     this.#isFlooded = false;
     for (const input of inputs) {
       if (this.#failure === null) this.#processInput(input);
@@ -907,44 +910,26 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const effects = drainEffects(this.state);
     this.#events.push(...effects.events);
     this.#sendMessages(effects);
-    this.#shortenIfFlooded();
-    this.#apply(effects, this.#canDeferApply(inputs));
+    const isFlooded = this.#isFlooded && this.state.role.kind === "leader" && !this.#isStopping;
+    this.#floodedTurns = isFlooded ? (this.#floodedTurns + 1) % floodedTurnsMax : 0;
+    this.#apply(effects, this.#floodedTurns > 0 || this.#canDeferApply(inputs));
     const { divergence } = this.#divergenceCheck;
     if (divergence !== null) this.#failure = storeDivergedError(this.#settings.me, divergence);
     if (this.#failure !== null) return stopEffects(this.#failure, this.#events.splice(0));
+    const canReclaim = this.#reclaim();
     const datagrams = this.#transport.drainDatagrams(this.#now);
     const disk = this.persister.drainDiskEffects(this.#now);
     const events = this.#events.splice(0);
-    this.#recorder.onTurn(this.#now, this.state, this.applied, events);
+    this.#recorder.onTurn(this.#now, this.state, this.applier.applied, events);
     const isServing = this.clientService.isWaiting || (this.#service?.ageMsMax ?? null) !== null;
     this.#idle.endTurn(this.#now, isServing);
-    const hasWork =
-      this.#canApply ||
-      this.#heldAppends.canRelease ||
-      this.clientService.hasReadWork ||
-      (this.#isPrepared && this.clientService.writes.canPropose);
-    const wakeAt = hasWork ? this.#now : this.#wakeAt();
+    const canApply = this.#deferredTurns > 0 && !this.applier.isLoading;
+    const hasWork = canApply || this.#heldAppends.canRelease || this.clientService.hasWork;
+    const wakeAt = hasWork ? this.#now : this.#wakeAt(canReclaim);
     return { datagrams, disk, events, wakeAt, hasWork, stop: null };
   }
 
-  get #canApply(): boolean {
-    return this.applier.applied < this.state.commitIndex && !this.applier.isLoading;
-  }
-
-  /**
-   * If every turn of a flood did its usual work, clients could refill the socket faster than the
-   * leader reads it. Some turns still work, in case the flood does not end.
-   */
-  #shortenIfFlooded(): void {
-    const isFlooded = this.#isFlooded && this.state.role.kind === "leader";
-    this.#floodedTurns = isFlooded ? (this.#floodedTurns + 1) % floodedTurnsMax : 0;
-    if (this.#floodedTurns === 0) return;
-    this.applier.budget.skipTurn();
-    this.clientService.readBudget.skipTurn();
-  }
-
   #releaseAppends(): void {
-    if (!this.#heldAppends.canRelease) return;
     for (const message of this.#heldAppends.release())
       if (!this.#isStopping && this.#failure === null)
         this.#onRaftMessage({ kind: "message", message });
@@ -1234,12 +1219,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (!this.#isStopping) this.#leaderMonitor.advance(now);
     this.#plannedStop.advance(now);
     let isPrepared = true;
-    for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
+    for (const fact of this.#preconditions) isPrepared = fact.prepareRequests(now) && isPrepared;
     // The free disk space may have changed while the server was asleep. Before handling requests,
     // the server therefore refreshes the information that it announces to its peers, such as its
     // capacity.
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
-    this.#isPrepared = isPrepared;
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
     const kind = !this.#isFlooded && this.persister.isStalled(now) ? "disk-stalled" : "tick";
@@ -1318,25 +1302,33 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #apply({ readsFailed, readsReady }: RaftEffects, isDeferred: boolean): void {
     const { clientService, applier, state } = this;
-    clientService.failReads(readsFailed);
-    clientService.onReadsConfirmed(readsReady);
+    if (readsFailed.length > 0) clientService.failReads(readsFailed);
+    if (readsReady.length > 0) clientService.onReadsConfirmed(readsReady);
     if (!isDeferred && !applier.applyCommitted(state, clientService)) {
       const at = { index: indexAfter(applier.applied), level: applier.level };
       this.#failure = unknownCommandError(this.#settings.me, at);
     }
-    if (!isDeferred) this.#heldAppends.measure();
-    this.#deferredTurns = applier.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
+    const { applied, machine } = applier;
+    const isBehind = applied < state.commitIndex;
+    if (!isDeferred && (isBehind || this.#deferredTurns > 0)) this.#heldAppends.measure();
+    this.#deferredTurns = isBehind ? this.#deferredTurns + 1 : 0;
     if (!applier.isLoading)
-      this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;
+      this.#transport.responseTrailer = this.#definition.responseTrailer?.(machine) ?? null;
     if (!this.#timerProposer.holdsReads) clientService.queueConfirmedReads(this.#now);
-    clientService.answerQueuedReads(this.#now);
+    if (this.#floodedTurns === 0) clientService.answerQueuedReads(this.#now);
     this.#rejection.sendDue();
     this.#broadcastHash();
     this.#limitMonitor.advance(this.#now);
-    state.log.packApplied(applier.applied);
+    state.log.packApplied(applied);
     if (applier.isSettled) this.#service?.serve(this.#now);
-    const { pacing } = applier.machine;
-    if (pacing?.canReclaim() === true) pacing.reclaim();
+  }
+
+  /** Frees a little of the state machine's unused memory. Returns true if more can be freed. */
+  #reclaim(): boolean {
+    const { pacing } = this.applier.machine;
+    if (pacing?.canReclaim() !== true) return false;
+    pacing.reclaim();
+    return pacing.canReclaim();
   }
 
   /**
@@ -1352,18 +1344,18 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     for (const to of role.followers.keys()) this.#transport.sendStoreHash(to, hash);
   }
 
-  #wakeAt(): Millis {
-    const { applier } = this;
+  #wakeAt(canReclaim: boolean): Millis {
+    const { applier, isAsleep } = this;
     const isLeader = this.state.role.kind === "leader";
-    if (isLeader && this.#facts.some((fact) => fact.needsTurn)) return this.#now;
-    if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
+    if (isLeader && this.#preconditions.some((fact) => fact.needsTurn)) return this.#now;
+    if (canReclaim) return addMs(this.#now, reclaimMs);
     // Raft receives no ticks while the disk is stalled, so Raft's next deadline may be in the past.
     // The replica ignores that deadline during a stall. Instead, the replica wakes up once per
     // heartbeat interval and when the pending fsync completes.
     const raft =
       this.#isWithdrawn || this.persister.isStalled(this.#now)
         ? addMs(this.#now, this.#settings.timing.heartbeatMs)
-        : this.isAsleep
+        : isAsleep
           ? noDeadline
           : nextDeadline(this.state);
     const probeSlackMs = this.state.settings.idles === true ? periodicSlackMs : 0;
@@ -1373,7 +1365,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#isStopping ? noDeadline : this.#plannedStop.nextDeadline(this.#now),
       this.#transport.nextDeadline(),
       this.#identityHandshake.nextDeadline(),
-      this.isAsleep ? noDeadline : this.#linkMonitor.nextDeadline() + probeSlackMs,
+      isAsleep ? noDeadline : this.#linkMonitor.nextDeadline() + probeSlackMs,
       this.#linkMonitor.hurriedDeadline(this.#hurryProbesFrom()),
       this.#limitMonitor.nextDeadline(),
       this.persister.nextDeadline(),

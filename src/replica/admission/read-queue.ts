@@ -46,6 +46,7 @@ export class ReadQueue {
   /** Passes groups to `answer` until the budget is spent. `answer` returns the work that it did. */
   serve(budget: TurnBudget, answer: (group: ReadGroup) => number): void {
     const queue = this.#queue;
+    budget.beginTurn();
     for (let group = queue.next; group !== null; group = queue.next) {
       // Refusing a read costs nothing, and new reads must not inherit a spent allowance.
       if (group.allowance.bytes > 0 && !budget.admit(group.workUs)) break;

@@ -27,12 +27,6 @@ export class TurnBudget {
     return false;
   }
 
-  /** Admits nothing in this turn. The next turn may start a task of any size. */
-  skipTurn(): void {
-    this.#spentUs = this.#maxUs;
-    this.#largeTask = "postponed";
-  }
-
   /** Lifts the limit for a server that is stopping, and so may not get another turn. */
   lift(): void {
     this.#maxUs = Number.POSITIVE_INFINITY;

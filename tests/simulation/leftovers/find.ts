@@ -16,7 +16,7 @@ const skipped = names(
   "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries JournalIndex CompactedTerms",
   // Statistics and estimates.
   "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
-  "Backlog HeldBackMonitor PaceMonitor FactKeeper Replica.#facts ActivityRecorder",
+  "Backlog HeldBackMonitor PaceMonitor FactKeeper Replica.#facts Replica.#preconditions ActivityRecorder",
   // Descriptions of the cluster, the snapshots and the network.
   "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
 );

@@ -150,15 +150,10 @@ test("a follower keeps its old store until a large snapshot has arrived, and rej
   const readStale = (): string => {
     using answer = spyOn(replica.clientService, "answer").mockReturnValue();
     const body = { kind: "read", consistency: "stale", operation: getOperation("k0") } as const;
-    replica.clientService.handleOne(
-      replica.state.now,
-      cluster.addressOf(follower.id),
-      { role: "client" },
-      {
-        id: 1,
-        body,
-      },
-    );
+    replica.clientService.receive(cluster.addressOf(follower.id), { role: "client" }, [
+      { id: 1, body },
+    ]);
+    replica.clientService.handleRequests(replica.state.now);
     replica.clientService.answerQueuedReads(replica.state.now);
     const [, outcome] = answer.mock.calls[0]!;
     return "reply" in outcome ? (outcome.reply as { kind: string }).kind : outcome.kind;
