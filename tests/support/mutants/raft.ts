@@ -82,8 +82,7 @@ export const raftMutants: readonly Mutant[] = [
     name: "leader-stays-without-a-disk",
     why: "A leader whose disk does not respond accepts writes that it can lose.",
     file: "replica/persister.ts",
-    before:
-      "return now >= addMs(this.#pendingSync.startedAt, this.#state.settings.timing.electionMsMax);",
+    before: "if (runningMs < settings.timing.electionMsMax) return false;",
     after: "return false;",
   },
   {

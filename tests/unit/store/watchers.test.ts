@@ -279,6 +279,7 @@ test("the deletions from a revoked lease are sent in one message, however large 
   }
   follower.addRequest({ kind: "lease-revoke", lease: 2 });
   follower.append();
+  while (follower.last.hasWork) follower.wait(0);
   follower.watch(watch(follower.replica.machine.store.keys.revision));
   expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
 });
