@@ -52,6 +52,32 @@ describe("a slow disk", () => {
     }
   });
 
+  test("a repeated stall that the wall clock does not confirm is not counted", () => {
+    const { cluster, leader } = new SickCluster({ servers: 1, settings: { syncMs: 5 } });
+    const { role } = leader.replica.state;
+    const before = role.clusterTime;
+    for (const skewMs of [0, -1000]) {
+      leader.pause();
+      cluster.clock.advance(1000);
+      leader.skewMs = skewMs;
+      leader.resume();
+      cluster.clock.advance(1);
+    }
+    expect(role.clusterTime - before).toBeLessThan(300);
+  });
+
+  test.each([
+    [100, null],
+    [2000, { step: 1 }],
+  ])("if one follower's syncs take %d ms, the other one gets the throttling %j", (ms, slowdown) => {
+    const sick = new SickCluster();
+    const { backlog } = sick.leader.replica.snapshots;
+    sick.slowSyncs(sick.followers[0], ms);
+    sick.offer(1000);
+    backlog.onRequest(sick.followers[1].id, 1);
+    expect({ slowdown: backlog.slowdown }).toMatchObject({ slowdown });
+  });
+
   test("a single node keeps leading with syncs of 2 s, but not with a disk that hangs", () => {
     const sick = new SickCluster({ servers: 1 });
     sick.embeddedSyncs(sick.leader, 2000);
