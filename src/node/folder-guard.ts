@@ -1,6 +1,7 @@
 /**
- * Detects when a running node's files are deleted, moved or replaced. The operating system still
- * accepts writes to the open files, but the node would not find the files after a restart.
+ * Detects when a running node's files are deleted, moved or replaced, or its journal is truncated.
+ * The operating system still accepts writes to the open files, but the node could not read them
+ * after a restart.
  *
  * The guard needs no timer. It runs before each iteration of the replica's event loop, and a file
  * system watcher reports changes while the node is asleep.
@@ -33,18 +34,18 @@ const checkMs = {
 } as const;
 
 /**
- * Returns a function that throws an `OperatorError` if the journal file is no longer in place. Call
+ * Returns a function that throws an `OperatorError` if the journal file is no longer intact. Call
  * the returned function before each iteration of the replica's event loop. The journal must already
- * be open.
+ * be open. If the file was truncated, the function calls `rescue` and throws the result.
  */
 export function guardFolder(
-  disk: Pick<FileDisk, "folder" | "isInPlace">,
+  disk: Pick<FileDisk, "folder" | "check">,
   node: NodeId,
-  isReplicated: () => boolean,
+  { isReplicated, rescue }: { readonly isReplicated: () => boolean; readonly rescue: () => Error },
 ): (now: Millis, inputs: readonly Pick<ReplicaInput, "kind">[]) => void {
   const journal = activeSegmentName(node);
   let checkedAt = distantPast;
-  disk.isInPlace(journal);
+  disk.check(journal);
   return (now, inputs) => {
     if (now - checkedAt < checkMs.replicated && isReplicated()) return;
     // Check less often while the only inputs are datagrams. The node cannot acknowledge a write
@@ -52,7 +53,9 @@ export function guardFolder(
     // check before an acknowledgment.
     if (now - checkedAt < checkMs.idle && inputs.every(({ kind }) => kind === "datagram")) return;
     checkedAt = now;
-    if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);
+    const state = disk.check(journal);
+    if (state === "gone") throw folderLostError(disk.folder);
+    if (state === "truncated") throw rescue();
   };
 }
 

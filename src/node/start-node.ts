@@ -66,6 +66,7 @@ import type { Logger } from "./logger.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
+import { rescueStore, withRescueAdvice } from "./rescue.ts";
 import { createMemberSearch, observeHellos } from "./search-driver.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 import { logMemory, outgrownWarning } from "./surroundings.ts";
@@ -197,6 +198,8 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
   const closers: (() => void)[] = [];
   try {
     await serve(config, log, { control, claim, defer: (close) => closers.unshift(close) });
+  } catch (error) {
+    throw withRescueAdvice(error, config);
   } finally {
     for (const close of closers) close();
   }
@@ -258,8 +261,13 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   const onPeer = startMemberSearch(node);
   const locationRecorder = startLocationRecorder(node);
   const watchWhileAsleep = createFolderWatcher(node);
+  let truncation: OperatorError | null = null;
   const { socket, driver, close }: ServedReplica<UdpSocket> = await listen(node, {
     onPeer,
+    rescue() {
+      truncation = rescueStore(node);
+      return truncation;
+    },
     afterTurn() {
       checkStart();
       locationRecorder.onTurn();
@@ -272,6 +280,8 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   logListening(config, socket, log);
   control.onListening(socket.address);
   await runAsMember(node, driver, locationRecorder);
+  // A graceful stop can ignore a failure in its last turn, but this one must be reported.
+  if (truncation !== null) throw truncation;
 }
 
 function defineStore(
@@ -373,14 +383,19 @@ function listen(
   {
     onPeer,
     afterTurn,
-  }: { readonly onPeer: (from: Address) => void; readonly afterTurn: () => void },
+    rescue,
+  }: {
+    readonly rescue: () => Error;
+    readonly onPeer: (from: Address) => void;
+    readonly afterTurn: () => void;
+  },
 ): Promise<ServedReplica<UdpSocket>> {
   const { machine } = control.host;
-  const checkFolder = guardFolder(
-    disk,
-    config.id,
-    () => replica.state.membership.current.voters.length > 1,
-  );
+  const checkFolder = guardFolder(disk, config.id, {
+    // A sleeping node must not postpone a check, because it may not have another turn soon.
+    isReplicated: () => replica.state.membership.current.voters.length > 1 && !replica.isAsleep,
+    rescue,
+  });
   return serveReplica({
     machine: replica.isFounderAlone ? observeHellos(machine, onPeer) : machine,
     listen: config.listen,

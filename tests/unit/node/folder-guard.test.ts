@@ -4,7 +4,15 @@
  */
 
 import { afterAll, expect, test } from "bun:test";
-import { cpSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { millis, nodeId } from "../../../src/base/ids.ts";
@@ -15,6 +23,8 @@ import { posixTest } from "../../support/harness/skip.ts";
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-guard-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 const [synced, datagram] = [[{ kind: "synced" }], [{ kind: "datagram" }]] as const;
+const header = new Uint8Array(16).fill(1);
+const alone = { isReplicated: () => false, rescue: () => new Error("rescued") };
 
 const losses: Record<string, (folder: string) => void> = {
   deleted: (folder) => rmSync(folder, { recursive: true }),
@@ -31,11 +41,11 @@ test.each(Object.keys(losses))(
   "if its folder is %s, the node stops before it acknowledges a write, or otherwise within a second",
   (name) => {
     const disk = new FileDisk(join(root, name), () => {});
-    disk.create("node1.log", new Uint8Array(1));
-    const check = guardFolder(disk, nodeId(1), () => false);
+    disk.create("node1.log", header);
+    const check = guardFolder(disk, nodeId(1), alone);
     // A segment rotation must not be mistaken for a lost file.
     disk.rename("node1.log", "closed");
-    disk.create("node1.log", new Uint8Array(1));
+    disk.create("node1.log", header);
     check(millis(0), synced);
     losses[name]!(disk.folder);
     check(millis(999), datagram);
@@ -52,11 +62,9 @@ test.each([
   "1,000 syncs in one second (other voters: %p) cause %p folder checks",
   (isReplicated, expected) => {
     let checks = 0;
-    const check = guardFolder(
-      { folder: root, isInPlace: () => ++checks > 0 },
-      nodeId(1),
-      () => isReplicated,
-    );
+    const check = guardFolder({ folder: root, check: () => ++checks && "intact" }, nodeId(1), {
+      isReplicated: () => isReplicated,
+    });
     checks = 0;
     for (let ms = 0; ms < 1000; ms++) check(millis(ms), synced);
     expect(checks).toBe(expected);
@@ -86,3 +94,31 @@ for (const [name, lose] of Object.entries(losses))
     expect(await promise).toBe("woken");
     stop();
   });
+
+const batch = Uint8Array.from({ length: 32 }, (_, at) => Number(at < 16));
+const sequels: Record<string, (disk: FileDisk) => void> = {
+  nothing: () => {},
+  "an append": (disk) => disk.append("node1.log", batch, 48),
+  padding: (disk) => disk.extend("node1.log", 4096),
+  "a rotation"(disk) {
+    disk.rename("node1.log", "closed");
+    disk.create("node1.log", header);
+  },
+};
+
+test.each(Object.keys(sequels))("a truncation is noticed if %s follows it", (name) => {
+  for (const size of [0, 20, 48]) {
+    const disk = new FileDisk(join(root, `${name}-${size}`), () => {});
+    disk.create("node1.log", header);
+    const check = guardFolder(disk, nodeId(1), alone);
+    disk.append("node1.log", batch, 16);
+    disk.append("node1.log", new Uint8Array(100), 48);
+    if (name !== "nothing") check(millis(0), synced);
+    truncateSync(join(disk.folder, "node1.log"), size);
+    sequels[name]!(disk);
+    // The loss of zeros at the end does no harm.
+    if (size === 48) check(millis(1), synced);
+    else expect(() => check(millis(1), synced)).toThrow("rescued");
+    disk.close();
+  }
+});

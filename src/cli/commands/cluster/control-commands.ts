@@ -5,6 +5,7 @@
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
+import { formatAdvice } from "../../../base/command-line.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
@@ -15,6 +16,7 @@ import {
   callControl,
 } from "../../../devcluster/control.ts";
 import type { NodeAction } from "../../../gateway/control-action.ts";
+import { comparisonOfRescues, isRescued } from "../../../node/rescue.ts";
 import { isProcessRunning } from "../../../platform/process-identity.ts";
 import {
   argument,
@@ -145,13 +147,22 @@ export const downCommand = command({
     "rusty-boat cluster down": "stop a cluster that was started with --detach",
   },
   async run({ args, context }) {
-    const supervisor = readClusterFile(resolve(args.data))?.supervisor ?? null;
+    const file = readClusterFile(resolve(args.data));
+    const supervisor = file?.supervisor ?? null;
     const state = await callControl(supervisor, { kind: "down" }, controlTimeoutMs);
     if (supervisor === null || state === "not-running") {
       await context.messages.printLine(`no cluster is running in ${args.data}`);
       return context.output.print(actionResult("", "down", null));
     }
     await waitForExit(supervisor.pid);
+    if (file?.nodes.some(({ id }) => isRescued(args.data, id)) === true)
+      await context.messages.printLine(
+        formatAdvice([
+          "warning: a node has saved its store because its log was truncated; if the cluster does not start again, run ",
+          comparisonOfRescues(args.data),
+          ", and otherwise delete the subfolder `rescued`",
+        ]),
+      );
     return context.output.print(
       actionResult("stopped the cluster; its data is kept", "down", null),
     );
