@@ -4,6 +4,7 @@
  */
 
 import { formatAddress } from "../../base/address.ts";
+import { noStore } from "../../base/ids.ts";
 import { formatSlowdown } from "../../machine/slowdown.ts";
 import type { LinkReport } from "../../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
@@ -215,6 +216,28 @@ function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   return `node ${id} cannot vote, because ${formatNodes(rejectedBy)} ${verb(rejectedBy, "knows", "know")} it by a different data folder`;
 }
 
+/**
+ * Describes a member that the leader ignores because it runs on the folder of another store, such as
+ * its disk from before a reinstallation. A member that has only missed a restore also has another
+ * store ID, but the leader does not drop its messages.
+ */
+function findForeignFolder(
+  leader: NodeStatus,
+  members: readonly ObservedNode[],
+  cut: readonly CutLink[],
+): string | null {
+  const foreign = members.find(({ id, status }) => {
+    const store = status?.identity?.id ?? noStore;
+    return store !== noStore && store !== leader.identity?.id && isCut(cut, id, leader.id);
+  });
+  if (foreign === undefined) return null;
+  const hasDropped = ({ id, message }: ObservedNode): boolean =>
+    id === leader.id && /\(dropped-wrong-incarnation [1-9]/.test(message.activity?.status ?? "");
+  return members.some(hasDropped)
+    ? `node ${foreign.id} is ignored, because its data folder holds another store: start it on the folder that it last had in this cluster, or replace the node`
+    : null;
+}
+
 function findFullDisks(statuses: readonly NodeStatus[]): string | null {
   const ids = statuses.filter(({ isDiskFull }) => isDiskFull).map(({ id }) => id);
   if (ids.length === 0) return null;
@@ -247,6 +270,8 @@ function findProblem(
   const rejected = findRejectedNode(statuses);
   if (rejected !== null) return rejected;
   const cut = cutLinks(members);
+  const foreign = findForeignFolder(leader, members, cut);
+  if (foreign !== null) return foreign;
   const isolated = findIsolatedNode(cut, members);
   if (isolated !== null) return `node ${isolated} cannot reach any other node`;
   const cutOff = members

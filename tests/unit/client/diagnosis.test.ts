@@ -364,3 +364,18 @@ test.each([
     });
   },
 );
+
+test("a cut-off member with another store is blamed on its folder only if the leader drops its messages", () => {
+  const stores = [
+    allSay({ identity: '(id "00000000000b") (parent "00000000000a") (unnamed-until 0)' }),
+    says(3, { identity: '(id "00000000000a") (unnamed-until 1)', leader: "none" }),
+  ];
+  const drops = says(1, { counters: "(dropped-wrong-incarnation 4)" });
+  const diagnose = (...faults) => diagnoseCluster(messagesOf(3, apart([3], [1, 2]), ...faults));
+  expect(diagnose(...stores, drops)).toEqual({
+    state: "degraded",
+    text: expect.stringContaining("node 3 is ignored, because its data folder holds another store"),
+  });
+  for (const faults of [stores, [stores[0], drops]])
+    expect(diagnose(...faults).text).toContain("node 3 cannot reach any other node");
+});
