@@ -14,6 +14,7 @@ import type { Client, ClientMachine, ClientTarget } from "./connection/client.ts
 import { Boat } from "./library/boat.ts";
 import { BoatError } from "./library/errors.ts";
 import type { ConnectOptions } from "./library/target.ts";
+import { captureSetImmediate } from "./platform/real-time.ts";
 import { wellKnownKeys } from "./protocol/encryption.ts";
 import { SecureChannels } from "./protocol/secure-channels.ts";
 import { defaultPacking } from "./raft/log.ts";
@@ -358,8 +359,7 @@ type Wait = {
  */
 const eventsPerTurnMax = 1000;
 
-/** The real `setImmediate`, captured before a test can install fake timers. */
-const { setImmediate: nextTurn } = globalThis;
+const nextTurn = captureSetImmediate();
 
 /**
  * Runs the simulation while the test is waiting for it. After each event that affects a client, the

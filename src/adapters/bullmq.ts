@@ -3,7 +3,7 @@ import { toSafeMessage } from "../base/safe-message.ts";
 import { BoatError, type Overlap, type Queue } from "../index.ts";
 import { warn } from "../library/recipes/warnings.ts";
 import { hasScriptTraces, undoScriptHolds } from "./bullmq/earlier-script.ts";
-import { describeMissingLimits } from "./bullmq/limits.ts";
+import { activeLimiterNote, describeMissingLimits, needsRate } from "./bullmq/limits.ts";
 import { Move } from "./bullmq/move.ts";
 import { Notes } from "./bullmq/notes.ts";
 import { findBackoff } from "./bullmq/options.ts";
@@ -50,6 +50,8 @@ export type LeftInRedis = {
 
 /** What to check and to call for a move. */
 export type MovePreview = {
+  /** Present if a BullMQ worker's `limiter` is active, and the new queue has no `rate` yet. */
+  readonly needsRate?: true;
   /** Whether the backlog fits into the quota. Null if that is unknown, as under a named key. */
   readonly fits: boolean | null;
   /** The size of the backlog in rusty-boat. */
@@ -138,6 +140,10 @@ async function moveOrPreview<Data, Result>(
   const limits = await queue.limits();
   const missingLimits = describeMissingLimits(found.meta, limits);
   for (const sentence of missingLimits) notes.add(sentence);
+  if (needsRate(found, limits)) {
+    notes.addFirst(activeLimiterNote);
+    missingLimits.unshift(activeLimiterNote);
+  }
 
   const parts = {
     ...call,

@@ -17,7 +17,7 @@ import {
   type ListedPrincipal,
 } from "../store/operations/access-commands.ts";
 import type { Operation, Reply } from "../store/operations/command.ts";
-import type { Grant } from "../store/operations/rights.ts";
+import { type Grant, namePrefixes } from "../store/operations/rights.ts";
 import type { ListedUser } from "../store/operations/user-commands.ts";
 import { askForPrincipals, orNoNamedKeys } from "./older-levels.ts";
 
@@ -91,6 +91,16 @@ export function findPrefixMistake(prefix: string): string | null {
   if (/[*?{[]|^\^|%$/.test(prefix)) return `${literal}: a prefix is not a pattern`;
   if (/[,;|\s]/.test(prefix)) return `${literal}: it is not a list`;
   return /^["']/.test(prefix) ? `${literal}: the quotes are part of it` : null;
+}
+
+/** Returns a warning if a prefix probably grants more than intended, and otherwise null. */
+export function findWidePrefix(prefix: string): string | null {
+  const subject = `the prefix ${JSON.stringify(prefix)} also covers`;
+  const reserved = namePrefixes.find((one) => prefix !== "" && one.startsWith(prefix));
+  if (reserved !== undefined)
+    return `${subject} the keys that rusty-boat keeps under "${reserved}" for all applications; choose another prefix`;
+  if (!/[\p{L}\p{N}]$/u.test(prefix) || findPrefixMistake(prefix) !== null) return null;
+  return `${subject} ${JSON.stringify(`${prefix}2/`)} and every other key, lock or queue that starts with these characters; end it with "/"`;
 }
 
 export type NewKey = {

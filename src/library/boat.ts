@@ -574,7 +574,7 @@ export class Boat {
   /**
    * Runs the `/readyz` or `/livez` health checks on the embedded node, or on all nodes if the
    * client was created by `connect`. An unhealthy node is reported in the result and does not make
-   * the call throw.
+   * the call throw. For an application's readiness probe, pass `check: "serving"`.
    */
   health(options: HealthOptions = {}): Promise<Health> {
     return this.#monitor.health(options);

@@ -11,7 +11,14 @@ import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
 import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";
 import { keysDenial } from "../store/operations/denial.ts";
 import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/operations/rights.ts";
-import { argumentError, checkArgument, checkOptions, checkTtl, fieldError } from "./arguments.ts";
+import {
+  argumentError,
+  checkArgument,
+  checkFlag,
+  checkOptions,
+  checkTtl,
+  fieldError,
+} from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";
@@ -28,6 +35,8 @@ export type KeyOptions = CallOptions & {
   readonly write?: string | readonly string[];
   /** Milliseconds until the credential expires. */
   readonly ttlMs?: number;
+  /** If true, a prefix such as `users/1`, which also covers `users/12`, causes no warning. */
+  readonly widePrefixes?: boolean;
 };
 
 /** Options for `createKey`. */
@@ -92,7 +101,8 @@ function toRights(grants: readonly Grant[], expiresAt: number | null): KeyRights
 
 function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: string) {
   const more = call === "createKey" ? (["quotaBytes"] as const) : [];
-  checkOptions(options, ["read", "write", "ttlMs", ...more, ...callOptions], call);
+  checkOptions(options, ["read", "write", "ttlMs", ...more, "widePrefixes", ...callOptions], call);
+  checkFlag(options.widePrefixes, { call, name: "widePrefixes" });
   const prefixesOf = (name: "read" | "write"): readonly string[] => {
     const given = options[name] ?? [];
     if (Array.isArray(given) && given.length > accessLimits.grantsMax)
@@ -117,6 +127,14 @@ function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: st
   const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" }) ?? null;
   const { unixMs = Date.now, random } = calls.machine;
   return { grants, ttlMs, unixMs: unixMs(), random: random() };
+}
+
+function warnOfWidePrefixes(grants: readonly Grant[], options: KeyOptions, call: string): void {
+  const [problem] = grants.flatMap(({ from }) => keys.findWidePrefix(decodeKey(from)) ?? []);
+  if (problem === undefined || options.widePrefixes === true) return;
+  const text = `${call}: ${problem}, or pass \`widePrefixes: true\` if you mean it`;
+  // An application may derive a child key for each of its users.
+  warnOnce("wide-prefix", text, call === "childKey" ? "wide child key" : text);
 }
 
 function checkName(name: string, call: string): void {
@@ -153,6 +171,7 @@ export async function createKey(
   const result = await keys.createNamedKey(sender(scope.calls, options), { ...key, quotaBytes });
   if (result.kind === "created") {
     if (lacksSecret(scope.calls)) warnOnce("no-secret", `${call}: ${keys.unprotectedKeyWarning}`);
+    warnOfWidePrefixes(key.grants, options, call);
     return result.text;
   }
   if (result.kind === "exists")
@@ -233,5 +252,6 @@ export async function childKey(scope: Scope, options: KeyOptions): Promise<strin
     "the prefixes are too long; their total length is limited to about 350 bytes",
     call,
   );
+  warnOfWidePrefixes(child.grants, options, call);
   return text;
 }

@@ -173,14 +173,19 @@ function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
 
 const wrongSecretHint = ". Check that the key or secret belongs to this cluster";
 
-function hintFor({ source, isDefaultAddress }: FoundCluster, keys: RoleKeys | null): Hint {
+function hintFor(
+  { source, isDefaultAddress, isLocalCluster, gateways }: FoundCluster,
+  keys: RoleKeys | null,
+): Hint {
   const origin = `; nodes from ${source}${isDefaultAddress ? " and RUSTY_BOAT_URL is not set" : ""}`;
   return (nodes) => {
     const kinds = new Set(nodes.map(({ reachability }) => reachability.kind));
     if (kinds.has("other-secret")) return origin + (keys === null ? noSecretHint : wrongSecretHint);
     // A node's ID shows that the client has reached a cluster before.
     const hasCluster = kinds.has("other-cluster") || nodes.some(({ id }) => id !== null);
-    if (!isDefaultAddress || hasCluster) return origin;
+    if (hasCluster || isLocalCluster || gateways.length > 0) return origin;
+    if (!isDefaultAddress)
+      return `${origin}. Nodes use UDP; through a TCP tunnel, connect to a node's HTTP server with ws://HOST:PORT`;
     return `${origin}.\nStart a cluster with: npx rusty-boat cluster up 3`;
   };
 }

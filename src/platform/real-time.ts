@@ -32,6 +32,10 @@ const globalTimers = () => ({
   wereFake: isFake(setTimeout),
 });
 
+/** Returns a `setImmediate` that works whether fake timers are installed before or after this call. */
+export const captureSetImmediate = (): SetImmediate =>
+  globalTimers().setImmediate ?? ((callback) => afterWait(0, callback));
+
 export class RealTime {
   #timers = globalTimers();
   #now = 0;

@@ -4,7 +4,7 @@
  * built.
  */
 import { spawn } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeSync } from "node:fs";
 import { constants } from "node:os";
 
 export const executableName = process.platform === "win32" ? "rusty-boat.exe" : "rusty-boat";
@@ -41,10 +41,26 @@ export function runExecutable(executable) {
     // and `kill` would terminate the executable immediately.
     process.on(signal, () => process.platform === "win32" || child.kill(signal));
   }
+  process.once("SIGHUP", () => explainHangup(executable));
   child.on("error", ({ message }) => fail(`the executable cannot be started: ${message}`));
   child.on("exit", (code, signal) => {
     process.exit(code ?? 128 + constants.signals[signal ?? "SIGKILL"]);
   });
+}
+
+/**
+ * Node.js resets ignored signals when it starts, so we cannot tell whether `nohup` was used.
+ * @param {string} executable
+ */
+function explainHangup(executable) {
+  try {
+    writeSync(
+      2,
+      `warning: the command received SIGHUP (hangup), which normally stops it; Node.js undoes nohup, so to outlive the terminal, run the executable itself under nohup: ${executable}\n`,
+    );
+  } catch {
+    // Standard error was the terminal that has just closed.
+  }
 }
 
 /**

@@ -2,7 +2,7 @@
 import type { QueueLimits } from "../../index.ts";
 import { storeLimits } from "../../store/operations/command.ts";
 import { queueLimitMax } from "../../store/operations/queues/queue-limits.ts";
-import type { Fields } from "./redis-queue.ts";
+import type { Description, Fields } from "./redis-queue.ts";
 
 const toCount = (value: number): number => Math.min(Math.ceil(value), queueLimitMax);
 
@@ -35,3 +35,13 @@ export function describeMissingLimits(meta: Fields, own: QueueLimits): string[] 
       "A global limit of 0 has no equivalent. To keep the jobs from starting, call `queue.pause()`",
   ].filter((sentence) => sentence !== false);
 }
+
+/**
+ * Returns true if a worker's `limiter` is at work, and the new queue has no rate. Redis holds only
+ * the limiter's counter, so the two rates cannot be compared.
+ */
+export const needsRate = ({ isLimiterActive, meta }: Description, own: QueueLimits): boolean =>
+  isLimiterActive && own.rate === undefined && translateLimits(meta).rate === undefined;
+
+export const activeLimiterNote =
+  "A BullMQ worker's `limiter` is active, but the new queue has no rate limit, so it would start the backlog at full speed. Before the move, call `queue.setLimits({ rate: { jobs: max, windowMs: duration } }, { merge: true })` with the limiter's values";

@@ -17,6 +17,7 @@ export class Notes {
   /** These are exempt from the limit, because the application needs every new name. */
   readonly #renamings = new Set<string>();
   #hasMore = false;
+  #first: string | null = null;
 
   constructor(defaultBackoff?: string) {
     this.backoffs = new Backoffs(defaultBackoff);
@@ -42,6 +43,11 @@ export class Notes {
     if (affected.names.size <= limits.names) affected.names.add(name);
   }
 
+  /** Adds the note that precedes all others. */
+  addFirst(text: string): void {
+    this.#first = text;
+  }
+
   toArray(): string[] {
     const notes = [...this.#notes].map(([text, { count, names }]) => {
       if (count === 0) return `${text}.`;
@@ -50,6 +56,7 @@ export class Notes {
     });
     const backoff = this.backoffs.describe();
     if (backoff !== null) notes.unshift(backoff.note);
+    if (this.#first !== null) notes.unshift(`${this.#first}.`);
     if (this.#hasMore) notes.push(`Only the first ${limits.notes} notes are listed.`);
     return [...notes, ...this.#renamings];
   }

@@ -6,7 +6,7 @@ import type { ImportedSchedule } from "../../library/queue/job-import.ts";
 import type { StoreSpace } from "../../library/status.ts";
 import { type LeaseId, noLease } from "../../store/operations/command.ts";
 import { type Candidate, Examiner, type ExaminerParts, type Left } from "./examiner.ts";
-import { translateLimits } from "./limits.ts";
+import { needsRate, translateLimits } from "./limits.ts";
 import { outcomeNotes } from "./move.ts";
 import { nameOf } from "./notes.ts";
 import { findBackoff } from "./options.ts";
@@ -24,6 +24,7 @@ type Outcome = {
   readonly moved: number;
   readonly left: Left[];
   readonly preview: {
+    needsRate?: true;
     fits: boolean | null;
     bytes: number;
     beforeMove: string[];
@@ -62,7 +63,7 @@ export class Preview {
   }
 
   async run(): Promise<Outcome> {
-    const { redis, notes, found } = this.#parts;
+    const { redis, notes, found, limits } = this.#parts;
     notes.add(texts.worker);
     notes.add(texts.backoff);
     this.#noteAttempts();
@@ -84,7 +85,8 @@ export class Preview {
     const backoff = notes.backoffs.describe();
     beforeMove.push(`await queue.work(handler${backoff ? `, { ${backoff.option} }` : ""});`);
     const afterMove = [...this.#repeats.values()].sort();
-    const preview = { ...this.#fit(), beforeMove, afterMove };
+    const rate = needsRate(found, limits) && ({ needsRate: true } as const);
+    const preview = { ...rate, ...this.#fit(), beforeMove, afterMove };
     return { moved: this.#moved, left: examiner.explain(listing), preview };
   }
 
@@ -121,12 +123,11 @@ export class Preview {
   }
 
   #limitCalls(): string[] {
-    const { found, limits, notes } = this.#parts;
+    const { found, notes } = this.#parts;
     const theirs = translateLimits(found.meta);
     if (Object.keys(theirs).length === 0) return [];
     notes.add(texts.limits);
-    // `setLimits` replaces all limits, so the call repeats the existing ones.
-    return [`await queue.setLimits(${JSON.stringify({ ...limits, ...theirs })});`];
+    return [`await queue.setLimits(${JSON.stringify(theirs)}, { merge: true });`];
   }
 
   /** Includes the batch that an interrupted move has left on hold, which may be committed already. */

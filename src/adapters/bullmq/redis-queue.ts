@@ -71,6 +71,8 @@ export type Description = {
   readonly isUsed: boolean;
   readonly meta: Fields;
   readonly state: Fields;
+  /** True during a window of a rate limit, which can be global or a worker's `limiter`. */
+  readonly isLimiterActive: boolean;
   readonly scriptBatch: string | false;
   readonly scriptSchedule: string | false;
 };

@@ -85,6 +85,7 @@ return cjson.encode({
   isUsed = call("EXISTS", prefix .. "id", repeats, moveState) > 0,
   meta = call("HGETALL", prefix .. "meta"),
   state = call("HGETALL", moveState),
+  isLimiterActive = call("EXISTS", prefix .. "limiter") > 0,
   scriptBatch = call("GET", prefix .. "move:batch"),
   scriptSchedule = call("GET", prefix .. "move:schedule"),
 })`;

@@ -12,7 +12,7 @@ import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, fieldError } from "../arguments.ts";
 import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
-import { closedError } from "../errors.ts";
+import { BoatError, closedError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
 
@@ -20,9 +20,10 @@ import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
 export type HealthOptions = CallOptions & {
   /**
    * The check to run. "ready" tests whether the node can serve requests, like `/readyz`. "alive"
-   * fails only if the node needs a restart, like `/livez`. Default: "ready".
+   * fails only if the node needs a restart, like `/livez`. "serving" tests whether the cluster
+   * answers this client's reads, even if some nodes are down. Default: "ready".
    */
-  readonly check?: "ready" | "alive";
+  readonly check?: "ready" | "alive" | "serving";
 };
 
 /** The result of `health`. */
@@ -33,13 +34,21 @@ export type Health = {
   readonly text: string;
 };
 
+/**
+ * A range that contains no key, so every credential may read it. Like an application's reads, a read
+ * of this range needs a quorum and waits for a restore.
+ */
+const emptyRange = { prefix: "b", to: "a" } as const;
+
 /** @internal */
 export class Monitor {
   readonly #calls: Calls;
+  readonly #root: KeyCalls;
   readonly #queues: QueueMetrics;
 
   constructor(calls: Calls, root: KeyCalls) {
     this.#calls = calls;
+    this.#root = root;
     this.#queues = new QueueMetrics(root, calls.machine.clock);
   }
 
@@ -58,9 +67,10 @@ export class Monitor {
 
   async health(options: HealthOptions): Promise<Health> {
     checkOptions(options, [...callOptions, "check"], "health");
-    const { check = "ready" } = options;
+    const { check = "ready", ...rest } = options;
+    if (check === "serving") return this.#checkServing(rest);
     if (check !== "ready" && check !== "alive") {
-      const rule = `"ready" or "alive", not ${describeValue(check)}`;
+      const rule = `"ready", "alive" or "serving", not ${describeValue(check)}`;
       throw fieldError({ call: "health", name: "check" }, rule);
     }
     // When an embedded node fails, its client is closed. A health probe must then report the node
@@ -68,6 +78,18 @@ export class Monitor {
     if (this.#calls.closed.aborted) return reportHealth(this.#closedNodes(), check);
     this.#calls.checkCall(options);
     return reportHealth(await this.#wait(this.#observe(options), options), check);
+  }
+
+  async #checkServing(options: CallOptions): Promise<Health> {
+    if (!this.#calls.closed.aborted) this.#calls.checkCall(options);
+    try {
+      await this.#root.list(emptyRange, { ...options, limit: 1 });
+      return { isOk: true, text: "[+]read ok\nserving check passed\n" };
+    } catch (error) {
+      if (!(error instanceof BoatError) || error.code === "aborted") throw error;
+      const [problem] = error.message.split("\n");
+      return { isOk: false, text: `[-]read failed: ${problem}\nserving check failed\n` };
+    }
   }
 
   /**

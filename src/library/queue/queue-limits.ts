@@ -17,15 +17,34 @@ import {
 import type { GroupsReply } from "../../store/operations/queues/queue-operations.ts";
 import { formatDue } from "../../store/operations/queues/timed-steps.ts";
 import { isWindowFull } from "../../store/operations/rate-window.ts";
-import { checkCount, checkFields, checkOptions, checkTtl } from "../arguments.ts";
+import {
+  argumentError,
+  checkCount,
+  checkFields,
+  checkFlag,
+  checkOptions,
+  checkTtl,
+} from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
+import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
+import { warnOnce } from "../recipes/warnings.ts";
+import type { AnyTxnStep } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
 import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
+
+/** Options for `setLimits`. */
+export type SetLimitsOptions = CallOptions & {
+  /**
+   * If true, omitted limits are kept, atomically. If false, they are removed. By default, they are
+   * removed with a warning.
+   */
+  readonly merge?: boolean;
+};
 
 /**
  * The reason why a queue is not starting any of its waiting jobs:
@@ -57,6 +76,7 @@ export type BlockCause = keyof typeof blockedByOfCause;
  */
 const idleMsMin = 1000;
 const windowsMax = 20;
+const mergeAttemptsMax = 100;
 const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
 
 function checkLimits(limits: QueueLimits): QueueLimits {
@@ -80,15 +100,59 @@ function checkLimits(limits: QueueLimits): QueueLimits {
   return { ...checked, rate: { jobs, windowMs } };
 }
 
-/** @internal Validates the given limits and replaces all of the queue's limits with them. */
+/** @internal Validates the given limits, and stores them. */
 export async function setLimits(
-  { root }: QueueCalls,
+  calls: QueueCalls,
   keys: QueueKeys,
   limits: QueueLimits,
-  options: CallOptions,
+  options: SetLimitsOptions,
 ): Promise<void> {
+  const call = "setLimits";
   const value = checkLimits(limits);
-  checkOptions(options, callOptions, "setLimits");
+  checkOptions(options, ["merge", ...callOptions], call);
+  const { merge, ...rest } = options;
+  if (checkFlag(merge, { call, name: "merge" }) === true) {
+    const given = Object.entries(limits).filter(([, limit]) => limit !== undefined);
+    await mergeLimits(calls, keys, { ...Object.fromEntries(given), ...value }, rest);
+    return;
+  }
+  const write = writeOf(keys, value);
+  const steps = [{ get: keys.limits }, ...write.do];
+  const { results } = await calls.root.txn({ ...write, do: steps }, rest);
+  if (merge === false || Object.keys(limits).length === 0) return;
+  const previous = decodeLimits((results[0] as Entry | null)?.bytes);
+  const removed = Object.entries(previous).filter(([name]) => !(name in limits));
+  if (removed.length > 0)
+    warnOnce(
+      "limits-removed",
+      `${call} has removed ${JSON.stringify(Object.fromEntries(removed))} from the limits of queue ${JSON.stringify(keys.name)}; pass \`{ merge: true }\` to keep the limits that a call omits, or \`{ merge: false }\` to remove them without this warning`,
+    );
+}
+
+/**
+ * @internal Atomically changes some of a queue's limits, and returns all of them. A limit that is
+ * set to undefined in `changes` is removed.
+ */
+export async function mergeLimits(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  changes: QueueLimits,
+  options: CallOptions,
+): Promise<QueueLimits> {
+  const key = keys.limits;
+  for (let attempt = 0; attempt < mergeAttemptsMax; attempt++) {
+    const entry = await root.get(key, options);
+    const merged = checkLimits({ ...decodeLimits(entry?.bytes), ...changes });
+    // Values are compared, so that instances that start with the same call do not keep conflicting.
+    const isUnchanged = entry === null ? { key, exists: false } : { key, value: entry.bytes };
+    const { succeeded } = await root.txn({ if: [isUnchanged], ...writeOf(keys, merged) }, options);
+    if (succeeded) return merged;
+  }
+  throw argumentError("other clients keep changing the limits; try again", "setLimits", "conflict");
+}
+
+/** Returns the transaction that replaces a queue's limits. */
+function writeOf(keys: QueueKeys, value: QueueLimits): Record<"do" | "else", AnyTxnStep[]> {
   const change =
     Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
   // When a rate limit is set, make workers requeue their prefetched jobs. Those jobs were not
@@ -96,10 +160,7 @@ export async function setLimits(
   const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
   const olderGuard = value.waitingPerGroup === undefined ? needsLevel4 : needsLevel5;
   const guard = value.bytesPerGroup === undefined ? olderGuard(keys) : needsLevel6(keys);
-  await root.txn(
-    { do: [change, { put: keys.wake, value: "" }, ...signal], else: [guard] },
-    options,
-  );
+  return { do: [change, { put: keys.wake, value: "" }, ...signal], else: [guard] };
 }
 
 /** @internal */

@@ -46,7 +46,7 @@ import type { JobInput, OtherResult } from "./json-types.ts";
 import { type PauseOptions, pause, resume } from "./pauses.ts";
 import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-admin.ts";
 import { type GroupInfo, type GroupListOptions, listGroups } from "./queue-groups.ts";
-import { type QueueLimits, readLimits, setLimits } from "./queue-limits.ts";
+import { type QueueLimits, readLimits, type SetLimitsOptions, setLimits } from "./queue-limits.ts";
 import {
   listSchedules,
   type RepeatOptions,
@@ -238,13 +238,13 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Replaces the queue's limits, which apply across all of the queue's workers. Pass `{}` to remove
-   * the limits.
+   * the limits. With `merge: true`, only the given limits change.
    *
    * Jobs that are held back by a limit stay in the "waiting" state. Lowering a limit does not
    * interrupt running jobs. Requires feature level 4, level 5 with `waitingPerGroup`, or level 6
    * with `bytesPerGroup`.
    */
-  setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
+  setLimits(limits: QueueLimits, options: SetLimitsOptions = {}): Promise<void> {
     return setLimits(this.#host, this.#keys, limits, options).then(() =>
       forgetGroupLimits(this.#host),
     );

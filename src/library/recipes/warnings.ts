@@ -22,11 +22,12 @@ const printedMax = 1000;
 
 /**
  * @internal Emits a warning unless the same text has been emitted before. Use this function for
- * programming mistakes, which would otherwise trigger the same warning on every call.
+ * programming mistakes, which would otherwise trigger the same warning on every call. If the text
+ * varies between those calls, pass a `topic` to compare instead.
  */
-export function warnOnce(code: string, text: string): void {
-  if (printed.has(text) || printed.size >= printedMax) return;
-  printed.add(text);
+export function warnOnce(code: string, text: string, topic: string = text): void {
+  if (printed.has(topic) || printed.size >= printedMax) return;
+  printed.add(topic);
   warn(code, text);
 }
 

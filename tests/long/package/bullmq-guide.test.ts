@@ -258,6 +258,26 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
     expect(await queue.limits()).toEqual({ running: 3, runningPerGroup: 2 });
   });
 
+  test("a worker's active limiter stops the guide's script, and makes a move warn", async () => {
+    const { bull, queue, move, startWorker } = newQueues();
+    await bull.addBulk([0, 1].map((data) => ({ name: "a", data, opts: { backoff: 5 } })));
+    const limiter = { max: 1, duration: hourMs };
+    await startWorker(null, { limiter }).getNextJob("token", { block: false });
+    const steps = script.slice(
+      script.indexOf("const options"),
+      script.indexOf("await bullQueue.close"),
+    );
+    const scope = { moveQueue, bullQueue: bull, queue, console: { log() {} } };
+    const runScript = () => run(steps.replace("dryRun: true,", ""), scope);
+    expect((await errorOf(runScript())).message).toContain("`limiter` is active");
+    expect((await queue.counts()).waiting).toBe(0);
+    const warnings = captureWarnings();
+    const { notes } = await move();
+    await run(`await ${/`(queue\.setLimits.*?)`/.exec(notes[0])[1]}`, { queue, ...limiter });
+    await runScript();
+    expect(warnings).toEqual([containing("`limiter` is active")]);
+  });
+
   test("a failed call gives its notes, and so do the preview and the call that follow it", async () => {
     const queues = newQueues();
     const { bull, queue } = queues;

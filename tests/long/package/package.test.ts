@@ -362,3 +362,21 @@ test.skipIf(node === null)("the package talks to real nodes on Node.js", async (
     await cluster.destroy();
   }
 });
+
+test("a test cluster runs under fake timers that were installed before its import", async () => {
+  const program = `(await import("node:test")).mock.timers.enable();
+    const cluster = await (await import("rusty-boat/testing")).testCluster();
+    console.log(await (await cluster.connect()).increment("visits"));
+    cluster.close();`;
+  expect(await run([node!, "--no-warnings", "--input-type=module", "-e", program])).toBe("1\n");
+});
+
+test("the launcher says why a hangup has stopped its command", async () => {
+  const launcher = join(import.meta.dir, "../../../src/platform/run-executable.js");
+  const program = `import(process.argv[1]).then(({ runExecutable }) => {
+    runExecutable("sleep");
+    process.kill(process.pid, "SIGHUP");
+  })`;
+  const { exitCode, stderr } = await Bun.$`${node} -e ${program} ${launcher} 600`.quiet().nothrow();
+  expect([exitCode, `${stderr}`]).toEqual([129, expect.stringMatching(/SIGHUP.*nohup: sleep/)]);
+});

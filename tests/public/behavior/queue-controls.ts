@@ -15,6 +15,7 @@ test("`setLimits` replaces all limits, and `limits` and `summary` report them", 
     limits,
     limits,
   ]);
+  t.warnings.expect("limits-removed");
   await queue.setLimits({ running: 1, runningPerGroup: Number.POSITIVE_INFINITY });
   expect(await queue.limits()).toEqual({ running: 1 });
   await queue.setLimits({});

@@ -63,7 +63,9 @@ test("a member without a quorum is alive but not ready, and reports only its own
 test("a failed node is not alive, and an unknown health check is rejected", async () => {
   const data = join(folder, "lost");
   await using boat = await open({ ...common, data });
-  await expect(boat.health({ check: "live" as "alive" })).rejects.toThrow('"ready" or "alive"');
+  await expect(boat.health({ check: "live" as "alive" })).rejects.toThrow(
+    '"ready", "alive" or "serving"',
+  );
   await boat.put("key", "value");
   rmSync(data, { recursive: true });
   await expect(boat.put("key", "value")).rejects.toMatchObject({ code: "node-failed" });
@@ -90,7 +92,7 @@ sweepTest(
       );
     const responses = (...patterns) => patterns.map((pattern) => expect.stringMatching(pattern));
     await boat.put("key", "value");
-    expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*readyz/s, /^200 .*livez/s));
+    expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*serving/s, /^200 .*livez/s));
     await boat.dispose();
     expect(await scrape()).toEqual(responses(/^503 .*closed/, /^503 /, /^503 /));
   },

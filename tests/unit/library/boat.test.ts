@@ -96,7 +96,9 @@ describe("a lock", () => {
     const other = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
     process.chdir(previousFolder);
     for (const { message } of await Promise.all([other.lock("k"), other.get("k")].map(errorOf)))
-      expect(message).toEndWith("(127.0.0.1:1 refused); nodes from the nodes option");
+      expect(message).toContain(
+        "(127.0.0.1:1 refused); nodes from the nodes option. Nodes use UDP",
+      );
     other.close();
   });
 

@@ -96,9 +96,9 @@ function LimitsForm(props: {
       const size = form.get("mibPerGroup");
       const newSize = size === "" ? {} : { bytesPerGroup: Math.round(Number(size) * mib) };
       const newLimits = { ...limits, ...newSize, ...newRate };
-      await setLimits(writingCalls(), keysOfQueue(queue), newLimits, {});
+      await setLimits(writingCalls(), keysOfQueue(queue), newLimits, { merge: false });
       onClose();
-      return "The limits were saved. An application that calls setLimits will replace them.";
+      return "The limits were saved. An application that calls setLimits can replace them.";
     });
   };
   return (

@@ -3,7 +3,7 @@
  * cache of its own rights.
  */
 import { afterEach, expect, mock, test } from "bun:test";
-import { findPrefixMistake } from "../../../../src/connection/named-keys.ts";
+import { findPrefixMistake, findWidePrefix } from "../../../../src/connection/named-keys.ts";
 import {
   childKey,
   createKey,
@@ -13,6 +13,7 @@ import {
 import * as warnings from "../../../../src/library/recipes/warnings.ts";
 import { accessLimits } from "../../../../src/store/operations/access-commands.ts";
 import { prefixGrants } from "../../../../src/store/operations/rights.ts";
+import { testCluster } from "../../../../src/testing.ts";
 import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { times } from "../recipe-support.ts";
 import { failure, refusalOf } from "./support.ts";
@@ -83,4 +84,23 @@ test("a client requests its writable prefixes until one request succeeds, then c
   calls.send.mockRejectedValueOnce(failure("busy"));
   const ask = writablePrefixes(calls);
   expect([await ask(), await ask(), await ask()]).toEqual([[], ["w/"], ["w/"]]);
+});
+
+test("a prefix is wide if it ends within a word, or covers the locks or queues of others", () => {
+  const wide = ["users/1", "é", "queue/", "rate-"];
+  const others = ["", "users/", "user:", "queue/mail/", "a,b"];
+  expect([...wide, ...others].filter(findWidePrefix)).toEqual(wide);
+});
+
+test("createKey and childKey warn of a wide prefix, unless the caller means it", async () => {
+  const warn = stub(warnings, "warnOnce", () => {});
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  await boat.createKey("meant", { read: "a", widePrefixes: true });
+  const parent = await cluster.connect({ secret: await boat.createKey("b", { read: "b" }) });
+  await parent.childKey({ read: "b/1", ttlMs: 1000 });
+  expect(warn.mock.calls.map(([, text]) => text.split(" also")[0])).toEqual([
+    'createKey: the prefix "b"',
+    'childKey: the prefix "b/1"',
+  ]);
 });

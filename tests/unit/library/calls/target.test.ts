@@ -52,7 +52,9 @@ test.each([
       `; nodes from ${source}. Nodes with a secret`,
     );
     for (const kind of ["refused", "silent"])
-      expect(hint(reports(kind))).toBe(`; nodes from ${source}`);
+      expect(hint(reports(kind))).toBe(
+        `; nodes from ${source}. Nodes use UDP; through a TCP tunnel, connect to a node's HTTP server with ws://HOST:PORT`,
+      );
     const withSecret = await find({ ...options, secret: `peer:${"ab".repeat(32)}` }, variables);
     expect(withSecret.hint(reports("other-secret"))).toBe(
       `; nodes from ${source}. Check that the key or secret belongs to this cluster`,

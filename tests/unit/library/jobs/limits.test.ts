@@ -242,3 +242,33 @@ test("a paused queue holds at most one job from an `overlap` schedule, and editi
     [{ overlap: "wait", skipped: 3 }],
   ]);
 });
+
+test("concurrent calls with `merge` keep each other's limits", async () => {
+  const [one, other] = [t.boat.queue("q"), t.other.queue("q")];
+  await one.add("untouched");
+  for (const jobs of [1, 2]) {
+    const rate = { jobs, windowMs: 1000 };
+    await Promise.all([
+      one.setLimits({ running: jobs }, { merge: true }),
+      other.setLimits({ rate }, { merge: true }),
+    ]);
+    expect(await one.limits()).toEqual({ running: jobs, rate });
+  }
+  await one.setLimits({ running: Infinity, rate: undefined }, { merge: true });
+  expect(await one.limits()).toEqual({ rate: { jobs: 2, windowMs: 1000 } });
+  expect([await one.counts(), warnings]).toMatchObject([{ waiting: 1, running: 0 }, []]);
+});
+
+test("`setLimits` warns once if it removes a limit that it does not mention", async () => {
+  const queue = t.boat.queue("replaced");
+  const replace = async (limits, options?) => {
+    await queue.setLimits({ running: 1, runningPerGroup: 2 });
+    await queue.setLimits(limits, options);
+    return warnings.splice(0).map(({ text }) => text);
+  };
+  expect(await replace({})).toEqual([]);
+  expect(await replace({ running: 3 }, { merge: false })).toEqual([]);
+  expect(await replace({ running: 3, runningPerGroup: Infinity })).toEqual([]);
+  expect(await replace({ running: 3 })).toEqual([expect.stringContaining('{"runningPerGroup":2}')]);
+  expect(await replace({ running: 3 })).toEqual([]);
+});

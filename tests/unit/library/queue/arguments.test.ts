@@ -47,7 +47,7 @@ test.each([
   ["reschedule", "delayMs, runAt, ", (options) => q.reschedule("a", options)],
   ["pause", "group, forMs, ", (options) => q.pause(options)],
   ["resume", "group, ", (options) => q.resume(options)],
-  ["setLimits", "", (options) => q.setLimits({}, options)],
+  ["setLimits", "merge, ", (options) => q.setLimits({}, options)],
   ["limits", "", (options) => q.limits(options)],
   ["repeat", `cron, timeZone, everyMs, overlap, name, ${rules}, `, repeat],
   ["schedules", "", (options) => q.schedules(options)],
