@@ -31,9 +31,11 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 
 /**
  * A parsed input record. The kind "response" is the outer object that wraps the keys in an etcd
- * response.
+ * response. A key has `isSkipped` if it must not be imported because of its lease.
  */
-export type ImportRecord = ExportLine | { readonly kind: "response" };
+export type ImportRecord =
+  | (ExportLine & { readonly isSkipped?: true })
+  | { readonly kind: "response" };
 
 /**
  * Record counts for an import's notes and warnings. There is one count for each foreign format
@@ -53,6 +55,10 @@ export type ImportRemarks = Record<
   number
 >;
 
+type Look = "base64" | "text" | "unknown";
+
+const permanentKeysMax = 3;
+
 export class ImportParser {
   readonly remarks: ImportRemarks = {
     etcd: 0,
@@ -68,6 +74,13 @@ export class ImportParser {
   };
   /** The highest revision of the source store that any record has mentioned so far. */
   knownRevision = 0;
+  /** The number of keys that were skipped because of their lease. */
+  skippedKeys = 0;
+  /** The first few keys that lose their lease or session in the import. */
+  readonly permanentKeys: string[] = [];
+  readonly #skipsLeased: boolean;
+  /** What the keys and values look like in records that do not reveal their format. */
+  readonly #looks = { key: new Set<Look>(), value: new Set<Look>() };
   readonly #format: ImportFormat | undefined;
   /**
    * If true, records outside of arrays are parsed in our own format, regardless of their fields.
@@ -75,8 +88,16 @@ export class ImportParser {
   #hasOwnLines = false;
 
   /** If `format` is omitted, it is detected from the fields of each record. */
-  constructor(format?: ImportFormat) {
+  constructor(format?: ImportFormat, { skipsLeased = false } = {}) {
     this.#format = format;
+    this.#skipsLeased = skipsLeased;
+  }
+
+  /** The format that would decode the values, if they were read as text but all look like base64. */
+  get likelyFormat(): ForeignFormat | null {
+    const isEncoded = (looks: Set<Look>): boolean => looks.has("base64") && !looks.has("text");
+    if (!isEncoded(this.#looks.value)) return null;
+    return isEncoded(this.#looks.key) ? "etcd" : "consul";
   }
 
   parse({ text, list }: JsonRecord): ImportRecord {
@@ -92,15 +113,37 @@ export class ImportParser {
       return { kind: "response" };
     }
     const format = this.#format ?? this.#recognise(fields, list);
-    if (format === "rusty-boat") {
-      const parsed = parseExportLine(text, fields);
-      this.#hasOwnLines ||= parsed.kind === "first";
-      if (parsed.kind === "first") this.#noteRevision(parsed.revision);
-      if (parsed.kind === "key" && parsed.lease === undefined) this.#countLostExpiry(fields);
-      return parsed;
+    const parseForeign = format === "etcd" ? parseEtcdKey : parseConsulKey;
+    const parsed = format === "rusty-boat" ? parseExportLine(text, fields) : parseForeign(fields);
+    this.#hasOwnLines ||= parsed.kind === "first";
+    if (parsed.kind === "first") this.#noteRevision(parsed.revision);
+    if (format === "etcd") this.#noteRevision(fields["mod_revision"] ?? fields["modRevision"]);
+    if (format !== "rusty-boat") this.remarks[format] += 1;
+    if (parsed.kind !== "key") return parsed;
+    // In an export, `expiresAt` marks a key that has a TTL and no holder.
+    if (isSet(fields[format === "consul" ? "Session" : "lease"]) && !isSet(fields["expiresAt"])) {
+      if (this.#skipsLeased) {
+        this.skippedKeys += 1;
+        return { ...parsed, isSkipped: true };
+      }
+      if (parsed.lease === undefined && this.permanentKeys.length < permanentKeysMax)
+        this.permanentKeys.push(parsed.key);
     }
-    this.#count(format, fields);
-    return format === "etcd" ? parseEtcdKey(fields) : parseConsulKey(fields);
+    if (format !== "rusty-boat") this.#count(format, fields);
+    else {
+      if (parsed.lease === undefined) this.#countLostExpiry(fields);
+      this.#noteLooks(fields);
+    }
+    return parsed;
+  }
+
+  #noteLooks(fields: JsonFields): void {
+    if (this.#format !== undefined || this.#hasOwnLines || this.#looks.value.has("text")) return;
+    for (const name of ["key", "value"] as const) {
+      const field = fields[name] ?? "";
+      const isDecodable = typeof field === "string" && decodeBase64(field) !== null;
+      this.#looks[name].add(isDecodable ? classify(field) : "text");
+    }
   }
 
   /**
@@ -138,9 +181,7 @@ export class ImportParser {
   #count(format: ForeignFormat, fields: JsonFields): void {
     const { remarks } = this;
     const has = (...names: string[]) => Number(names.some((name) => isSet(fields[name])));
-    remarks[format] += 1;
     if (format === "etcd") {
-      this.#noteRevision(fields["mod_revision"] ?? fields["modRevision"]);
       remarks.leases += has("lease");
       remarks.withoutValue += Number(fields["value"] === undefined);
     } else {
@@ -210,7 +251,7 @@ function isDecoded(format: ForeignFormat, { key, value }: JsonFields): boolean {
  * Guesses whether a field is base64 or plain text. Strings such as `port` and `8080` are valid
  * base64, but they count as text because they do not decode to valid UTF-8.
  */
-function classify(field: string): "base64" | "text" | "unknown" {
+function classify(field: string): Look {
   if (field === "") return "unknown";
   if (/^\S{3,}=$/.test(field)) return "base64";
   const bytes = decodeBase64(field);

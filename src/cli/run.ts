@@ -7,6 +7,7 @@ import { exitCodes } from "../base/error.ts";
 import { release } from "../node/release.ts";
 import { aliasesOf } from "./aliases/alias.ts";
 import { parseCommandLine } from "./args/parse-args.ts";
+import { addressVariablesIn, targetArgs } from "./args/target.ts";
 import { conflictingFlags } from "./args/usage-errors.ts";
 import type {
   Alias,
@@ -83,6 +84,8 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
   }
   if (error !== null) throw error;
   if (json === true && sexpr === true) throw conflictingFlags(["--json", "--sexpr"]);
+  if (line.commandLineFlags.has("data") && addressVariablesIn(context.environment).length > 0)
+    await (await import("./args/overridden-data.ts")).warnIfDataIsOverridden(context);
   return must(command.start, "a line without an error selects a leaf")(context);
 }
 
@@ -96,6 +99,8 @@ async function reportError(thrown: unknown, context: CommandContext): Promise<Co
     colors: messages.colors,
     columns: columnsOf(context, messages),
     target: line.parsed,
+    addressVariables: addressVariablesIn(context.environment),
+    acceptsNodes: line.command.args["nodes"] === targetArgs.nodes,
   });
   await messages.printLine(text);
   const isBug = error !== thrown && thrown instanceof Error;

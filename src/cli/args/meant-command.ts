@@ -2,6 +2,8 @@
  * "Did you mean" suggestions for an unknown command. The user may have made a typo, picked the
  * wrong command group, or typed the name that another tool uses for the same command.
  */
+
+import { shellQuote } from "../../base/command-line.ts";
 import type { CommandLoaders, NamedCommand } from "../command.ts";
 import { closestMatch } from "./usage-errors.ts";
 
@@ -41,7 +43,7 @@ const otherWords: Readonly<Record<string, string>> = {
   add: "join",
   remove: "delete del rm leave",
   transfer: "move-leader",
-  backup: "snapshot save",
+  backup: "save",
   key: "keys user users auth token",
   gateway: "http console ui",
   node: "server serve agent",
@@ -52,14 +54,21 @@ const otherWords: Readonly<Record<string, string>> = {
   cancel: "delete del rm remove",
 };
 
+const snapshotUsages = [
+  "rusty-boat cluster backup",
+  "print a running node's state as an s-expression: rusty-boat cluster show 1",
+  "print the stored keys as an s-expression: rusty-boat inspect data/node1.log --at last",
+];
+
 const suggestionsMax = 3;
 
 /**
- * Returns the full names of the commands that the user may have meant, most likely first. `typed`
- * is the unknown word, and `group` is the command group in which the word was looked up.
+ * Returns the command lines that the user may have meant, most likely first. `typed` is the unknown
+ * word, `others` are the user's flags and arguments, and `group` is the command group in which the
+ * word was looked up.
  */
 export async function suggestCommands(
-  typed: string,
+  { typed, others }: { readonly typed: string; readonly others: readonly string[] },
   group: NamedCommand,
   root: NamedCommand,
 ): Promise<readonly string[]> {
@@ -67,6 +76,8 @@ export async function suggestCommands(
   // In a nested group, only the group's own commands are considered. For example, a user who types
   // `client queue foo` wants a queue command, so suggesting a node command would not help.
   const isNested = group.name.split(" ").length > root.name.split(" ").length + 1;
+  // The arguments of etcdctl's `snapshot save FILE` fit none of our commands.
+  if (word === "snapshot" && !isNested) return snapshotUsages;
   const all = await listCommands(isNested ? group : root);
   const own = all.filter(({ parent }) => parent === group.name);
   const exact = (some: readonly Listed[]) => some.filter(({ name }) => name === word);
@@ -90,7 +101,9 @@ export async function suggestCommands(
     ...[misspelled(own), misspelled(all)],
   ];
   const best = candidates.find(({ length }) => length > 0) ?? [];
-  return best.slice(0, suggestionsMax).map(({ parent, name }) => `${parent} ${name}`);
+  return best
+    .slice(0, suggestionsMax)
+    .map(({ parent, name }) => [parent, name, ...others.map(shellQuote)].join(" "));
 }
 
 type Listed = { readonly parent: string; readonly name: string; readonly depth: number };

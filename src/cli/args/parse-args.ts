@@ -39,6 +39,7 @@ export async function parseCommandLine(
     withOldNames(named(`${command.name} ${word}`, await load()), table);
   const commandLineFlags = new Map<string, string>();
   const positionals: string[] = [];
+  const flagWords: string[] = [];
   const errors: OperatorError[] = [];
   let isAfterSeparator = false;
   for (let at = 0; at < argv.length; at++) {
@@ -47,7 +48,8 @@ export async function parseCommandLine(
     if (acceptsFlags && word === "--") isAfterSeparator = true;
     else if (acceptsFlags && isFlag(word)) {
       const flag = collectErrors(errors, () => parseFlag(word, argv[at + 1], command));
-      if (flag?.usesNextWord === true) at += 1;
+      flagWords.push(word);
+      if (flag?.usesNextWord === true) flagWords.push(argv[++at]!);
       if (flag === null) continue;
       const isRepeated = "isRepeated" in (command.args[flag.name] ?? {});
       const earlier = isRepeated ? commandLineFlags.get(flag.name) : undefined;
@@ -59,7 +61,8 @@ export async function parseCommandLine(
       if (name !== null) command = await enter(name, command.subcommands[name]!);
       else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
       else if (errors.length === 0) {
-        const meant = await suggestCommands(word, command, root);
+        const others = [...flagWords, ...argv.slice(at + 1)];
+        const meant = await suggestCommands({ typed: word, others }, command, root);
         errors.push(syntaxErrors.unknownCommand(word, command, meant));
       }
     }

@@ -95,6 +95,15 @@ export const resolveTarget = (
 
 type Variables = Readonly<Record<string, string | undefined>>;
 
+/** Returns the variables that are set and take precedence over `--data`, strongest first. */
+export const addressVariablesIn = (variables: Variables): readonly string[] =>
+  ["RUSTY_BOAT_NODES", "RUSTY_BOAT_URL"].filter(
+    (name) => readVariable(variables, name) !== undefined,
+  );
+
+/** Returns the words to put before a command so that it runs without these variables. */
+export const formatUnsetting = (names: readonly string[]): string => ["env", ...names].join(" -u ");
+
 /** The default timeout of `status` is meant for a node's response, and is too short for DNS. */
 const defaultLookupMsMin = 5000;
 
@@ -175,6 +184,10 @@ export const embeddedAdvice = ({
           : "start the application, because the node runs inside it",
         { purpose: "read the files without it", command: "inspect", args: [embeddedLog] },
       ];
+
+/** The suggestion for an address at which no node responds. */
+export const udpAdvice =
+  "nodes use UDP; through a TCP tunnel such as `ssh -L`, connect to a node's HTTP server: --nodes ws://HOST:PORT";
 
 const keysIn = (secretFile: string | null): RoleKeys =>
   secretFile === null ? wellKnownKeys : followSecretFile(secretFile);

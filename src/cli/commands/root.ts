@@ -12,6 +12,7 @@ export const rootCommand = named(
       "rusty-boat cluster up 5": "start five nodes on this machine",
       "rusty-boat client put color blue": "write a key",
       "rusty-boat client get color": "read it",
+      "rusty-boat inspect data/node1.log": "see the write in a node's log",
       "rusty-boat cluster status": "show the leader and the state of each node",
       "rusty-boat cluster kill 3": "kill a node; the others keep running",
     },

@@ -24,7 +24,7 @@ import { hideKeys } from "../../base/safe-message.ts";
 import { release } from "../../node/release.ts";
 import { isPipedInput } from "../../platform/input-file.ts";
 import { findSecretFile } from "../../platform/secret-file.ts";
-import { type TargetFlags, targetFlagNames } from "../args/target.ts";
+import { formatUnsetting, type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { escapeControl, shellQuote } from "./format-values.ts";
 import { unlimited, wrapLine, wrapText } from "./layout.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
@@ -50,9 +50,16 @@ export function toOperatorError(error: unknown): OperatorError {
 
 const defaultTarget: TargetFlags = { data: "data" };
 
+type Overrides = {
+  /** The environment variables that take precedence over `--data`. */
+  readonly addressVariables?: readonly string[];
+  /** True if the failed command has obeyed these variables too. */
+  readonly acceptsNodes?: boolean;
+};
+
 export function formatError(
   { details }: OperatorError,
-  options: {
+  options: Overrides & {
     readonly format: Format;
     readonly colors: Colors;
     readonly columns?: number;
@@ -67,7 +74,7 @@ export function formatError(
   const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
   const suggestions = details.suggestions
     .flatMap(withPlainNodes)
-    .map((item) => hideKeys(formatSuggestion(item, target)));
+    .map((item) => hideKeys(formatSuggestion(item, target, options)));
   const result = {
     text: () => formatText(details, suggestions, colors, options.columns ?? unlimited),
     json: () => withOldFields({ error: errorJson(details, suggestions) }),
@@ -141,14 +148,22 @@ function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
  * Formats a suggestion, adding the flags with which the failed command selected its cluster.
  * Arguments that look like flags are placed after `--`.
  */
-function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
+function formatSuggestion(
+  suggestion: Suggestion,
+  target: TargetFlags,
+  { addressVariables = [], acceptsNodes }: Overrides,
+): string {
   if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
   if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
   const { purpose, command, args = [], dataFiles = [], options = {} } = suggestion;
   const inherited = "data" in options ? [] : clusterFlags(command, target, options);
   const flags = [...inherited, ...formatOptions(options)];
   const words = [...dataFiles.map((name) => join(target.data, name)), ...args];
-  const line = formatCommand(command, { args: words, flags });
+  const meansFolder = "data" in options || (acceptsNodes !== true && !flags.includes("--nodes"));
+  const isRedirected =
+    addressVariables.length > 0 && meansFolder && flagsInheritedBy(command).includes("nodes");
+  const prefix = isRedirected ? `${formatUnsetting(addressVariables)} ` : "";
+  const line = prefix + formatCommand(command, { args: words, flags });
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
@@ -186,6 +201,9 @@ const strongerKeys = [
 type InheritedFlag = (typeof inheritedFlags)[number][1][number];
 type FailedFlags = TargetFlags & { readonly [Name in "backup-key-file" | "listen"]?: unknown };
 
+const flagsInheritedBy = (command: string): readonly InheritedFlag[] =>
+  inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
+
 /**
  * Returns the flags that a suggested command needs to select the same cluster as the failed
  * command, except those that it already has in `options`.
@@ -195,8 +213,7 @@ function clusterFlags(
   target: FailedFlags,
   options: object = {},
 ): readonly string[] {
-  const names = inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
-  return names.flatMap((name) => {
+  return flagsInheritedBy(command).flatMap((name) => {
     const value = name in options ? null : inheritedValue(name, command, target);
     return value === null ? [] : [`--${name}`, shellQuote(value)];
   });

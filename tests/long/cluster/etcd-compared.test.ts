@@ -22,7 +22,7 @@ import {
   RealCluster,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
-import { lacksEtcd, lacksProgram } from "../../support/harness/skip.ts";
+import { lacksEtcd } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const etcd = `127.0.0.1:${basePort - 1}`;
@@ -56,7 +56,7 @@ test.skipIf(isEtcdMissing)("etcdctl prints the same output as it does against et
   expect({ exit: await child.exited, output }).toMatchObject({ exit: 0 });
 });
 
-test.skipIf(isEtcdMissing || lacksProgram("jq"))(
+test.skipIf(isEtcdMissing)(
   "the commands in docs/guides/etcd.md migrate the keys from etcd",
   async () => {
     const document = await Bun.file(join(import.meta.dir, "../../../docs/guides/etcd.md")).text();

@@ -68,7 +68,7 @@ test.each([
 
 test.each([
   ["client put --if-rev 3 --help", /--if-rev\b/],
-  ["client import --check --help", /--skip/],
+  ["client import --check --help", /--skip(?!-leased)/],
   ["inspect --help", /repair-copy/],
   ["cluster --help", /\bwatch\b/],
   ["cluster frobnicate", /\bwatch\b/],

@@ -242,3 +242,33 @@ describe("a record's expiry", () => {
     expect((await importText(record({ ttl: null, lease: 0, bottle: 1 }))).stderr).toBe("");
   });
 });
+
+test.each([
+  { key: "bG9jaw==", value: "", mod_revision: 2, lease: "7" },
+  { Key: "lock", Value: null, Flags: 0, Session: "s" },
+  { key: "lock", value: "", lease: 7 },
+])("--skip-leased leaves out %j, and the warning names the key and the flag", async (record) => {
+  const text = byLines([record, { key: "kept", value: "1", lease: 0 }]);
+  expect((await importText(text)).stderr).toMatch(/\(lock\).*--skip-leased/);
+  const { keys, stderr } = await importText(text, ["--skip-leased"]);
+  expect(keys).toEqual({ kept: "1" });
+  expect(stderr).toStartWith("skipped 1 key with a lease");
+  expect(stderr).not.toContain("--skip-leased");
+});
+
+test.each([
+  ["consul", "color"],
+  ["etcd", "Y29sb3I="],
+])("if all values look like base64, the warning names --format %s", async (format, key) => {
+  const text = byLines([{ key, value: "Ymx1ZQ==" }]);
+  expect((await importText(text)).stderr).toContain(`again with --format ${format}`);
+  expect((await importText(text, ["--format", format])).keys).toEqual({ color: "blue" });
+  expect((await importText(text, ["--format", "rusty-boat"])).stderr).toBe("");
+  expect((await importText(`${text}{"key":"a","value":"some text"}`)).stderr).toBe("");
+});
+
+test("an etcd snapshot is recognized", async () => {
+  const stdin = Buffer.from("00000000000000000400000000000000edda0ced0200000000100000", "hex");
+  const { exit, stderr } = await client(["import", "-"], { stdin });
+  expect([exit, stderr]).toEqual([2, expect.stringContaining("is an etcd snapshot")]);
+});

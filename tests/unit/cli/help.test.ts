@@ -66,7 +66,7 @@ test.each([
 });
 
 test.each([
-  ["put color blue", ["client put"]],
+  ["put color blue", ["client put color blue"]],
   ["set", ["client put"]],
   ["client set", ["client put"]],
   ["client SET", ["client put"]],

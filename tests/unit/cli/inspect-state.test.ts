@@ -129,3 +129,11 @@ describe("the state at an index", () => {
     expect(stderr).toContain("error[log-incomplete]");
   });
 });
+
+test("`--at last` prints the state after the last entry, even if it is not committed", async () => {
+  const log = sampleLogWithTail();
+  using folder = Folder.of(log);
+  expect(await jsonOf(folder, "data/node1.log", "--at", "last")).toEqual(
+    await jsonOf(folder, "data/node1.log", "--at", `${log.last}`),
+  );
+});

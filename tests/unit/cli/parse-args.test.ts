@@ -111,7 +111,7 @@ describe("usage errors", () => {
   test("an unknown command is rejected, and the most similar command is suggested", async () => {
     const error = await usageError("client pt k v");
     expect(error.code).toBe("unknown-command");
-    expect(error.suggestions[0]).toBe("rusty-boat client put");
+    expect(error.suggestions[0]).toBe("rusty-boat client put k v --json");
   });
 
   test("a name from Object.prototype is not a command", async () => {

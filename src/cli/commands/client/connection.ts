@@ -28,6 +28,8 @@ export type CommandConnection = {
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */
   readonly isLocalCluster: boolean;
+  /** True if the client has tried the default address because it found no cluster. */
+  readonly isDefaultAddress?: boolean;
   /** The suggestions to show if a node that is embedded in an application does not respond. */
   readonly embeddedAdvice?: readonly Suggestion[] | null;
   readonly openWatch: (

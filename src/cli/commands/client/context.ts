@@ -187,6 +187,7 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
       return embeddedAdvice(target);
     },
     isLocalCluster: target.isLocalCluster,
+    isDefaultAddress: target.isDefaultAddress,
     openWatch: async (watch) => client.watch(watch),
     members: () => members.known,
     interruptedBy,

@@ -52,6 +52,10 @@ async function exportAll(
 ): Promise<void> {
   const { output, messages } = scope.context;
   const { prefix } = operation;
+  if (scope.context.line.commandLineFlags.get("sexpr") === "true")
+    await messages.printLine(
+      "warning: exports are always JSON; for s-expressions, use `client ls --values --sexpr` or `inspect FILE --at last`",
+    );
   const lines = new ExportLines();
   const { restoreMark } = await source.identity();
   if (restoreMark !== null) throw restoreIncompleteError("cannot export the keys", restoreMark);

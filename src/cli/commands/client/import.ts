@@ -8,11 +8,12 @@ import { BatchWriter } from "../../../backup/batch-writer.ts";
 import { Batches } from "../../../backup/batches.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
-import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
+import { ImportParser, importFormats } from "../../../backup/import-parser.ts";
 import { describeSyntaxError, type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
 import { type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
 import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { Spool } from "../../../backup/spool.ts";
+import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { streamInputFile } from "../../../platform/input-file.ts";
 import { putOperation } from "../../../store/operations/command.ts";
@@ -22,7 +23,7 @@ import { argument, filePath, flag, option } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { withClusterFlags } from "../../output/format-error.ts";
-import { pluralize, roundMs } from "../../output/format-values.ts";
+import { formatKey, pluralize, roundMs } from "../../output/format-values.ts";
 import { createProgress } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { readText } from "../../text-input.ts";
@@ -51,6 +52,7 @@ export const importArgs = {
   "require-checksum": flag(
     "Write nothing unless the export's checksum matches (default: warn on a mismatch)",
   ),
+  "skip-leased": flag("Skip keys that have a lease or a Consul session, such as those of locks"),
   ...clientArgs,
 } as const;
 
@@ -86,8 +88,8 @@ class ImportPass {
    */
   hasAuth = false;
 
-  constructor(format: ImportCall["args"]["format"]) {
-    this.parser = new ImportParser(format);
+  constructor(args: ImportCall["args"]) {
+    this.parser = new ImportParser(args.format, { skipsLeased: args["skip-leased"] === true });
   }
 
   /**
@@ -130,7 +132,7 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   }
   // If the input can be read twice, it is validated in full before anything is written.
   const checked = isFile || spool !== null ? await checkInput(call, open(), skippedLines) : null;
-  const reading = new ImportPass(args.format);
+  const reading = new ImportPass(args);
   reading.parser.knownRevision = checked?.reading.parser.knownRevision ?? 0;
   reading.checksum = checked?.reading.checksum ?? "missing";
   const batches = readBatches(open(), reading, skippedLines);
@@ -140,7 +142,10 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
     return isOpened ? [...written, lostAuthWarning] : written;
   });
   await context.output.flush();
-  await warn(context, [...formatRemarks(reading.parser.remarks), ...reading.warnings, ...warnings]);
+  const { skippedKeys } = reading.parser;
+  if (skippedKeys > 0)
+    await context.messages.printLine(`skipped ${pluralize(skippedKeys, "key")} with a lease`);
+  await warn(context, [...formatRemarks(reading.parser), ...reading.warnings, ...warnings]);
 }
 
 const lostAuthWarning =
@@ -154,14 +159,15 @@ async function warn(
     await messages.printLine(`warning: ${withClusterFlags(warning, line.parsed)}`);
 }
 
-function formatRemarks(remarks: ImportRemarks): readonly string[] {
+function formatRemarks({ remarks, permanentKeys, likelyFormat }: ImportParser): readonly string[] {
+  const leaseAdvice = `delete such keys (${permanentKeys.map((key) => formatKey(key)).join(", ")}${remarks.leases + remarks.sessions > permanentKeys.length ? ", …" : ""}), or import into a new store with --skip-leased`;
   const keys = (count: number) => pluralize(count, "key");
   const { etcd, leases, withoutValue, partialResponses, flags, sessions, namespaces } = remarks;
   const texts: readonly (readonly [count: number, text: string])[] = [
     [etcd, "etcd revisions and versions are not imported; the keys get new ones"],
     [
       leases,
-      `leases are not imported: ${keys(leases)} with a lease will not expire, and locks among them stay held`,
+      `leases are not imported: ${keys(leases)} with a lease will not expire, and locks among them stay held; ${leaseAdvice}`,
     ],
     [
       remarks.unknownExpiries,
@@ -176,11 +182,15 @@ function formatRemarks(remarks: ImportRemarks): readonly string[] {
       "etcd has more keys than the input contains (as with --limit or --count-only); those keys are not imported",
     ],
     [flags, `Consul flags are not imported: ${keys(flags)} had flags`],
-    [sessions, `Consul sessions are not imported: ${keys(sessions)} had a lock`],
+    [sessions, `Consul sessions are not imported: ${keys(sessions)} had a lock; ${leaseAdvice}`],
     [namespaces, `Consul namespaces and partitions are not imported: ${keys(namespaces)} had one`],
     [
       remarks.readAsText,
-      "the lines have etcd or Consul fields, but the first line is not base64; importing all lines as text",
+      "the lines have etcd or Consul fields, but the first line is not base64; importing all lines as text; to choose the format yourself, pass --format rusty-boat, etcd or consul",
+    ],
+    [
+      Number(likelyFormat !== null),
+      `the values look like base64, but were imported as text; to decode them, import again with --format ${likelyFormat}; if they are text, pass --format rusty-boat`,
     ],
   ];
   return texts.filter(([count]) => count > 0).map(([, text]) => text);
@@ -204,7 +214,7 @@ async function checkInput(
 ) {
   let keys = 0;
   let lines = 0;
-  const reading = new ImportPass(args.format);
+  const reading = new ImportPass(args);
   try {
     for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
       keys += puts.length;
@@ -245,7 +255,7 @@ async function* readInput(context: CommandContext, file: string): AsyncGenerator
 async function importAll(
   scope: OperationScope,
   batches: AsyncIterable<ImportBatch>,
-  { file, format }: ImportCall["args"],
+  { file, format, "skip-leased": skipsLeased }: ImportCall["args"],
 ): Promise<readonly string[]> {
   const { connection } = scope;
   const { messages, output } = scope.context;
@@ -282,7 +292,7 @@ async function importAll(
         {
           command: "client import",
           args: [isRegularFile(file) ? file : "-"],
-          options: format === undefined ? {} : { format },
+          options: { ...(format && { format }), ...(skipsLeased && { "skip-leased": true }) },
         },
         ...details.suggestions,
       ],
@@ -323,6 +333,35 @@ type ImportBatch = {
   readonly leadMs: number;
 };
 
+/** An etcd snapshot is a bbolt database, which has this number after its first page header. */
+const boltMagic = { offset: 16, bytes: [0xed, 0xda, 0x0c, 0xed] } as const;
+
+async function* rejectEtcdSnapshot(input: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let head: Uint8Array | null = emptyBytes;
+  for await (const chunk of input) {
+    if (head === null) {
+      yield chunk;
+      continue;
+    }
+    const start: Uint8Array = concat([head, chunk]);
+    // Other input must not be held back, because the writer of a pipe may pause.
+    head =
+      start[0] === 0 && start.length < boltMagic.offset + boltMagic.bytes.length ? start : null;
+    if (boltMagic.bytes.every((byte, at) => start[boltMagic.offset + at] === byte))
+      throw invalidFileError({
+        code: "bad-line",
+        message: "the input is an etcd snapshot",
+        reason: "`import` reads etcd's JSON output, not its database file",
+        suggestions: [
+          'run `etcdctl get "" --from-key -w json > etcd.json`, and import that file with --skip-leased',
+          "if etcd is no longer running, first start one from the snapshot: `etcdutl snapshot restore FILE`",
+        ],
+      });
+    if (head === null) yield start;
+  }
+  if (head !== null) yield head;
+}
+
 async function* readRecords(
   pieces: AsyncIterable<string>,
   records: JsonRecords,
@@ -348,7 +387,7 @@ async function* readBatches(
   let leadMs = 0;
   let lastLine: "optional" | "expected" | "seen" = "optional";
   let isEmpty = true;
-  for await (const record of readRecords(readText(input), records)) {
+  for await (const record of readRecords(readText(rejectEtcdSnapshot(input)), records)) {
     const parsed = parser.parse(record);
     if (lastLine === "seen")
       throw invalidRecordError(record, "follows the last line of the export");
@@ -377,7 +416,7 @@ async function* readBatches(
       case "key": {
         keys += 1;
         checksum.addKey(parsed);
-        if (record.line <= skippedLines) break;
+        if (record.line <= skippedLines || parsed.isSkipped === true) break;
         validatePut(parsed, record);
         const puts = batches.add(parsed);
         if (puts !== null)

@@ -30,6 +30,7 @@ import { type Failed, toFailed } from "../../../connection/connection.ts";
 import type { Operation, PutCondition, Reply } from "../../../store/operations/command.ts";
 import { isReadOperation } from "../../../store/operations/declarations.ts";
 import type { InvalidOperationReason } from "../../../store/operations/validation.ts";
+import { udpAdvice } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey } from "../../output/format-values.ts";
 import type { CommandConnection } from "./connection.ts";
@@ -122,6 +123,9 @@ export function noNodeAnswersError(
   const { connection, timeoutMs } = scope;
   const failure = classifyResult({ kind: "rejected", reason: { kind: "unreachable" }, nodes });
   const needsSecret = nodes.some((node) => node.reachability.kind === "other-secret");
+  const isLocal = connection.isLocalCluster || connection.isDefaultAddress === true;
+  const isFoundByFolder = connection.isLocalCluster || connection.embeddedAdvice != null;
+  const tunnelAdvice = isFoundByFolder || needsSecret ? [] : [udpAdvice];
   return new OperatorError({
     ...detailsOf(failure),
     message: "no node answered",
@@ -130,12 +134,13 @@ export function noNodeAnswersError(
       ? ((needsSecret ? null : connection.embeddedAdvice) ?? [
           ...(needsSecret
             ? [failure.advice ?? "pass the cluster secret: --secret-file FILE"]
-            : connection.isLocalCluster
+            : isLocal
               ? [{ command: "cluster up" }]
               : []),
           "specify the nodes: --nodes HOST:PORT,…",
+          ...tunnelAdvice,
         ])
-      : [suggestWaiting(scope)],
+      : [suggestWaiting(scope), ...tunnelAdvice],
     effect: "nothing was done, a retry is safe",
   });
 }

@@ -16,6 +16,7 @@ import { formatSexp } from "../../../base/sexpr.ts";
 import {
   createNamedKey,
   findPrefixMistake,
+  findWidePrefix,
   readPrincipals,
   readUsers,
   revokeNamedKey,
@@ -40,6 +41,7 @@ import { keyToSexp } from "../../../store/operations/sexpr.ts";
 import {
   argument,
   durationIn,
+  flag,
   keyType,
   option,
   repeated,
@@ -97,6 +99,7 @@ const createCommand = command({
       "Reject the key's writes if its --write prefixes would hold more than this (default: no limit)",
       quotaSize,
     ),
+    "wide-prefixes": flag("Do not warn of a prefix such as users/1, which also covers users/12"),
   },
   examples: {
     "(umask 077; rusty-boat cluster key create billing --write billing/ --read config/ --ttl 90d > billing.key)":
@@ -133,6 +136,7 @@ const createCommand = command({
       if (secretFile === null)
         await scope.context.messages.printLine(`warning: ${unprotectedKeyWarning}`);
       await warnOfPrefixes(scope, name, grants);
+      if (call.args["wide-prefixes"] !== true) await warnOfWidePrefixes(scope, name, grants);
     });
   },
 });
@@ -142,7 +146,7 @@ async function warnOfPrefixes(
   name: string,
   grants: readonly Grant[],
 ): Promise<void> {
-  const mistakes = grants.flatMap(({ from }) => findMistake(from) ?? []);
+  const mistakes = grants.flatMap(({ from }) => findPrefixMistake(textOf(from)) ?? []);
   for (const mistake of mistakes) await messages.printLine(`warning: key "${name}": ${mistake}`);
   if (mistakes.length > 0)
     await messages.printLine(
@@ -150,12 +154,24 @@ async function warnOfPrefixes(
     );
 }
 
+async function warnOfWidePrefixes(
+  { context: { messages } }: OperationScope,
+  name: string,
+  grants: readonly Grant[],
+): Promise<void> {
+  const problems = new Set(grants.flatMap(({ from }) => findWidePrefix(textOf(from)) ?? []));
+  for (const problem of problems) await messages.printLine(`warning: key "${name}": ${problem}`);
+  if (problems.size > 0)
+    await messages.printLine(
+      "  to fix this, revoke the key and create it again; if you mean it, pass --wide-prefixes",
+    );
+}
+
 /**
- * Describes a likely mistake in a prefix, or returns null if the prefix looks fine. A prefix that
- * contains invalid UTF-8 is not checked, because the user must have entered those bytes on purpose.
+ * Returns the text of a prefix to check for mistakes. A prefix that contains invalid UTF-8 is not
+ * checked, because the user must have entered those bytes on purpose.
  */
-const findMistake = (prefix: string): string | null =>
-  findPrefixMistake(decodeUtf8(fromBinaryString(prefix)) ?? "");
+const textOf = (prefix: string): string => decodeUtf8(fromBinaryString(prefix)) ?? "";
 
 const printKey = ({ context }: OperationScope, name: string, secret: string): Promise<void> =>
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
@@ -256,7 +272,7 @@ const formatPrefixes = (some: readonly string[]): string => some.map(formatPrefi
  */
 function formatPrefix(prefix: string): string {
   if (prefix === "") return "*";
-  const isAmbiguous = prefix === "-" || findMistake(prefix) !== null;
+  const isAmbiguous = prefix === "-" || findPrefixMistake(textOf(prefix)) !== null;
   return isAmbiguous ? formatSexp(keyToSexp(prefix)) : formatKey(prefix);
 }
 

@@ -8,7 +8,7 @@ import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { mostUpToDate } from "../../../client/status/cluster-status.ts";
 import { adviseOnConflict, explainConflict } from "../../../client/stores/store-conflict.ts";
 import { hasDenied } from "../../../connection/node-client.ts";
-import { embeddedAdvice, type Target } from "../../args/target.ts";
+import { embeddedAdvice, type Target, udpAdvice } from "../../args/target.ts";
 import { splitOf, unreachedLeaderOf } from "../../output/status-table.ts";
 
 /**
@@ -63,6 +63,7 @@ export function throwWithoutQuorum(
       suggestions: (needsSecret ? null : embeddedAdvice(target)) ?? [
         ...(needsSecret ? ["pass the cluster secret: --secret-file FILE"] : startAdvice),
         "pass the nodes' addresses: --nodes HOST:PORT,…",
+        ...(needsSecret || target.isLocalCluster ? [] : [udpAdvice]),
       ],
       exitCode: exitCodes.unreachable,
     });

@@ -22,7 +22,10 @@ export const fileNotFoundError = (path: string, existing: readonly string[]): Op
         : "the folder contains other log files",
     suggestions:
       existing.length === 0
-        ? [{ purpose: "pass a log file", command: "inspect data/node1.log" }]
+        ? [
+            { purpose: "if you have no cluster yet, start one", command: "cluster up" },
+            "pass a log file from a node's data folder, such as FOLDER/node1.log",
+          ]
         : [{ command: "inspect", args: existing.slice(0, 1) }],
     exitCode: exitCodes.usage,
   });

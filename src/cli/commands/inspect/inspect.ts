@@ -43,6 +43,12 @@ const logPosition = (min: number) => ({
   valueHint: "index",
 });
 
+const stateIndex: ValueType<number | "last"> = {
+  ...logPosition(0),
+  parse: (word) => (word === "last" ? word : logPosition(0).parse(word)),
+  expected: `${logPosition(0).expected}, or last`,
+};
+
 const kindList: ValueType<ReadonlySet<string>> = {
   valueHint: "kind,…",
   parse: (word) => {
@@ -71,8 +77,8 @@ const inspectArgs = {
     keyType,
   ),
   at: option(
-    "Print the state of the store after this entry; with --key, only that key",
-    logPosition(0),
+    "Print the state of the store after this entry, which can be `last`; with --key, only that key",
+    stateIndex,
   ),
   diff: option("Compare with another node's log. Exit 1 if they conflict", filePath("other")),
   store: option("When reading backup files, read only the files of this store", storeType),

@@ -95,7 +95,7 @@ async function inspectSnapshot(
       return exitCodes.ok;
     }
     case "state":
-      if (plan.index !== last.index)
+      if (plan.index !== "last" && plan.index !== last.index)
         throw otherSnapshotIndexError({ path, index: plan.index, last: last.index });
       return printState(context, new Replay(snapshot), plan.key);
     default:

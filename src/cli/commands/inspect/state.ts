@@ -25,7 +25,7 @@ import type { LogFiles } from "./log-files.ts";
 import { finalEntries, type LogScan, loadMatchingSnapshot, Replay, scanLog } from "./log-reader.ts";
 
 export type StateOptions = {
-  readonly index: number;
+  readonly index: number | "last";
   /** If set, only this key is printed, and the command exits with 1 if it does not exist. */
   readonly key: string | null;
 };
@@ -37,16 +37,17 @@ export async function showState(
 ): Promise<CommandExit> {
   const scan = scanLog(log);
   const replay = replayUntil(scan, index);
-  if (index > scan.commitIndex) {
+  if (replay.applied > scan.commitIndex) {
     await context.messages.printLine(
-      `entry ${index} may still be replaced: ` +
+      `entry ${replay.applied} may still be replaced: ` +
         `the commit index of ${escapeControl(log.path)} is ${scan.commitIndex}`,
     );
   }
   return printState(context, replay, key);
 }
 
-function replayUntil(scan: LogScan, index: number): Replay {
+function replayUntil(scan: LogScan, wanted: StateOptions["index"]): Replay {
+  const index = wanted === "last" ? Number.POSITIVE_INFINITY : wanted;
   const { path } = scan.log;
   const snapshot = loadMatchingSnapshot(scan);
   const canUseSnapshot = snapshot !== null && snapshot.header.last.index <= index;
@@ -59,7 +60,7 @@ function replayUntil(scan: LogScan, index: number): Replay {
     if (kind === "gap") throw missingStartError(path, entry.index);
     if (kind === "unreadable") throw unreadableCommandError(path, entry.index);
   }
-  if (replay.applied === index) return replay;
+  if (replay.applied === index || (wanted === "last" && scan.error === null)) return replay;
   throw scan.error ?? noSuchEntryError({ path, index, last: replay.applied });
 }
 

@@ -6,7 +6,11 @@
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { parseDuration } from "../../../../base/duration.ts";
 import { listGroups } from "../../../../library/queue/queue-groups.ts";
-import { type QueueLimits, readLimits, setLimits } from "../../../../library/queue/queue-limits.ts";
+import {
+  mergeLimits,
+  type QueueLimits,
+  readLimits,
+} from "../../../../library/queue/queue-limits.ts";
 import { describeLimits } from "../../../../library/queue/queue-texts.ts";
 import { groupSizeMax, queueLimitMax } from "../../../../store/operations/queues/queue-limits.ts";
 import {
@@ -143,13 +147,10 @@ const limitsCommand = command({
         bytesPerGroup: args["bytes-per-group"],
         rate: args.rate,
       }).filter(([, value]) => value !== undefined);
-      const merged: Record<string, unknown> = {
-        ...(await readLimits(calls, keys, {})),
-        ...Object.fromEntries(changes),
-      };
-      const limits = Object.fromEntries(
-        Object.entries(merged).filter(([, value]) => value !== "none"),
-      );
+      const values = changes.map(([limit, value]) => [limit, value === "none" ? undefined : value]);
+      const limits = await (changes.length === 0
+        ? readLimits(calls, keys, {})
+        : mergeLimits(calls, keys, Object.fromEntries(values), {}));
       const text = describeLimits({ limits }).join(", ") || "no limits";
       const fields = { name: args.name, limits };
       if (changes.length === 0)
@@ -157,7 +158,6 @@ const limitsCommand = command({
           text: () => text,
           json: () => ({ ok: true, ...fields }),
         });
-      await setLimits(calls, keys, limits, {});
       await printDone(context, text, fields);
     }),
 });

@@ -3,6 +3,7 @@
  * library errors to command-line errors, and check that a queue exists.
  */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import { findJsonError } from "../../../../base/json-text.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
@@ -123,6 +124,8 @@ export const onlyAsFlag = { hasVariable: false } as const;
 
 export const groupOption = (description: string) => option(description, text("name"), onlyAsFlag);
 
+const expectedData = "JSON, with double quotes around strings and around numbers above 2^53";
+
 /** Returns the type of an argument that holds a job's data. `check` throws for invalid text. */
 export const dataTypeOf = (check: (text: string) => unknown): ValueType<string> => ({
   valueHint: "json",
@@ -134,7 +137,15 @@ export const dataTypeOf = (check: (text: string) => unknown): ValueType<string> 
       return null;
     }
   },
-  expected: "JSON, with double quotes around strings and around numbers above 2^53",
+  explain(given) {
+    const offset = findJsonError(given);
+    if (offset === null) return null;
+    const [found] = given.slice(offset);
+    const lines = given.slice(0, offset).split("\n");
+    const position = `line ${lines.length}, column ${lines.at(-1)!.length + 1}`;
+    return `unexpected ${found === undefined ? "end" : JSON.stringify(found)} at ${position}; expected ${expectedData}`;
+  },
+  expected: expectedData,
   example: `'{"to":"ann"}'`,
 });
 
