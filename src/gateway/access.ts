@@ -1,8 +1,8 @@
 /**
  * Authentication and authorization for the HTTP server.
  *
- * Every request that reads data or changes anything must carry a key in its `Authorization` header.
- * Unlike a cookie, this header is never sent automatically by a browser. A page on another site
+ * Every request that reads data or changes anything must carry a key in a header (key-header.ts).
+ * Unlike a cookie, the key is never sent automatically by a browser. A page on another site
  * therefore cannot use the gateway, even if the page can connect to it.
  */
 import { createHmac } from "node:crypto";

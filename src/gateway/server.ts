@@ -68,6 +68,7 @@ import {
 import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
+import { authorizationOf } from "./key-header.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -311,13 +312,12 @@ export class Gateway {
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
     // A proxy may have rewritten the Host header, which would make the same-origin check fail. We
-    // therefore also accept a request if its origin is listed in `origins` and it has an
-    // Authorization header. This is safe because browsers send that header only for requests from
-    // this server's own web UI.
+    // therefore also accept a request if its origin is listed in `origins` and it has a key. This
+    // is safe because browsers send a key only for requests from this server's own web UI.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
-        : origins.includes(origin ?? "") && request.headers.has("authorization");
+        : origins.includes(origin ?? "") && authorizationOf(request.headers) !== null;
     if (!isOwnOrigin(request.headers, origins) && !isPermittedSite)
       return errorResponse(
         403,
@@ -338,7 +338,7 @@ export class Gateway {
         `a store without a secret does not serve clients through a proxy: ${proxyAdvice}`,
       );
     const access = { keys: acceptsKeys ? keys : null, token };
-    const role = roleOf(request.headers.get("authorization"), access);
+    const role = roleOf(authorizationOf(request.headers), access);
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
     const neededRole = needed === "operator" ? needed : "reader";
     if (!isPublic && !includesRole(role, neededRole))
@@ -523,7 +523,7 @@ const feedHeaders = {
  * client with a named key must use the WebSocket, where the nodes check the client's key.
  */
 function explainMissingKey(route: string, role: HttpRole, headers: Headers): string {
-  const isNamed = /^Bearer +(named|child):/i.test(headers.get("authorization") ?? "");
+  const isNamed = /^Bearer +(named|child):/i.test(authorizationOf(headers) ?? "");
   const needs = `${route} needs a key: Authorization: Bearer ${role}:…`;
   return isNamed ? `${needs}; a named key works only through the WebSocket, GET /client` : needs;
 }

@@ -5,6 +5,7 @@
 
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import type { Committed } from "../../connection/connection.ts";
+import { keyHeader } from "../../gateway/key-header.ts";
 import { Calls, type ReadOptions, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
@@ -21,7 +22,7 @@ const timeoutMs = 10_000;
 export const urlOf = (route: string): string =>
   `${location.origin}${location.pathname.replace(/\/$/, "")}/${route}`;
 
-export const headersFor = (key: string) => ({ authorization: `Bearer ${key}` });
+export const headersFor = (key: string) => ({ [keyHeader]: `Bearer ${key}` });
 
 /**
  * Body of an HTTP error response. `code` and `applied` describe a failed store request (see

@@ -1,5 +1,10 @@
 /** Launches Chromium for the browser tests. */
-import { type BrowserContext, chromium, type Page } from "playwright-core";
+import {
+  type BrowserContext,
+  type BrowserContextOptions,
+  chromium,
+  type Page,
+} from "playwright-core";
 import { lacks } from "../../support/harness/skip.ts";
 
 const executablePath =
@@ -19,14 +24,14 @@ export class TestBrowser {
     this.#context = context;
   }
 
-  static async launch(): Promise<TestBrowser> {
+  static async launch(options: BrowserContextOptions = {}): Promise<TestBrowser> {
     // An emulated GPU would only waste CPU time.
     const browser = await chromium.launch({
       executablePath: executablePath!,
       args: ["--disable-gpu", "--disable-software-rasterizer"],
     });
     // All pages open as tabs of one window, because each new window starts several processes.
-    return new TestBrowser(await browser.newContext());
+    return new TestBrowser(await browser.newContext(options));
   }
 
   async open(url: string, { width = 1280, allowed = /^(file|data):/ } = {}): Promise<Page> {

@@ -4,7 +4,8 @@
  */
 import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
+import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
@@ -16,7 +17,7 @@ import {
   executable,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
-import { lacks } from "../../support/harness/skip.ts";
+import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();
@@ -249,9 +250,9 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
   test("warns of new named keys, which work once the store has been given a secret", async () => {
     using warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
     const createKey = (name: string) =>
-      Bun.$`${executable} cluster key create ${name} --write v --data ${folder}/keys`.quiet();
+      Bun.$`${executable} cluster key create ${name} --write v --wide-prefixes --data ${folder}/keys`.quiet();
     await using simulated = await testCluster({ nodes: 1 });
-    await (await simulated.connect()).createKey("test", { write: "v" });
+    await (await simulated.connect()).createKey("test", { write: "v/" });
     expect(warnings).not.toHaveBeenCalled();
     const unprotected = await openStore("keys");
     await unprotected.createKey("library", { write: "v" });
@@ -283,3 +284,72 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     expect(await boat.get("written")).not.toBeNull();
   });
 });
+
+test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
+  "the embedding guide's recipe serves a read-only web UI behind HTTP Basic authentication",
+  async () => {
+    await buildExecutable();
+    const cwd = temporaryFolder();
+    const recipe = "guides/embedding.md#The web UI in production";
+    const adapt = (text: string) =>
+      text.replaceAll("https://boat.example", `http://${site}`).replaceAll("/etc/nginx", cwd);
+    const [createKeys, serve, createLogin] = blocksIn(recipe).map(adapt);
+    const env = {
+      PATH: `${dirname(executable)}:${process.env["PATH"]}`,
+      RUSTY_BOAT_HTTP: upstream,
+      // The recipe must work even if this variable points elsewhere.
+      RUSTY_BOAT_NODES: `127.0.0.1:${ports.node}`,
+    };
+    const shell = (code: string) =>
+      Bun.spawn(["bash", "-ec", code], { cwd, env, stdin: Buffer.from("sesame\n") });
+    const options = { data: join(cwd, "state"), timeoutMs: 60_000, log: () => {} };
+    const unprotected = await open(options);
+    await unprotected.put("color", "blue");
+    await unprotected.dispose();
+
+    for (const code of [createKeys, createLogin]) expect(await shell(code).exited).toBe(0);
+    const login = adapt(blocksIn(recipe, "nginx")[0]);
+    const file = join(cwd, "nginx.conf");
+    writeFileSync(file, configuration(cwd).replace("location /boat/ {", `$& ${login}`));
+    await using _proxy = Bun.spawn([nginx!, "-e", join(cwd, "errors"), "-c", file]);
+    const key = readFileSync(join(cwd, "reader.key"), "utf8").trim();
+    const authorization = `Basic ${btoa("ops:sesame")}`;
+    const statusOf = async (route: string, init = {}) =>
+      (await fetch(`http://${site}/boat/${route}`, { headers: { authorization }, ...init })).status;
+    const httpCredentials = { username: "ops", password: "sesame" };
+    const browser = await TestBrowser.launch({ httpCredentials });
+    await using _browser = { [Symbol.asyncDispose]: () => browser.close() };
+
+    for (const _ of ["first start", "restart"]) {
+      await using boat = await open({ ...options, secretFile: join(cwd, "secret") });
+      await using _gateway = shell(`exec ${serve}`);
+      await eventually(
+        "ready",
+        async () => (await statusOf("readyz").catch(() => 0)) === 200 || null,
+      );
+      const allowed = new RegExp(`^(data:|http://${site}/boat/)`);
+      const page = await browser.open(`http://${site}/boat/#key=${key}`, { allowed });
+      await page.getByText("blue").waitFor();
+      await page.getByRole("link", { name: "Cluster", exact: true }).click();
+      await headline(page, /^Node 1 is the leader/);
+      expect(browser.problems).toEqual([]);
+      await page.close();
+
+      expect(await statusOf("", { headers: {} })).toBe(401);
+      for (const route of ["session", "feed"]) expect(await statusOf(route)).toBe(401);
+      for (const route of ["status", "metrics"]) expect(await statusOf(route)).toBe(403);
+      expect(await statusOf("request", { method: "POST" })).toBe(401);
+      // This path has no login, so only the key protects the store.
+      const nodes = `ws://${site}/socket`;
+      await using visitor = await connect({ nodes, timeoutMs: 60_000 });
+      await using reader = await connect({ nodes, timeoutMs: 60_000, secret: key });
+      const calls = await Promise.allSettled([
+        visitor.get("color", { timeoutMs: 500 }),
+        visitor.put("color", "red", { timeoutMs: 500 }),
+        reader.put("color", "red"),
+      ]);
+      expect(calls.map(({ status }) => status)).not.toContain("fulfilled");
+      expect((await boat.get("color"))?.text()).toBe("blue");
+    }
+  },
+);
