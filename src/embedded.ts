@@ -154,6 +154,8 @@ async function prepareBackup(
     folder,
     location: resolveLocation(location),
     keepMs: backupKeepMs,
+    intervalMs: options.backupIntervalMs,
+    timeoutMs: options.timeoutMs,
     memoryBytes: options.memoryBytes,
     restoresIfEmpty: restoreIfEmpty,
     signal,

@@ -178,7 +178,9 @@ groups:
   - name: rusty-boat-backup
     rules:
       - alert: RustyBoatBackupBehind
-        expr: rusty_boat_backup_lag_seconds > 60
+        expr: >-
+          rusty_boat_backup_lag_seconds > 60
+          unless rusty_boat_backup_lag_seconds <= 60 + rusty_boat_backup_interval_seconds
         for: 5m
         labels: { severity: critical }
         annotations:

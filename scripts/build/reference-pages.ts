@@ -101,6 +101,7 @@ export async function commandsPage(): Promise<readonly string[]> {
 export function metricsPage(): readonly string[] {
   const status = {
     lagMs: 0,
+    intervalMs: 0,
     revision: noRevision,
     encrypted: false,
     recipientCount: 0,

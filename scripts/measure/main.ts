@@ -17,6 +17,7 @@ await runSubcommand({
     neighbors: "what one busy application does to the small calls and the lock of another",
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
+    "backup-age": "the CPU time, requests and memory of a backup after a week and after years",
     "named-keys": "puts with 1,000 named keys, in turns with role keys alone",
     locks: "how fast a contended lock changes hands",
     transact: "transactions on one key, with one caller and with many",

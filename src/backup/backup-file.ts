@@ -128,26 +128,26 @@ function parseOwner(text: string | undefined): FileOwner {
   };
 }
 
+const fileKinds = ["changes", "full", "access"] as const;
+
 const namePattern =
-  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)(?:\.([\da-f]{12}(?:-upgraded|-from-[\da-f]{12})?))?\.(full|changes|access)$/;
+  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\d)(T\d\d)([0-5]\d)([0-5]\d\.\d{3}Z)(?:\.((?!0{12})[\da-f]{12}(?:-upgraded|-from-[\da-f]{12})?))?\.(full|changes|access)$/;
 
 /** Parses a backup file name. Returns null if the name is not valid. */
 export function parseBackupFileName(name: string): BackupFileId | null {
-  const [, first, last = first, year, month, hour, minute, second, owner, kind] =
-    namePattern.exec(plainName(name)) ?? [];
+  const match = namePattern.exec(plainName(name));
+  if (match === null) return null;
+  const [, first, last, year, month, day, hour, minute, second, ownerText] = match;
+  const kind = fileKinds.find((one) => one === match.at(-1))!;
   const from = Number(first);
-  const to = Number(last);
-  const timeMs = Date.parse(`${year}-${month}-${hour}:${minute}:${second}`);
-  if (!isUint48(from) || !isUint48(to) || from > to || Number.isNaN(timeMs)) return null;
-  const id: BackupFileId = {
-    kind: kind as BackupFileId["kind"],
-    from,
-    to,
-    timeMs,
-    owner: parseOwner(owner),
-    ...(isEncryptedName(name) && { isEncrypted: true }),
-  };
-  return backupFileName(id) === name ? id : null;
+  const to = Number(last ?? first);
+  if (!isUint48(from) || !isUint48(to) || from > to) return null;
+  if ((kind === "changes") !== (last !== undefined)) return null;
+  const time = new Date(`${year}-${month}-${day}${hour}:${minute}:${second}`);
+  // This also rejects February 30 and the hour 24, which runtimes move to a later day.
+  if (time.getUTCDate() !== Number(day)) return null;
+  const id = { kind, from, to, timeMs: time.getTime(), owner: parseOwner(ownerText) };
+  return isEncryptedName(name) ? Object.assign(id, { isEncrypted: true }) : id;
 }
 
 export type BackupHeader = {

@@ -35,6 +35,8 @@ export type BackupStatus = Encryption & {
   readonly lagMs: number;
   /** The most recent revision that can be restored. */
   readonly revision: Revision;
+  /** The interval at which changes are saved, if one was chosen. */
+  readonly intervalMs?: number;
   readonly lastFullMs: number;
   readonly fullCopies: number;
   readonly gaps: number;
@@ -45,8 +47,13 @@ export type BackupStatus = Encryption & {
   readonly error: OperatorError | null;
 };
 
-type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWritten"> & {
+type BackupOptions = Pick<
+  BackupContext,
+  "source" | "keepMs" | "report" | "onWritten" | "onPresence"
+> & {
   readonly target: BackupTarget;
+  /** Saves changes, and checks the target, only this often. Large changes are saved sooner. */
+  readonly intervalMs?: number | undefined;
   readonly limits?: Partial<BackupLimits>;
   /**
    * `clock` provides monotonic time and `unixMs` provides wall-clock time. Both default to the
@@ -71,6 +78,7 @@ const accessShare = 1 / 10;
 export class Backup {
   readonly #context: BackupContext;
   readonly #target: BackupTarget;
+  readonly #intervalMs: number;
   #current: StoreBackup | null = null;
   /** Monotonic time at which the target is due to be listed again. */
   #listingDueAt = Number.POSITIVE_INFINITY;
@@ -88,6 +96,7 @@ export class Backup {
     const limits = { ...backupLimits, ...options.limits };
     this.#context = { ...others, clock, unixMs, report, limits };
     this.#target = target;
+    this.#intervalMs = options.intervalMs ?? 0;
   }
 
   status(): BackupStatus {
@@ -95,8 +104,11 @@ export class Backup {
     const restorable = this.#current?.restorable() ?? null;
     const ageMs = restorable === null ? Number.POSITIVE_INFINITY : unixMs() - restorable.timeMs;
     const [error = null] = this.#errors.values();
+    // A long listing is not overdue while its pages keep arriving.
+    const dueAt = Math.max(this.#listingDueAt, this.#current?.pageListedAt ?? -Infinity);
     return {
-      lagMs: Math.max(0, ageMs, clock.now() - this.#listingDueAt),
+      lagMs: Math.max(0, ageMs, clock.now() - dueAt),
+      ...(this.#intervalMs > 0 && { intervalMs: this.#intervalMs }),
       revision: restorable?.revision ?? noRevision,
       lastFullMs: this.#current?.catalog.fulls.at(-1)?.timeMs ?? 0,
       ...this.#counts,
@@ -122,9 +134,12 @@ export class Backup {
     await backup.removeObsolete(target);
   }
 
-  /** Backs up all writes that the target does not have yet, then returns. */
-  async catchUp(): Promise<void> {
-    using backup = await this.#open(this.#target);
+  /**
+   * Backs up all writes that the target does not have yet, then returns. `earlier` is a backup to
+   * the same target that has just stopped.
+   */
+  async catchUp(earlier?: Backup): Promise<void> {
+    using backup = await this.#open(this.#target, earlier ? earlier.#current : null);
     try {
       await this.#saveLatest(backup);
     } catch (error) {
@@ -158,8 +173,8 @@ export class Backup {
     });
   }
 
-  async #open(target: BackupTarget): Promise<StoreBackup> {
-    this.#current = await StoreBackup.open(this.#context, target);
+  async #open(target: BackupTarget, earlier?: StoreBackup | null): Promise<StoreBackup> {
+    this.#current = await StoreBackup.open(this.#context, target, earlier);
     return this.#current;
   }
 
@@ -228,13 +243,21 @@ export class Backup {
     const { source, clock, unixMs, limits } = this.#context;
     let storedAt = Number.NEGATIVE_INFINITY;
     let reportedAt = Number.NEGATIVE_INFINITY;
-    const store = async (target: BackupTarget): Promise<void> => {
-      const startedAt = clock.now();
+    let writtenAt = Number.NEGATIVE_INFINITY;
+    const write = async (target: BackupTarget, startedAt: number): Promise<void> => {
+      const hasChanges = backup.queuedBytes > 0;
       await backup.store(target).catch((error) => {
         // The target folder may have been deleted, so list the target again right away.
         this.#listingDueAt = Math.min(this.#listingDueAt, clock.now());
         throw error;
       });
+      if (hasChanges) writtenAt = startedAt;
+    };
+    // Even with a long interval, this step runs every `storeMs` to report the lag to the nodes.
+    const store = async (target: BackupTarget): Promise<void> => {
+      const startedAt = clock.now();
+      const isDue = startedAt + limits.storeMs / 2 >= writtenAt + this.#intervalMs;
+      if (isDue || backup.queuedBytes >= limits.fileBytes) await write(target, startedAt);
       storedAt = startedAt;
       const { lagMs, revision } = this.status();
       if (!Number.isFinite(lagMs) || startedAt < reportedAt + limits.reportMs) return;
@@ -257,13 +280,16 @@ export class Backup {
     const list = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
       await backup.list(target);
-      const pauseMs = this.#errors.has("list") ? 0 : (clock.now() - startedAt) / listingShare;
+      const sharedMs = this.#errors.has("list") ? 0 : (clock.now() - startedAt) / listingShare;
+      // A large target needs two checks to look up both its data and its access file.
+      const pauseMs = backup.isTargetLarge ? limits.checkMsMax / 2 : sharedMs;
       this.#listingDueAt =
-        clock.now() + Math.max(limits.checkMs, Math.min(limits.checkMsMax, pauseMs));
+        clock.now() +
+        Math.max(limits.checkMs, this.#intervalMs, Math.min(limits.checkMsMax, pauseMs));
       isRemovalDue = true;
     };
     const remove = (target: BackupTarget): Promise<void> =>
-      backup.removeObsolete(target).finally(() => {
+      backup.removeObsolete(target, { backsOff: true }).finally(() => {
         isRemovalDue = false;
         hasFreedSpace = true;
       });

@@ -1,7 +1,6 @@
 /**
- * Works out from file names alone which revisions of a store can be restored and which files are
- * obsolete. A backup has no index file, because an index could disagree with the files after a
- * crash.
+ * Works out from file names alone which revisions of a store can be restored. A backup has no index
+ * file, because an index could disagree with the files after a crash.
  */
 import { noStore, type Revision } from "../base/ids.ts";
 import {
@@ -16,13 +15,31 @@ import type { StoredFile } from "./storage.ts";
 
 export type BackupFile = BackupFileId & StoredFile;
 
-/** Parses the names of the stored files, skipping files that are not part of a backup. */
+/** Parses the name of a stored file. Returns null if the file is not part of a backup. */
+export function parseFile(file: StoredFile | BackupFile): BackupFile | null {
+  if ("kind" in file) return file;
+  const id = file.name === guardFileName ? null : parseBackupFileName(file.name);
+  return id && Object.assign(id, file);
+}
+
 export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): BackupFile[] =>
-  stored.flatMap((file) => {
-    if ("kind" in file) return file;
-    const id = file.name === guardFileName ? null : parseBackupFileName(file.name);
-    return id === null ? [] : { ...file, ...id };
-  });
+  stored.map(parseFile).filter((file) => file !== null);
+
+/** Describes the files of changes that a condensed listing has left out (listing.ts). */
+export type Omitted = {
+  readonly files: number;
+  readonly mergedFiles: number;
+  readonly unencryptedFiles: number;
+  /** The lowest revision at which one of the files ends. */
+  readonly lowestRevision: number;
+};
+
+export const nothingOmitted: Omitted = {
+  files: 0,
+  mergedFiles: 0,
+  unencryptedFiles: 0,
+  lowestRevision: Number.POSITIVE_INFINITY,
+};
 
 /** A contiguous range of restorable revisions, with times by which the store had reached its ends. */
 export type Span = {
@@ -51,8 +68,13 @@ export class Catalog {
    * because they are not needed to restore the key-value data at a given revision.
    */
   readonly access: readonly BackupFile[];
+  /** If files are omitted, `spans` shows gaps in their place. */
+  readonly omitted: Omitted;
+  #spans: readonly Span[] | null = null;
+  #needed: readonly BackupFile[] | null = null;
 
-  constructor(stored: readonly (StoredFile | BackupFile)[]) {
+  constructor(stored: readonly (StoredFile | BackupFile)[], omitted: Omitted = nothingOmitted) {
+    this.omitted = omitted;
     const files = parseFiles(stored).sort(
       (a, b) => a.from - b.from || b.to - a.to || a.timeMs - b.timeMs,
     );
@@ -72,6 +94,14 @@ export class Catalog {
 
   get files(): readonly BackupFile[] {
     return [...this.fulls, ...this.changes, ...this.merged];
+  }
+
+  /** The newest full copy and the changes after it. */
+  get needed(): readonly BackupFile[] {
+    const full = this.fulls.at(-1);
+    this.#needed ??=
+      full === undefined ? [] : [full, ...this.changes.filter(({ to }) => to > full.to)];
+    return this.#needed;
   }
 
   /** The file with the highest revision. */
@@ -100,6 +130,7 @@ export class Catalog {
 
   /** Returns the ranges of revisions that can be restored, in ascending order. */
   spans(): readonly Span[] {
+    if (this.#spans !== null) return this.#spans;
     const spans: Span[] = [];
     for (const full of this.fulls) {
       if (full.to <= (spans.at(-1)?.to ?? 0)) continue;
@@ -110,17 +141,12 @@ export class Catalog {
       const fromMs = Math.min(full.timeMs, last.timeMs);
       spans.push({ from: full.to, to: last.to, fromMs, toMs: last.timeMs });
     }
+    this.#spans = spans;
     return spans;
   }
 
-  /**
-   * Returns the files that are no longer needed to restore the state at `cutoffMs` or later. It is
-   * safe to remove the files in the returned order.
-   */
-  obsoleteFiles(cutoffMs: number): readonly BackupFile[] {
-    const baseAt = this.fulls.findLastIndex(({ timeMs }) => timeMs <= cutoffMs);
-    const base = this.fulls[baseAt]?.to ?? 0;
-    const changes = this.changes.filter(({ to }) => to <= base);
-    return [...this.fulls.slice(0, Math.max(0, baseAt)), ...this.merged, ...changes];
+  /** Returns the oldest full copy that is needed to restore the state at `cutoffMs` or later. */
+  baseAt(cutoffMs: number): BackupFile | undefined {
+    return this.fulls.findLast(({ timeMs }) => timeMs <= cutoffMs);
   }
 }

@@ -22,6 +22,7 @@ import {
   type Recipients,
 } from "./encryption/recipients.ts";
 import type { KeyCopy } from "./key-copy.ts";
+import { everyFile } from "./listing.ts";
 import { type OpenFile, readAhead } from "./read-ahead.ts";
 import type { RestorePoint } from "./restore-point.ts";
 import { missingAccessWarning, readAccessFile, type SavedAccess } from "./saved-access.ts";
@@ -126,18 +127,28 @@ function filesFor(catalog: Catalog, revision: Revision): readonly BackupFile[] |
 
 /** Reads and verifies everything that is needed to restore to `options.moment`. */
 export async function loadBackup(
-  target: BackupTarget,
+  location: BackupTarget,
   options: ReadOptions & { readonly moment: RestorePoint; readonly prefix: string },
 ): Promise<Loaded> {
+  let target = location;
   let found: Found | null = null;
-  for (let attempt = 1; ; attempt++) {
+  /** The number of full copies, counted from the newest, whose later changes are listed. */
+  let listedCopies = 1;
+  for (let attempt = 1; ; ) {
     const catalog = await listBackup(target);
+    const isPartial = catalog.omitted.files > 0;
+    const moment: RestorePoint =
+      found === null ? options.moment : { kind: "revision", revision: found.revision };
+    if (isPartial && !followsNewestCopy(moment, catalog)) {
+      target = target.with(everyFile);
+      continue;
+    }
+    const notes = new FileNotes();
     try {
       // A running backup merges and deletes its newest files, which can make this read fail. If
       // each retry switched to the newest revision, the read could keep failing for the same
       // reason. Retries therefore reuse the revision that the first attempt chose.
       found ??= await findRevision(target, catalog, options.moment);
-      const notes = new FileNotes();
       const wanted = { ...options, revision: found.revision, notes };
       const { files, ...loaded } = await loadFromNewestCopy(target, catalog, wanted);
       const warnings = [found.warning, ...notes.warningsFor(target, catalog, files)];
@@ -149,9 +160,25 @@ export async function loadBackup(
         warning: warnings.filter((warning) => warning !== null).join("; ") || null,
       };
     } catch (error) {
-      if (!isVanished(error) || attempt === attemptsMax) throw error;
+      if (isVanished(error) && attempt++ < attemptsMax) continue;
+      // The omitted files may offer a way around an unreadable file.
+      const { fulls } = catalog;
+      const mayHelp =
+        listedCopies === 1 || notes.unreadable.has(fulls.at(-listedCopies)?.name ?? "");
+      if (!isPartial || notes.unreadable.size === 0 || !mayHelp) throw error;
+      listedCopies *= 4;
+      const oldest = fulls.at(-listedCopies) ?? fulls[0]!;
+      target = target.with({ keeps: ({ to }) => to > oldest.to });
     }
   }
+}
+
+/** Returns whether the newest full copy and the changes after it are enough to restore `moment`. */
+function followsNewestCopy(moment: RestorePoint, catalog: Catalog): boolean {
+  const full = catalog.fulls.at(-1)!;
+  if (moment.kind === "latest") return true;
+  if (moment.kind === "time") return moment.timeMs >= full.timeMs;
+  return full.to <= moment.revision && moment.revision <= catalog.spans().at(-1)!.to;
 }
 
 /**
@@ -247,7 +274,9 @@ function missingFileError(
   catalog: Catalog,
   { name, previous }: BackupHeader,
 ): OperatorError | null {
-  if (previous <= (catalog.fulls[0]?.to ?? 0) || catalog.changesAt(previous)) return null;
+  // A condensed listing shows only which files exist after the newest full copy.
+  const first = catalog.fulls.at(catalog.omitted.files > 0 ? -1 : 0);
+  if (previous <= (first?.to ?? 0) || catalog.changesAt(previous)) return null;
   return new DamagedBackupError(
     `a file is missing from ${target.location}`,
     `${name} continues from revision ${previous}, which is not in any file`,
@@ -419,7 +448,7 @@ export type Verified = {
 };
 
 export async function verifyBackup(target: BackupTarget, options: ReadOptions): Promise<Verified> {
-  const catalog = await listBackup(target);
+  const catalog = await listBackup(target.with(everyFile));
   const totalBytes = catalog.files.reduce((sum, { bytes }) => sum + bytes, 0);
   const notes = new FileNotes();
   const headers: BackupHeader[] = [];
@@ -451,7 +480,7 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
     }),
   );
   // List the files again, because a running backup may have changed them in the meantime.
-  const current = await target.list();
+  const current = await target.with(everyFile).list();
   const readable = notes.readable(catalog);
   const spans = readable.spans();
   const needed = isUnreadable(latest) ? null : filesFor(readable, end.revision);

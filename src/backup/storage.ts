@@ -14,6 +14,30 @@ export type Attempts = {
   readonly signal?: AbortSignal | undefined;
   /** Called with the error before each retry. */
   readonly onRetry?: ((error: unknown) => void) | undefined;
+  /** The caller's timeout. A long one gives a slow service more time to respond. */
+  readonly timeoutMs?: number | undefined;
+};
+
+/** Receives a listing page by page, and decides which files to keep. */
+export type FileCollector = {
+  /** The sizes can be NaN, because a folder looks up only the sizes of the files that are kept. */
+  add(page: readonly StoredFile[]): Promise<void>;
+  finish(): Promise<readonly StoredFile[]>;
+};
+
+export function collectFiles(isWanted: (name: string) => boolean): FileCollector {
+  const files: StoredFile[] = [];
+  return {
+    add: async (page) => void files.push(...page.filter(({ name }) => isWanted(name))),
+    finish: async () => files,
+  };
+}
+
+export type LookUp = {
+  /** How many of the names were looked up, counted from the first. It is at least 1. */
+  readonly checked: number;
+  /** The files with those names that exist, and possibly other files with nearby names. */
+  readonly files: readonly StoredFile[];
 };
 
 export type Storage = {
@@ -22,7 +46,10 @@ export type Storage = {
    * disappeared.
    */
   prepare(): Promise<void>;
-  list(attempts: Attempts): Promise<readonly StoredFile[]>;
+  /** Returns the files that `collector` keeps, or all files by default. */
+  list(attempts: Attempts, collector?: FileCollector): Promise<readonly StoredFile[]>;
+  /** Looks up as many of the sorted `names` as one request allows. */
+  lookUp(names: readonly string[], attempts: Attempts): Promise<LookUp>;
   read(file: StoredFile, attempts: Attempts): AsyncIterable<Uint8Array>;
   write(name: string, blocks: Chunks, attempts: Attempts): Promise<void>;
   remove(name: string, attempts: Attempts): Promise<void>;

@@ -6,7 +6,14 @@
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, noStore, type StoreId } from "../base/ids.ts";
 import { type FileOwner, unnamedOwner } from "./backup-file.ts";
-import { type BackupFile, Catalog, formatSpan, parseFiles } from "./catalog.ts";
+import {
+  type BackupFile,
+  Catalog,
+  formatSpan,
+  nothingOmitted,
+  type Omitted,
+  parseFiles,
+} from "./catalog.ts";
 import type { RestorePoint } from "./restore-point.ts";
 import type { StoredFile } from "./storage.ts";
 
@@ -18,27 +25,62 @@ export const startMs = ({ files }: Catalog): number =>
 const endMs = ({ files }: Catalog): number =>
   files.reduce((last, { timeMs }) => Math.max(last, timeMs), 0);
 
-/** Groups the files into one catalog per store, oldest store first. */
-export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
-  const files = parseFiles(stored);
+/**
+ * Returns a function that tells which store a file belongs to, given the `files` on the target.
+ *
+ * If a store got its ID in an upgrade, the backup files from before the upgrade have no ID but still
+ * belong to that store. However, a file that has no ID and was written after the upgrade could come
+ * from any store. Older releases ignore files that have an ID, so they could write to this target
+ * without noticing that it is in use.
+ */
+function storeIdFinder(files: readonly BackupFile[]): (file: BackupFile) => StoreId {
   const adopter = files
     .filter(({ owner }) => owner?.isUpgraded)
     .sort((a, b) => b.timeMs - a.timeMs)[0];
+  return ({ owner: { id } = unnamedOwner, timeMs }) =>
+    id === noStore && adopter !== undefined && timeMs <= adopter.timeMs ? adopter.owner!.id : id;
+}
+
+/** Returns a function that finds a file's catalog. A file that is newer than its catalog has none. */
+export function storeFinder(
+  catalogs: readonly Catalog[],
+): (file: BackupFile) => Catalog | undefined {
+  const storeOf = storeIdFinder(catalogs.flatMap(({ files, access }) => [...files, ...access]));
+  const byId = new Map(
+    catalogs.map((catalog) => [catalog.owner.id, { catalog, endMs: endMs(catalog) }]),
+  );
+  return (file) => {
+    const found = byId.get(storeOf(file));
+    return found !== undefined && file.timeMs <= found.endMs ? found.catalog : undefined;
+  };
+}
+
+/** Groups the files into one catalog per store, oldest store first. */
+export function catalogsOf(
+  stored: readonly StoredFile[],
+  omittedOf: (id: StoreId) => Omitted = () => nothingOmitted,
+): Catalog[] {
+  const files = parseFiles(stored);
+  const storeOf = storeIdFinder(files);
   const byStore = new Map<StoreId, BackupFile[]>();
   for (const file of files) {
-    const { id } = file.owner ?? unnamedOwner;
-    // If a store got its ID in an upgrade, the backup files from before the upgrade have no ID but
-    // still belong to that store. However, a file that has no ID and was written after the upgrade
-    // could come from any store. Older releases ignore files that have an ID, so they could write
-    // to this target without noticing that it is in use.
-    const isAdopted = id === noStore && adopter !== undefined && file.timeMs <= adopter.timeMs;
-    const store = isAdopted ? adopter.owner!.id : id;
+    const store = storeOf(file);
     if (!byStore.has(store)) byStore.set(store, []);
     byStore.get(store)!.push(file);
   }
-  const catalogs = [...byStore.values()].map((own) => new Catalog(own));
+  const catalogs = [...byStore.values()].map((own) => {
+    const ids = new Set(own.map(({ owner = unnamedOwner }) => owner.id));
+    return new Catalog(own, [...ids].map(omittedOf).reduce(addOmitted));
+  });
   return catalogs.sort((a, b) => startMs(a) - startMs(b));
 }
+
+const addOmitted = (a: Omitted, b: Omitted): Omitted => ({
+  files: a.files + b.files,
+  mergedFiles: a.mergedFiles + b.mergedFiles,
+  unencryptedFiles: a.unencryptedFiles + b.unencryptedFiles,
+  lowestRevision: Math.min(a.lowestRevision, b.lowestRevision),
+});
 
 export const isParentOf = (child: Pick<FileOwner, "parent">, { owner }: Catalog): boolean =>
   child.parent === owner.id || (child.parent === noStore && owner.isUpgraded);
@@ -113,26 +155,25 @@ export const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
   isParentOf(child.owner, parent) && endMs(parent) <= startMs(child);
 
 /**
- * Returns the obsolete files of the stores that preceded the store `own`. A file is obsolete if it
- * is not needed to restore the state at `cutoffMs` or later.
+ * Finds the `base` store, which a restore to `cutoffMs` would read, among `own` and the stores that
+ * preceded it. The stores before the base are `obsolete`.
  *
- * The caller can safely remove the files in the returned order. If the removal is interrupted, the
- * remaining files still show how each store is related to `own`.
+ * The caller can safely remove those stores in the returned order, each from its oldest file. If the
+ * removal is interrupted, the remaining files still show how each store is related to `own`.
  */
-export function obsoleteEarlierFiles(
+export function planRetention(
   own: Catalog,
   others: readonly Catalog[],
   cutoffMs: number,
-): readonly BackupFile[] {
+): { readonly obsolete: readonly Catalog[]; readonly base?: Catalog } {
   // The lineage is `own` followed by the stores it replaced, newest first.
   const lineage = [own];
   for (const child of lineage) {
     const parent = others.find((other) => hasReplaced(child, other) && !lineage.includes(other));
     if (parent !== undefined) lineage.push(parent);
   }
-  // This is the store that a restore to the cutoff time would read.
-  const base = lineage.find(({ fulls }) => fulls.some(({ timeMs }) => timeMs <= cutoffMs));
-  if (base === undefined) return [];
+  const base = lineage.find((store) => store.baseAt(cutoffMs) !== undefined);
+  if (base === undefined) return { obsolete: [] };
   const ancestors = lineage.slice(lineage.indexOf(base) + 1);
   const hasEnded = (other: Catalog): boolean => endMs(other) <= startMs(base);
   // If an ancestor's backup was restored more than once, some of the resulting stores are not in
@@ -143,12 +184,8 @@ export function obsoleteEarlierFiles(
       isParentOf(other.owner, parent) && hasEnded(other) && !lineage.includes(other);
     earlier.push(...others.filter((other) => isAbandoned(other) && !earlier.includes(other)));
   }
-  const oldestFirst = ({ access, files }: Catalog): readonly BackupFile[] => [
-    ...access,
-    ...files.toSorted((a, b) => a.timeMs - b.timeMs),
-  ];
-  const removed = [...earlier.slice(ancestors.length).reverse(), ...ancestors.toReversed()];
-  return [...removed.flatMap(oldestFirst), ...(base === own ? [] : base.obsoleteFiles(cutoffMs))];
+  const obsolete = [...earlier.slice(ancestors.length).reverse(), ...ancestors.toReversed()];
+  return { obsolete, base };
 }
 
 /**
@@ -195,7 +232,8 @@ export function formatCatalog(catalog: Catalog): string {
   const { id, parent } = catalog.owner;
   const spans = catalog.spans();
   const first = spans[0];
-  const last = spans.at(-1);
+  const { newest, omitted } = catalog;
+  const last = omitted.files > 0 && newest ? { to: newest.to, toMs: newest.timeMs } : spans.at(-1);
   const origin = parent === null ? "" : `, successor of ${storeWord(parent)}`;
   const range =
     first && last ? formatSpan({ ...first, to: last.to, toMs: last.toMs }) : "no full copy";

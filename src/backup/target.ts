@@ -4,14 +4,16 @@
  * files whose names end in `.age`.
  */
 import { randomUUID } from "node:crypto";
-import { open, readdir, rename, rm, stat } from "node:fs/promises";
+import { open, rename, rm, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { assert } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { noStore, type StoreId } from "../base/ids.ts";
+import { applicationGarbage } from "../platform/application-garbage.ts";
 import { systemDriveFlush } from "../platform/drive-flush.ts";
 import { createFolders, inheritOwner } from "../platform/file-owner.ts";
+import { readFolderNames } from "../platform/folder-names.ts";
 import {
   type BackupBlock,
   decodeBackupFile,
@@ -20,23 +22,41 @@ import {
   parseBackupFileName,
   plainName,
 } from "./backup-file.ts";
-import { Catalog } from "./catalog.ts";
+import { type BackupFile, Catalog, parseFiles } from "./catalog.ts";
 import { decrypt, encrypt } from "./encryption/cipher.ts";
 import { missingKeyError } from "./encryption/errors.ts";
 import type { BackupKey } from "./encryption/key-file.ts";
 import { type Encryption, encryptionFor, type Recipients } from "./encryption/recipients.ts";
+import { everyFile, Listing, type ListingScope, listingLimits } from "./listing.ts";
 import { loneMarkName, loneMarkText, parseLoneMarkName } from "./lone-marks.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
 import type { S3Limits } from "./s3/requests.ts";
 import {
   type Attempts,
   type Chunks,
+  collectFiles,
+  type FileCollector,
   joinChunks,
   RefusedError,
   type Storage,
   type StoredFile,
 } from "./storage.ts";
 import { catalogsOf, chooseCatalog, type StoreChoice } from "./stores.ts";
+
+/** The codes with which Cloudflare R2 and Google Cloud Storage refuse to delete a young object. */
+const lockCodes = ["ObjectLockedByBucketPolicy", "RetentionPolicyNotMet"];
+
+function adviceFor(location: string, problem: string): string {
+  if (!location.startsWith("s3://")) return "check the path, its permissions and the free space";
+  if (problem.includes("RequestTimeTooSkewed")) return "correct this machine's clock";
+  if (/SELF_SIGNED_CERT|UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)/.test(problem))
+    return "to trust the server, set NODE_EXTRA_CA_CERTS to a file with its certificate or its CA's";
+  if (/CERT_(HAS_EXPIRED|NOT_YET_VALID)/.test(problem))
+    return "check the server's certificate and this machine's clock";
+  if (problem.includes("no response within"))
+    return "check S3_ENDPOINT and the network; if the service is slow, allow a timeout of several minutes, and let a versioned bucket expire its delete markers";
+  return "check the bucket, S3_ENDPOINT, S3_REGION and the credentials";
+}
 
 export class TargetError extends OperatorError {
   /**
@@ -49,6 +69,10 @@ export class TargetError extends OperatorError {
    * retrying will not help.
    */
   readonly isRefused: boolean;
+  /** True if the target works, but does not allow the action on this file. */
+  readonly isDenied: boolean;
+  /** True if the bucket protects the file until it has reached a certain age. */
+  readonly isLocked: boolean;
 
   constructor(action: string, location: string, cause: unknown) {
     const code = errorCode(cause);
@@ -57,15 +81,13 @@ export class TargetError extends OperatorError {
       code: "backup-target-failed",
       message: `cannot ${action} ${location}`,
       reason: code === null || text.includes(code) ? text : `${code}: ${text}`,
-      suggestions: [
-        location.startsWith("s3://")
-          ? "check the bucket, S3_ENDPOINT, S3_REGION and the credentials"
-          : "check the path, its permissions and the free space",
-      ],
+      suggestions: [adviceFor(location, `${code} ${text}`)],
       exitCode: exitCodes.environment,
     });
     this.isMissing = code === "ENOENT" || code === "NoSuchKey";
     this.isRefused = cause instanceof RefusedError;
+    this.isDenied = this.isRefused || code === "EPERM" || code === "EACCES";
+    this.isLocked = lockCodes.includes(code ?? "");
   }
 }
 
@@ -73,6 +95,10 @@ type TargetView = {
   readonly key?: BackupKey | undefined;
   /** Restricts `list` to the files of this store. */
   readonly store?: StoreId;
+  /** Selects old files of changes that `list` must include even if the target is large. */
+  readonly keeps?: (file: BackupFile) => boolean;
+  /** The caller's timeout, which gives a slow S3 service more time if it is long. */
+  readonly timeoutMs?: number | undefined;
   /** Cancels S3 requests and their retries. */
   readonly signal?: AbortSignal | undefined;
   /** Called with the error before each retry of an S3 request. */
@@ -122,27 +148,59 @@ export class BackupTarget {
   /**
    * Lists the target and returns one catalog per store, oldest store first. Throws `BackupKeyError`
    * if there are encrypted files and the target has no key. Every reader and writer lists the target
-   * first, so none of them can overlook these files.
+   * first, so none of them can overlook these files. The catalogs of a large target lack the changes
+   * that `scope` does not ask for.
    */
-  async stores(): Promise<readonly Catalog[]> {
-    const list = (attempts: Attempts) => this.#storage.list(attempts);
+  async stores(scope: ListingScope = {}): Promise<readonly Catalog[]> {
+    const listing = new Listing(scope);
+    const list = (attempts: Attempts) => this.#storage.list(attempts, listing);
     const files = await this.#call("list", this.location, list);
+    this.#requireKeyFor(files);
+    this.#guard.exists = files.some(({ name }) => name === guardFileName);
+    return catalogsOf(files, (id) => listing.omittedOf(id));
+  }
+
+  #requireKeyFor(files: readonly StoredFile[]): void {
     if (
       this.key === undefined &&
       files.some(({ name }) => isEncryptedName(name) && isBackupFile(name))
     )
       throw missingKeyError(this.location);
-    this.#guard.exists = files.some(({ name }) => name === guardFileName);
-    return catalogsOf(files);
+  }
+
+  /** See `Storage.lookUp`. The result maps names to files. */
+  async lookUp(
+    wanted: readonly StoredFile[],
+  ): Promise<{ readonly checked: number; readonly found: ReadonlyMap<string, BackupFile> }> {
+    const names = wanted.map(({ name }) => name);
+    const lookUp = (attempts: Attempts) => this.#storage.lookUp(names, attempts);
+    const { checked, files } = await this.#call("list", this.location, lookUp);
+    this.#requireKeyFor(files);
+    return { checked, found: new Map(parseFiles(files).map((file) => [file.name, file])) };
   }
 
   /**
-   * Returns the catalog of the selected store. Throws if no store was selected and the target holds
-   * backups of several stores.
+   * Returns the catalog of the selected store, with at least the files that restore its latest
+   * state. Throws if no store was selected and the target holds backups of several stores.
    */
   async list(): Promise<Catalog> {
+    const first = await this.#listStore();
+    const { owner, omitted, changes, newest } = first;
+    // The listing has kept the changes only if it knew the store's ID.
+    if (omitted.files > 0 && owner.id !== this.#view.store)
+      return this.with({ store: owner.id }).list();
+    const isLarge = omitted.files > 0 || changes.length >= listingLimits.batchFiles;
+    if (!isLarge || first.spans().at(-1)?.to === newest?.to) return first;
+    // Listing a large folder takes seconds, and finds only some of the files that are written in
+    // that time. A second listing finds the others, but its own newest files can have gaps again.
+    const second = await this.#listStore();
+    const settled = second.files.filter(({ kind, from }) => kind === "full" || from <= newest!.to);
+    return new Catalog([...settled, ...second.access], second.omitted);
+  }
+
+  async #listStore(): Promise<Catalog> {
     const { store } = this.#view;
-    const catalogs = await this.stores();
+    const catalogs = await this.stores(this.#view);
     if (store === undefined) return chooseCatalog(catalogs, { location: this.location });
     const own = catalogs.find(({ owner }) => owner.id === store);
     // The selected store may have had no ID at first and then received one during an upgrade. In
@@ -213,7 +271,8 @@ export class BackupTarget {
 
   /** Lists the marks of stores that have only run on a single node (lone-marks.ts). */
   async loneMarks(): Promise<readonly { readonly store: StoreId; readonly name: string }[]> {
-    const list = (attempts: Attempts) => this.#storage.list(attempts);
+    const marks = collectFiles((name) => parseLoneMarkName(name) !== null);
+    const list = (attempts: Attempts) => this.#storage.list(attempts, marks);
     return (await this.#call("list", this.location, list)).flatMap(({ name }) => {
       const store = parseLoneMarkName(name);
       return store === null ? [] : { store, name };
@@ -252,13 +311,17 @@ export class BackupTarget {
 
   #call<T>(action: string, path: string, work: (attempts: Attempts) => Promise<T>): Promise<T> {
     return work(this.#attempts(action, path)).catch((error) => {
-      throw new TargetError(action, path, error);
+      throw error instanceof TargetError ? error : new TargetError(action, path, error);
     });
   }
 
   #attempts(action: string, path: string): Attempts {
-    const { signal, onRetry } = this.#view;
-    return { signal, onRetry: (error) => onRetry?.(new TargetError(action, path, error)) };
+    const { signal, timeoutMs, onRetry } = this.#view;
+    return {
+      signal,
+      timeoutMs,
+      onRetry: (error) => onRetry?.(new TargetError(action, path, error)),
+    };
   }
 }
 
@@ -287,7 +350,12 @@ export async function chooseStore(
   target: BackupTarget,
   choice: Omit<StoreChoice, "location">,
 ): Promise<BackupTarget> {
-  const { owner } = chooseCatalog(await target.stores(), { ...choice, location: target.location });
+  let stores = await target.stores();
+  // Only a complete listing shows which of several stores can restore a revision.
+  const needsSpans = choice.store === undefined && choice.moment?.kind === "revision";
+  if (needsSpans && stores.length > 1 && stores.some(({ omitted }) => omitted.files > 0))
+    stores = await target.stores(everyFile);
+  const { owner } = chooseCatalog(stores, { ...choice, location: target.location });
   return target.with({ store: owner.id });
 }
 
@@ -305,6 +373,9 @@ export const storageAt = (location: string, limits?: Partial<S3Limits>): Storage
 const readBytes = 512 << 10;
 /** Smaller blocks are joined, so that a file of many small pages needs few system calls. */
 const writeBytesMin = 256 << 10;
+const garbageBytesPerName = 2500;
+const concurrentStatsMax = 64;
+const nearbyFilesMax = 2000;
 const temporarySuffix = /\.[0-9a-f-]{36}\.part$/;
 
 export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array> {
@@ -327,26 +398,55 @@ const flushDrive = (descriptor: number): Promise<void> =>
     systemDriveFlush.start(descriptor, (error) => (error === null ? onDone() : onFailed(error)));
   });
 
-export const folderStorage = (folder: string): Storage => ({
-  async prepare() {
-    createFolders(folder);
-  },
-  async removeUnfinished(isOwn) {
-    for (const name of await readdir(folder)) {
-      if (temporarySuffix.test(name) && isOwn(name.replace(temporarySuffix, "")))
-        await rm(join(folder, name), { force: true });
-    }
-  },
-  async list() {
-    const files = (await readdir(folder)).filter(isListed).map(async (name) => {
+const withoutSize = (name: string): StoredFile => ({ name, bytes: Number.NaN });
+
+/** Fills in the sizes of the files, and leaves out those that do not exist. */
+async function withSizes(folder: string, files: readonly StoredFile[]): Promise<StoredFile[]> {
+  const sized: StoredFile[] = [];
+  for (let at = 0; at < files.length; at += concurrentStatsMax) {
+    const batch = files.slice(at, at + concurrentStatsMax).map(async (file) => {
       try {
-        return [{ name, bytes: (await stat(join(folder, name))).size }];
+        return [Object.assign(file, { bytes: (await stat(join(folder, file.name))).size })];
       } catch (error) {
         if (errorCode(error) === "ENOENT") return [];
         throw error;
       }
     });
-    return (await Promise.all(files)).flat();
+    sized.push(...(await Promise.all(batch)).flat());
+    applicationGarbage.onWork(garbageBytesPerName * batch.length);
+  }
+  return sized;
+}
+
+async function listFolder(folder: string, collector: FileCollector): Promise<StoredFile[]> {
+  for await (const names of readFolderNames(folder)) {
+    await collector.add(names.map(withoutSize));
+    applicationGarbage.onWork(garbageBytesPerName * names.length);
+  }
+  return withSizes(folder, await collector.finish());
+}
+
+export const folderStorage = (folder: string): Storage => ({
+  async prepare() {
+    createFolders(folder);
+  },
+  async removeUnfinished(isOwn) {
+    const isUnfinished = (name: string): boolean =>
+      temporarySuffix.test(name) && isOwn(name.replace(temporarySuffix, ""));
+    for (const { name } of await listFolder(folder, collectFiles(isUnfinished)))
+      await rm(join(folder, name), { force: true });
+  },
+  list: (_, collector = collectFiles(isListed)) => listFolder(folder, collector),
+  async lookUp(names) {
+    const checked = names.length;
+    const files = await withSizes(folder, names.map(withoutSize));
+    if (files.length === 0 || files.length === checked) return { checked, files };
+    // Another backup may have merged the missing files, so look for their replacement.
+    let count = 0;
+    const nearby = collectFiles(
+      (name) => name > names[0]! && isListed(name) && count++ < nearbyFilesMax,
+    );
+    return { checked, files: [...files, ...(await listFolder(folder, nearby))] };
   },
   read: ({ name }) => readFileChunks(join(folder, name)),
   async write(name, blocks) {

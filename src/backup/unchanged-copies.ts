@@ -17,7 +17,7 @@ import {
   splitAtTimes,
 } from "../store/operations/queues/queue-keys.ts";
 import { DamagedBackupError } from "./backup-file.ts";
-import type { Catalog } from "./catalog.ts";
+import type { BackupFile, Catalog } from "./catalog.ts";
 import { isForOtherKeys } from "./encryption/key-check.ts";
 import { loadBackup } from "./load.ts";
 import { isParentOf, startMs } from "./stores.ts";
@@ -71,7 +71,7 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
     // The parent store may have kept changing after its full copy was written, and the restore
     // could have used any of the later states. Compare the keys again after each page of the
     // parent's changes.
-    for (const file of parent.changes.filter(({ to }) => to > full.to)) {
+    for (const file of await changesAfter(target, { store, parent }, full)) {
       for await (const block of target.read(file)) {
         if (block.kind !== "page") continue;
         difference.apply(block.items.filter(({ revision }) => revision > full.to));
@@ -84,6 +84,23 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
     if (error instanceof DamagedBackupError) return false;
     throw error;
   }
+}
+
+/** Returns the parent's changes after `full`, at least up to the time of the restore. */
+async function changesAfter(
+  target: BackupTarget,
+  { store, parent }: Pair,
+  full: BackupFile,
+): Promise<readonly BackupFile[]> {
+  const restoredAtMs = startMs(store);
+  // A copy is stamped when it is complete, so only the second later one surely follows the restore.
+  const end = parent.fulls.filter(({ timeMs }) => timeMs > restoredAtMs)[1] ?? parent.newest!;
+  const keeps = ({ from, to }: BackupFile): boolean => to > full.to && from <= end.to + 1;
+  const listed =
+    parent.omitted.files === 0
+      ? parent
+      : await target.with({ store: parent.owner.id, keeps }).list();
+  return listed.changes.filter(keeps);
 }
 
 /**

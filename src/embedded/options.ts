@@ -117,6 +117,11 @@ export type OpenOptions = {
    */
   readonly backupKeepMs?: number;
   /**
+   * How often changes are saved, in milliseconds, from 1000 (the default) to an hour. A longer
+   * interval needs fewer S3 requests, but a lost disk loses more writes. Requires `backup`.
+   */
+  readonly backupIntervalMs?: number;
+  /**
    * Encrypts the backup with the first key in this file, which `rusty-boat cluster backup-key` or
    * `age-keygen` creates. Further keys in the file decrypt older backup files. Keep a copy of the
    * file on another machine, because the backup cannot be restored without it. Requires `backup`.
@@ -190,6 +195,10 @@ const ownRules = {
     "a number of at least 1000",
     (value: unknown) => typeof value === "number" && value >= 1000,
   ],
+  backupIntervalMs: [
+    "a number from 1000 to 3600000",
+    (value: unknown) => typeof value === "number" && value >= 1000 && value <= 3_600_000,
+  ],
   backupKeyFile: ["a path", isPath],
   backupKey: ["a string", (value: unknown) => typeof value === "string"],
   backupRecipients: [
@@ -221,7 +230,13 @@ export function toSettings(options: OpenOptions, call: string): Settings {
     if ((value === undefined && name !== "data") || isValid(value)) continue;
     throw invalid(`\`${name}\` must be ${expected}, not ${describeValue(value)}`);
   }
-  for (const name of ["restoreIfEmpty", "backupKeepMs", "backupKeyFile", "backupKey"] as const)
+  for (const name of [
+    "restoreIfEmpty",
+    "backupKeepMs",
+    "backupIntervalMs",
+    "backupKeyFile",
+    "backupKey",
+  ] as const)
     if (options[name] && options.backup === undefined)
       throw invalid(`\`${name}\` needs \`backup\``);
   if (options.backupRecipients?.length && options.backup === undefined)

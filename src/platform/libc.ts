@@ -1,7 +1,7 @@
 /**
  * Bindings to C library functions for things that Bun does not offer: sizing a socket's receive
- * buffer, `flock`, `execv`, and getting the exact error from `connect`. If the library cannot be
- * loaded, as on Node.js, callers use a fallback.
+ * buffer, `flock`, `execv`, reading a folder in pages, and getting the exact error from `connect`.
+ * If the library cannot be loaded, as on Node.js, callers use a fallback.
  */
 import { type Ffi, loadFfi } from "./bun-modules.ts";
 
@@ -73,6 +73,17 @@ const execSignatures = {
  */
 export const linuxExec = (): ReturnType<typeof load<typeof execSignatures>> =>
   process.platform === "linux" ? load(execSignatures) : null;
+
+const folderSignatures = { getdents64: { args: [i32, ptr, "u64"], returns: i32 } } as const;
+
+let loadedFolders: ReturnType<typeof load<typeof folderSignatures>> | undefined;
+
+/** Returns the function that reads a folder's entries, or null unless this is Bun on Linux. */
+export function linuxFolders(): ReturnType<typeof load<typeof folderSignatures>> {
+  if (loadedFolders === undefined)
+    loadedFolders = process.platform === "linux" ? load(folderSignatures) : null;
+  return loadedFolders;
+}
 
 const linuxSocketSignatures = {
   socket: { args: [i32, i32, i32], returns: i32 },

@@ -1,5 +1,7 @@
 /** Tests `Backup` and `loadBackup` with a simulated node and an in-memory target. */
-import { afterEach, expect, setSystemTime, test } from "bun:test";
+import { afterEach, expect, setSystemTime, spyOn, test } from "bun:test";
+import { backupFileName } from "../../src/backup/backup-file.ts";
+import { listingLimits } from "../../src/backup/listing.ts";
 import { verifyBackup } from "../../src/backup/load.ts";
 import {
   atRevision,
@@ -9,7 +11,10 @@ import {
   until,
 } from "../support/harness/backup-world.ts";
 
+const limits = { ...listingLimits };
+
 afterEach(async () => {
+  Object.assign(listingLimits, limits);
   await closeWorlds();
   setSystemTime();
 });
@@ -264,3 +269,46 @@ test("the backup fails at startup if the cluster rejects its key", async () => {
   faults.beforeRequest = () => Promise.reject(clusterError("not-permitted"));
   expect((await follow().ended).details.code).toBe("not-permitted");
 });
+
+test("with condensed listings, every revision is restored, even if the newest copies are damaged", async () => {
+  Object.assign(listingLimits, { batchFiles: 1 });
+  const { create, put, load, files, names, target } = await createWorld();
+  const points = [];
+  for (let value = 0; value < 20; value++) {
+    const timeMs = Date.UTC(2030, 0, 1 + value);
+    setSystemTime(timeMs);
+    points.push({ value, timeMs, revision: await put("a", `${value}`) });
+    await create().backup.catchUp();
+    if (value % 3 === 2) await create().backup.once();
+  }
+  expect((await target.list()).omitted.files).toBeGreaterThan(10);
+  for (const { value, timeMs, revision } of points)
+    for (const moment of [atRevision(revision), { kind: "time", timeMs } as const])
+      expect(await load(moment)).toBe(`a=${value}`);
+  expect(await verifyBackup(target, {})).toMatchObject({ files: 26, problems: [] });
+  for (const name of names("full").slice(1).reverse()) {
+    files.set(name, new Uint8Array(1));
+    expect(await load()).toBe("a=19 (warning)");
+  }
+  files.set(names("changes").at(-1)!, new Uint8Array(1));
+  await expect(load()).rejects.toThrow("damaged");
+});
+
+test.each([false, true])(
+  "the final backup lists a large target only if files are missing (%p)",
+  async (isEmptied) => {
+    const { create, put, load, files, target } = await createWorld();
+    await put("a", "1");
+    await create().backup.once();
+    const [full] = (await target.list()).fulls;
+    for (let timeMs = 0; timeMs < 1000; timeMs++)
+      files.set(backupFileName({ ...full!, timeMs }), new Uint8Array(1));
+    const earlier = create().backup;
+    await earlier.catchUp();
+    await put("a", "2");
+    if (isEmptied) files.clear();
+    using stores = spyOn(target, "stores");
+    await create().backup.catchUp(earlier);
+    expect([stores.mock.calls.length, await load()]).toEqual([Number(isEmptied), "a=2"]);
+  },
+);

@@ -1,7 +1,16 @@
 /** Stores backup files as S3 objects. */
 import { emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode } from "../../base/error.ts";
-import type { Attempts, Chunks, Storage, StoredFile } from "../storage.ts";
+import { applicationGarbage } from "../../platform/application-garbage.ts";
+import {
+  type Attempts,
+  type Chunks,
+  collectFiles,
+  type FileCollector,
+  type LookUp,
+  type Storage,
+  type StoredFile,
+} from "../storage.ts";
 import { findBucket } from "./bucket.ts";
 import { Credentials } from "./credentials.ts";
 import { freeWholeBuffer, GrowingBuffer } from "./growing-buffer.ts";
@@ -23,6 +32,12 @@ const abortMs = 2000;
 
 /** A range is passed on in copies of this size, so that its large buffer can be freed at once. */
 const sliceBytes = 512 << 10;
+
+const pageFilesMax = 1000;
+/** A look-up lists twice as many files as it wants, plus this many, to see other writers' files. */
+const nearbyFiles = 16;
+
+type ListingPage = { readonly files: readonly StoredFile[]; readonly next: string | null };
 
 const ignore = (): void => undefined;
 
@@ -53,13 +68,34 @@ export class BucketStorage implements Storage {
 
   async prepare(): Promise<void> {}
 
-  async list(attempts: Attempts): Promise<readonly StoredFile[]> {
+  async list(
+    attempts: Attempts,
+    collector: FileCollector = collectFiles(() => true),
+  ): Promise<readonly StoredFile[]> {
+    for await (const { files } of this.#pages({}, attempts)) await collector.add(files);
+    return collector.finish();
+  }
+
+  async lookUp(names: readonly string[], attempts: Attempts): Promise<LookUp> {
+    const range = {
+      "start-after": `${this.#requests.bucket.prefix}${names[0]!.slice(0, -1)}`,
+      "max-keys": `${Math.min(pageFilesMax, 2 * names.length + nearbyFiles)}`,
+    };
+    // A server may send empty pages before the first name.
+    for await (const { files, next } of this.#pages(range, attempts)) {
+      const last = files.at(-1)?.name ?? "";
+      const checked = names.filter((name) => next === null || name <= last).length;
+      if (checked > 0) return { checked, files };
+    }
+    throw new TypeError("the last page covers all names");
+  }
+
+  async *#pages(range: Record<string, string>, attempts: Attempts): AsyncGenerator<ListingPage> {
     const first = { "list-type": "2", delimiter: "/", prefix: this.#requests.bucket.prefix };
-    const files: StoredFile[] = [];
-    for (let query: Record<string, string> = first; ; ) {
+    for (let query: Record<string, string> = { ...first, ...range }; ; ) {
       const page = await this.#requests.send({ method: "GET", query }, attempts, parseListing);
-      files.push(...page.files);
-      if (page.next === null) return files;
+      yield page;
+      if (page.next === null) return;
       query = { ...first, "continuation-token": page.next };
     }
   }
@@ -145,7 +181,13 @@ export class BucketStorage implements Storage {
       });
     } catch (error) {
       // An earlier attempt may have completed the upload even though its response was lost.
-      const files = errorCode(error) === "NoSuchUpload" ? await this.list(attempts) : [];
+      const files =
+        errorCode(error) === "NoSuchUpload"
+          ? await this.list(
+              attempts,
+              collectFiles((other) => other === name),
+            )
+          : [];
       if (!files.some((file) => file.name === name && file.bytes === bytes)) throw error;
     }
   }
@@ -185,14 +227,17 @@ async function* equalParts(
  * Parses one page of an object listing. Throws if the response is truncated or is a proxy's error
  * page. Without this check, such a response could be mistaken for the listing of an empty bucket.
  */
-function parseListing({ body }: S3Response): { files: StoredFile[]; next: string | null } {
+function parseListing({ body }: S3Response): ListingPage {
+  applicationGarbage.onWork(2 * body.length);
   const xml = body.toString();
+  freeWholeBuffer(body);
   const isTruncated = elementIn(xml, "IsTruncated") === "true";
   const next = isTruncated ? elementIn(xml, "NextContinuationToken") : null;
   if (!xml.includes("</ListBucketResult>") || (isTruncated && !next))
     throw new Error("the response is not a complete S3 listing");
   const files = [...xml.matchAll(/<Contents>.*?<\/Contents>/gs)].map(([item]) => ({
-    name: (elementIn(item, "Key") ?? "").split("/").at(-1)!,
+    // The name is copied, because a substring would keep the whole page in memory.
+    name: Buffer.from((elementIn(item, "Key") ?? "").split("/").at(-1)!).toString(),
     bytes: Number(elementIn(item, "Size")),
   }));
   return { files, next };

@@ -21,8 +21,13 @@ export const s3Limits = {
    */
   backoffMs: 100,
   backoffMsMax: 5000,
-  /** An attempt times out if no data arrives for this long. */
+  /** The first attempt times out if no data arrives for this long. */
   silenceMs: 10_000,
+  /**
+   * Each retry after a timeout waits twice as long. Together, the attempts wait for this multiple of
+   * `silenceMs`, or for the caller's timeout if that is longer.
+   */
+  silenceFactorMax: 8,
   /**
    * The assumed upload rate, used to extend the `silenceMs` timeout by the time needed to send the
    * request body. The assumed rate is halved after each timeout.
@@ -55,7 +60,18 @@ export type S3Request = {
 
 export type S3Response = Pick<Response, "status" | "headers"> & { readonly body: Buffer };
 
-const transientCodes = ["RequestTimeout", "SlowDown", "InternalError", "BadDigest"];
+/** The caller's timeout can be infinite, but a dead connection must be given up eventually. */
+const timeoutMsMax = 60 * 60 * 1000;
+
+const transientCodes = [
+  "RequestTimeout",
+  "SlowDown",
+  "InternalError",
+  "BadDigest",
+  "ClientDisconnect",
+  "IncompleteBody",
+  "OperationAborted",
+];
 const staleKeyCodes = [
   "ExpiredToken",
   "InvalidToken",
@@ -87,6 +103,7 @@ const mayWantOtherRegion = ({ code, message }: RefusedError): boolean =>
 type Attempt = Pick<Attempts, "signal"> & {
   /** The number of earlier attempts that timed out. */
   readonly silences: number;
+  readonly silenceMs: number;
   readonly isStreamed: boolean;
 };
 
@@ -111,6 +128,8 @@ export class BucketRequests {
    * changed to `bucket.otherRegion`.
    */
   #region: string;
+  /** How long the last listing took to start. The next one is given at least twice as long. */
+  #listingDelayMs = 0;
 
   constructor(bucket: Bucket, credentials: Credentials, limits: S3Limits) {
     this.bucket = bucket;
@@ -126,10 +145,11 @@ export class BucketRequests {
    */
   async send<T>(
     request: S3Request,
-    { signal, onRetry }: Attempts,
+    { signal, onRetry, timeoutMs = 0 }: Attempts,
     accept: (response: S3Response) => T,
   ): Promise<T> {
     const { attemptsMax, silencesMax, backoffMs, backoffMsMax, streamedBytesMin } = this.#limits;
+    const waitsMs = this.#planWaits(request, timeoutMs);
     let silences = 0;
     let hasNewKeys = false;
     for (let attempt = 1; ; attempt++) {
@@ -141,7 +161,13 @@ export class BucketRequests {
       try {
         signal?.throwIfAborted();
         keys = await this.#credentials.get(signal);
-        const response = await this.#exchange(request, keys, { signal, silences, isStreamed });
+        const silenceMs = waitsMs[silences]!;
+        const response = await this.#exchange(request, keys, {
+          signal,
+          silences,
+          silenceMs,
+          isStreamed,
+        });
         if (response.status >= 300) throw errorIn(response);
         return accept(response);
       } catch (error) {
@@ -173,10 +199,25 @@ export class BucketRequests {
     }
   }
 
+  /** Returns how long to wait for data at first, and after each timeout. */
+  #planWaits({ name }: S3Request, timeoutMs: number): readonly number[] {
+    const { silenceMs, silenceFactorMax, silencesMax } = this.#limits;
+    const firstMs = Math.max(silenceMs, name === undefined ? 2 * this.#listingDelayMs : 0);
+    let leftMs = Math.max(silenceFactorMax * silenceMs, Math.min(timeoutMs, timeoutMsMax));
+    return Array.from({ length: silencesMax }, (_, silences) => {
+      const laterAttempts = silencesMax - 1 - silences;
+      const availableMs = Math.max(silenceMs, leftMs - laterAttempts * silenceMs);
+      const waitMs =
+        laterAttempts === 0 ? availableMs : Math.min(availableMs, firstMs * 2 ** silences);
+      leftMs -= waitMs;
+      return waitMs;
+    });
+  }
+
   async #exchange(
     request: S3Request,
     keys: Keys,
-    { signal, silences, isStreamed }: Attempt,
+    { signal, silences, silenceMs, isStreamed }: Attempt,
   ): Promise<S3Response> {
     const { method, body } = request;
     const url = this.#urlOf(request);
@@ -191,7 +232,7 @@ export class BucketRequests {
       const message = `no response within ${Math.round(ms / 1000)} s`;
       timer = setTimeout(() => ending.abort(new SilenceError(message)), ms);
     };
-    const { silenceMs, uploadBytesPerSecond } = this.#limits;
+    const { uploadBytesPerSecond } = this.#limits;
     try {
       allow(silenceMs + (1000 * 2 ** silences * (body?.length ?? 0)) / uploadBytesPerSecond);
       // Redirects are not followed, because they would need a new signature and would leak the
@@ -199,7 +240,9 @@ export class BucketRequests {
       const options = { method, headers, redirect: "manual", signal: ending.signal } as const;
       const stream = isStreamed && body ? { body: streamOf(body), duplex: "half" as const } : null;
       if (stream !== null) headers.set("content-length", `${body?.length}`);
+      const sentAt = performance.now();
       const response = await fetch(url, { ...options, body: body ?? null, ...stream });
+      if (request.name === undefined) this.#listingDelayMs = performance.now() - sentAt;
       const received = new GrowingBuffer(this.#limits.partBytes);
       for await (const chunk of response.body ?? []) {
         allow(silenceMs);

@@ -50,11 +50,18 @@ export type BackupEvent =
   /** A cluster that is not being backed up responds at a node's address. */
   | { readonly kind: "other-cluster"; readonly cluster: string; readonly address: string }
   | { readonly kind: "removed"; readonly files: number }
+  /** The bucket refuses to delete files until they have reached a certain age. */
+  | { readonly kind: "locked"; readonly location: string }
   /**
    * A task failed and will be retried. Consecutive failures with the same error code are reported
-   * only once.
+   * only once. `needsRestart` is set if retries are futile, because the cluster has been replaced.
    */
-  | { readonly kind: "failed"; readonly work: Work; readonly error: OperatorError }
+  | {
+      readonly kind: "failed";
+      readonly work: Work;
+      readonly error: OperatorError;
+      readonly needsRestart?: boolean;
+    }
   | { readonly kind: "recovered"; readonly work: Work };
 
 const recoveries: Record<Work, string> = {
@@ -77,11 +84,20 @@ export const isWarning = (event: BackupEvent): boolean =>
         "other-cluster",
         "gap",
         "lost",
+        "locked",
         "failed",
       ].includes(event.kind);
 
 const counted = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? "" : "s"}`;
+
+const namedStoresMax = 10;
+
+function formatStores(stores: readonly string[]): string {
+  const earlier = stores.length - namedStoresMax;
+  const rest = earlier > 0 ? ` and ${counted(earlier, "earlier store")}` : "";
+  return `${stores.slice(-namedStoresMax).join(", ")}${rest}`;
+}
 
 export function formatEvent(event: BackupEvent): string {
   switch (event.kind) {
@@ -94,7 +110,7 @@ export function formatEvent(event: BackupEvent): string {
     case "lost":
       return `backup files are missing or damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
     case "beside":
-      return `this is store ${event.store}; the target also contains files from store ${event.others.join(", ")}`;
+      return `this is store ${event.store}; the target also contains files from store ${formatStores(event.others)}`;
     case "access-unreadable":
       return "etcd users and named keys are not being saved, because that requires an operator key; if the cluster has any, a restore will lose them";
     case "new-recipients": {
@@ -110,7 +126,11 @@ export function formatEvent(event: BackupEvent): string {
       return `cluster ${event.cluster} at ${event.address} is not being backed up; if it replaces the previous cluster, as after \`cluster recover\`, restart the backup with the new cluster's addresses or folder`;
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
+    case "locked":
+      return `${event.location} locks files that the backup no longer needs; they will be removed after their lock has ended`;
     case "failed":
+      if (event.needsRestart)
+        return `${event.error.message}; another cluster responds, and is not backed up until you restart the backup`;
       return `${event.error.message}; the backup ${event.work === "start" ? "waits" : "continues"}`;
     case "recovered":
       return recoveries[event.work];

@@ -2,36 +2,66 @@
  * A running backup's view of its own files: the last listing, the files written or removed since
  * then, and the files known to be corrupt.
  */
-import { type BackupFile, Catalog, parseFiles } from "../catalog.ts";
+
+import { parseBackupFileName } from "../backup-file.ts";
+import { type BackupFile, Catalog, nothingOmitted, type Omitted, parseFiles } from "../catalog.ts";
 import type { StoredFile } from "../storage.ts";
 
+const recentCopiesMax = 16;
+
+const byName = (files: readonly BackupFile[]): Map<string, BackupFile> =>
+  new Map(files.map((file) => [file.name, file]));
+
 export class KnownFiles {
-  #files: Map<string, BackupFile>;
+  #files = byName([]);
+  /** The old full copies. They are kept apart, because `catalog` is rebuilt after every write. */
+  #oldCopies = byName([]);
   readonly #damaged = new Set<string>();
   /**
-   * Files that were written or removed after the last listing started. The listing may or may not
-   * include these changes. A null value means that the file was removed.
+   * Files that were written or removed during the current listing, which may or may not include
+   * these changes. A null value means that the file was removed.
    */
-  #changed = new Map<string, BackupFile | null>();
+  #changed: Map<string, BackupFile | null> | null = null;
+  #omitted: Omitted = nothingOmitted;
   #catalog: Catalog | null = null;
 
-  constructor({ files }: Catalog) {
-    this.#files = new Map(files.map((file) => [file.name, file]));
+  constructor(listed: Catalog) {
+    this.#replace(listed);
   }
 
-  /** The files that a restore can use. */
+  #replace({ fulls, changes, merged, omitted }: Catalog): void {
+    this.#files = byName([...fulls.slice(-recentCopiesMax), ...changes, ...merged]);
+    this.#oldCopies = byName(fulls.slice(0, -recentCopiesMax));
+    this.#omitted = omitted;
+    this.#catalog = null;
+  }
+
+  /** The files that a restore can use, except for the old full copies. */
   get catalog(): Catalog {
-    this.#catalog ??= this.#usableFiles();
+    this.#catalog ??= this.#usableFiles([...this.#files.values()]);
     return this.#catalog;
+  }
+
+  /** Builds a catalog that also has the old full copies. */
+  history(): Catalog {
+    return this.#usableFiles([...this.#oldCopies.values(), ...this.#files.values()]);
+  }
+
+  /** All known full copies. */
+  get fulls(): readonly BackupFile[] {
+    return [...this.#oldCopies.values(), ...this.catalog.fulls];
   }
 
   /**
    * Builds the catalog of the files that a restore by any release can use. Earlier releases cannot
    * skip a corrupt file, so all files between it and the next full copy are left out too.
    */
-  #usableFiles(): Catalog {
-    const files = [...this.#files.values()];
-    const intact = new Catalog(files.filter(({ name }) => !this.#damaged.has(name)));
+  #usableFiles(files: readonly BackupFile[]): Catalog {
+    if (this.#damaged.size === 0) return new Catalog(files, this.#omitted);
+    const intact = new Catalog(
+      files.filter(({ name }) => !this.#damaged.has(name)),
+      this.#omitted,
+    );
     const full = intact.fulls.at(-1);
     const isReplaced = ({ kind, to, timeMs }: BackupFile): boolean =>
       full !== undefined &&
@@ -40,7 +70,25 @@ export class KnownFiles {
     if (needed.length === 0) return intact;
     const precedes = (file: BackupFile, damaged: BackupFile): boolean =>
       file.to < damaged.from || (file.kind === "full" && damaged.kind === "changes");
-    return new Catalog(intact.files.filter((file) => needed.every((one) => precedes(file, one))));
+    return new Catalog(
+      intact.files.filter((file) => needed.every((one) => precedes(file, one))),
+      this.#omitted,
+    );
+  }
+
+  get hasDamage(): boolean {
+    return this.#damaged.size > 0;
+  }
+
+  has(name: string): boolean {
+    return this.#files.has(name);
+  }
+
+  /** Returns whether a damaged file of changes contains the first revision of `file`. */
+  overlapsDamage({ from }: BackupFile): boolean {
+    return [...this.#damaged]
+      .map((name) => parseBackupFileName(name)!)
+      .some((damaged) => damaged.kind === "changes" && damaged.from <= from && from <= damaged.to);
   }
 
   onWritten(written: StoredFile): void {
@@ -58,21 +106,27 @@ export class KnownFiles {
   }
 
   /** Replaces the known files with a fresh listing. Calls must not overlap. */
-  async refresh(list: () => Promise<readonly BackupFile[]>): Promise<void> {
+  async refresh(list: () => Promise<Catalog>): Promise<void> {
     this.#changed = new Map();
-    const listed = await list();
-    // Backup files are immutable, so a file whose size has changed is corrupt.
-    for (const { name, bytes } of listed)
-      if ((this.#files.get(name)?.bytes ?? bytes) !== bytes) this.#damaged.add(name);
-    this.#files = new Map(listed.map((file) => [file.name, file]));
-    for (const [name, file] of this.#changed) this.#set(name, file);
-    this.#catalog = null;
+    try {
+      const listed = await list();
+      // Backup files are immutable, so a file whose size has changed is corrupt.
+      for (const { name, bytes } of listed.files) {
+        const known = this.#files.get(name) ?? this.#oldCopies.get(name);
+        if (known !== undefined && known.bytes !== bytes) this.#damaged.add(name);
+      }
+      this.#replace(listed);
+      for (const [name, file] of this.#changed) this.#set(name, file);
+    } finally {
+      this.#changed = null;
+    }
   }
 
   #set(name: string, file: BackupFile | null): void {
-    if (file === null) this.#files.delete(name);
-    else this.#files.set(name, file);
-    this.#changed.set(name, file);
+    this.#changed?.set(name, file);
+    this.#oldCopies.delete(name);
+    if (file !== null) this.#files.set(name, file);
+    else if (!this.#files.delete(name)) return;
     this.#catalog = null;
   }
 }

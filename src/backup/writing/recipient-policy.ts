@@ -13,6 +13,8 @@ type BackupView = {
   readonly catalog: () => Catalog;
   /** Returns the files of the other stores on the target. */
   readonly others: () => readonly Catalog[];
+  /** Returns the files of all stores, including the old full copies. */
+  readonly stores: () => readonly Catalog[];
   readonly fullIntervalMs: number;
   readonly report: (event: BackupEvent) => void;
 };
@@ -86,10 +88,10 @@ export class RecipientPolicy {
   onOldRecipients({ key }: BackupTarget): void {
     if (key === undefined || this.#hasOldRecipients) return;
     this.#hasOldRecipients = true;
-    const files = [this.#backup.catalog(), ...this.#backup.others()].flatMap(
-      (catalog) => catalog.files,
-    );
-    const unencryptedFiles = files.filter(({ isEncrypted }) => !isEncrypted).length;
+    let unencryptedFiles = 0;
+    for (const { files, omitted } of this.#backup.stores())
+      unencryptedFiles +=
+        omitted.unencryptedFiles + files.filter((file) => !file.isEncrypted).length;
     this.#backup.report({ kind: "new-recipients", recipients: key.recipients, unencryptedFiles });
   }
 

@@ -403,12 +403,16 @@ export const sampleLine = (name: string, labels: Labels, value: number): string 
 type BackupValues = Readonly<
   Record<"lagMs" | "revision", number> &
     Partial<
-      Record<"lastFullMs" | "fullCopies" | "gaps" | "failures" | "recipientCount", number>
+      Record<
+        "intervalMs" | "lastFullMs" | "fullCopies" | "gaps" | "failures" | "recipientCount",
+        number
+      >
     > & { encrypted?: boolean }
 >;
 
 const backupMetrics: readonly (readonly [keyof BackupValues, suffix: string, help: string])[] = [
   ["lagMs", "lag_seconds", "Age of the most recent state that the backup can restore."],
+  ["intervalMs", "interval_seconds", "How often changes are saved, if an interval is set."],
   ["revision", "revision", "Last revision stored in the backup target."],
   ["encrypted", "encrypted", "1 if this process encrypts the backup, otherwise 0."],
   ["recipientCount", "recipients", "Number of keys that this process encrypts the backup for."],

@@ -1,7 +1,7 @@
 /**
  * Remembers which stores have passed the `restoreIfEmpty` check. That check verifies that a store
  * contains the data from a backup target. Once the store has passed, the application can start even
- * while the backup target is down.
+ * while the backup target is down. A second kind of record shows that a target has held a store.
  *
  * Each record is an empty file whose name identifies the store and the backup target. Any process
  * that opens the data folder can therefore add a record without holding the folder's locks.
@@ -24,6 +24,8 @@ const firstRecordedLevel = 4;
  * marker is removed as soon as a check is recorded for a specific store.
  */
 const earlierReleaseName = "backup.earlier.checked";
+/** Precedes `.checked`, so that earlier releases also delete the record with the rest of the data. */
+const savedSuffix = "_saved";
 
 /**
  * Adds the marker file if the folder was last used by a release that did not record which stores
@@ -58,8 +60,16 @@ export class CheckedStores {
     }
   }
 
-  #pathOf(store: StoreId): string {
-    return join(this.#folder, `backup.${storeWord(store)}-${this.#target}.checked`);
+  wasSaved(store: StoreId): boolean {
+    return existsSync(this.#pathOf(store, savedSuffix));
+  }
+
+  addSaved(store: StoreId): void {
+    addRecord(this.#pathOf(store, savedSuffix));
+  }
+
+  #pathOf(store: StoreId, suffix = ""): string {
+    return join(this.#folder, `backup.${storeWord(store)}-${this.#target}${suffix}.checked`);
   }
 }
 

@@ -15,10 +15,10 @@ import { encryptionFor, formatEncryption } from "../../backup/encryption/recipie
 import { BackupTarget, storageAt, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
-import type { BackupLimits } from "../../backup/writing/store-backup.ts";
+import { type BackupLimits, backupLimits } from "../../backup/writing/store-backup.ts";
 import { withDataFlag } from "../../base/data-flag.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
-import { noRevision, noStore } from "../../base/ids.ts";
+import { noRevision, noStore, type StoreId } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import { callOnAbort } from "../../library/recipes/host.ts";
@@ -43,6 +43,7 @@ const timing = {
   restartMs: 10_000,
   /**
    * If the backup falls further behind than this, the instances that do not run it log a warning.
+   * The `backupIntervalMs` option is added to this limit.
    */
   lagWarningMs: 60_000,
   /**
@@ -70,6 +71,8 @@ export type BackupSettings = {
   readonly folder: string;
   readonly location: string;
   readonly keepMs: number | null;
+  readonly intervalMs?: number | undefined;
+  readonly timeoutMs?: number | undefined;
   /** The `memoryBytes` option, if it is set. */
   readonly memoryBytes?: number | undefined;
   readonly key?: BackupKey | undefined;
@@ -78,12 +81,15 @@ export type BackupSettings = {
   readonly log: (entry: LogEntry) => void;
 };
 
+const encryptionOptions = ["backupKeyFile", "backupKey", "backupRecipients"] as const;
+
 /** Finds the key in the options of `open` or in the environment, and logs what it means for the backup. */
 export async function loadKey(
-  { backupKeyFile: file, backupKey: text, backupRecipients: recipients }: OpenOptions,
+  options: OpenOptions,
   { folder, location, log }: Pick<BackupSettings, "folder" | "location" | "log">,
 ): Promise<Pick<BackupSettings, "key"> | Failure> {
   const warn = (warning: string): void => log({ level: "warn", message: `backup: ${warning}` });
+  const { backupKeyFile: file, backupKey: text, backupRecipients: recipients } = options;
   const variables = process.env;
   try {
     const places = { target: location, data: folder };
@@ -93,6 +99,12 @@ export async function loadKey(
     for (const warning of warnings) warn(warning);
     if (file === undefined && variables["RUSTY_BOAT_BACKUP_KEY_FILE"] !== undefined)
       warn("`open` ignores RUSTY_BOAT_BACKUP_KEY_FILE; pass the path as `backupKeyFile`");
+    // Such an option usually comes from an environment variable that is not set.
+    const unset = encryptionOptions.find((name) => name in options && options[name] === undefined);
+    if (key === undefined && unset !== undefined)
+      warn(
+        `${location} is not encrypted, because \`${unset}\` is undefined; give the option a value, or omit it`,
+      );
     return { key };
   } catch (error) {
     return describeFailure(error);
@@ -111,10 +123,12 @@ type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
  * from this instance's start time if that is later.
  */
 export class LagAlarm {
+  readonly #lagMsMax: number;
   #coveredUntil: number;
   #isLate = false;
 
-  constructor(startedAt: number) {
+  constructor(startedAt: number, intervalMs = 0) {
+    this.#lagMsMax = timing.lagWarningMs + intervalMs;
     this.#coveredUntil = startedAt;
   }
 
@@ -125,7 +139,7 @@ export class LagAlarm {
   update(now: number, ageMs: number = Number.POSITIVE_INFINITY): boolean {
     const wasLate = this.#isLate;
     this.#coveredUntil = Math.max(this.#coveredUntil, now - ageMs);
-    this.#isLate = now - this.#coveredUntil > timing.lagWarningMs;
+    this.#isLate = now - this.#coveredUntil > this.#lagMsMax;
     return this.#isLate && !wasLate;
   }
 }
@@ -146,6 +160,7 @@ export class NodeBackup {
   /** The store whose lone mark this instance has removed, or has tried to remove. */
   #grownStore = noStore;
   #hasNodeFailed = false;
+  #hasReportedEmptyTarget = false;
   #supervised = Promise.resolve();
   #stopped: Promise<void> | null = null;
   #run: Run | null = null;
@@ -158,13 +173,13 @@ export class NodeBackup {
   private constructor(node: OwnNode, settings: BackupSettings) {
     this.#node = node;
     this.#settings = settings;
-    const { location, key, memoryBytes } = settings;
+    const { location, key, memoryBytes, timeoutMs } = settings;
     const { memoryBytesMax, fileBytes, partBytes } = smallUploads;
     const isSmall =
       location.startsWith("s3://") && (memoryBytes ?? memoryLimitBytes()) <= memoryBytesMax;
     this.#limits = isSmall ? { fileBytes } : {};
     const storage = storageAt(location, isSmall ? { partBytes } : {});
-    this.#target = new BackupTarget(location, storage, { key });
+    this.#target = new BackupTarget(location, storage, { key, timeoutMs });
     this.#checked = new CheckedStores(settings);
   }
 
@@ -242,21 +257,24 @@ export class NodeBackup {
   async status(timeoutMs?: number): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
     const error = own?.error?.message ?? this.#ended?.message ?? null;
-    const { encryption } = this.#target;
-    if (own !== undefined)
-      return { lagMs: own.lagMs, revision: own.revision, error, ...encryption };
+    const { intervalMs } = this.#settings;
+    const settings = {
+      ...this.#target.encryption,
+      ...(intervalMs !== undefined && { intervalMs }),
+    };
+    if (own !== undefined) return { lagMs: own.lagMs, revision: own.revision, error, ...settings };
     const reported = (await this.#node.status(timeoutMs))?.backup;
     return {
       lagMs: reported?.ageMs ?? Number.POSITIVE_INFINITY,
       revision: reported?.revision ?? 0,
       error,
-      ...encryption,
+      ...settings,
     };
   }
 
   async #supervise(): Promise<void> {
     const { signal } = this.#stopping;
-    const alarm = new LagAlarm(performance.now());
+    const alarm = new LagAlarm(performance.now(), this.#settings.intervalMs);
     const duty = new BackupDuty(this.#node);
     while (!signal.aborted) {
       const status = await this.#node.status();
@@ -303,8 +321,10 @@ export class NodeBackup {
       this.#node.client.timeOutAll();
       // Writes to the backup target are normally aborted immediately, since the unsaved changes can
       // be read from the node again later. If the node has failed, that is not possible, so give
-      // the writes time to finish.
-      const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
+      // the writes time to finish. After a long interval, the node may also have compacted them.
+      const mayBeGone =
+        this.#hasNodeFailed || (this.#settings.intervalMs ?? 0) > backupLimits.storeMs;
+      const timer = setTimeout(() => writing.abort(), mayBeGone ? timing.lastWriteMs : 0);
       await this.#unlessAbandoned(ended, writing);
       clearTimeout(timer);
     };
@@ -317,10 +337,30 @@ export class NodeBackup {
       this.#log(isWarning(event) ? "warn" : "info", formatEvent(event));
     };
     const { source } = new Destination("the read of the store", access);
-    const { keepMs } = this.#settings;
+    const { keepMs, intervalMs } = this.#settings;
     this.#savedEarlier = this.#savedRevision();
-    this.#latest = new Backup({ source, target, keepMs, report, limits: this.#limits });
+    this.#latest = new Backup({
+      source,
+      target,
+      keepMs,
+      intervalMs,
+      report,
+      onPresence: (store, hasFiles) => this.#notePresence(store, hasFiles),
+      limits: this.#limits,
+    });
     return this.#latest;
+  }
+
+  /** Warns if the target has lost this store's files while no backup was running. */
+  #notePresence(store: StoreId, hasFiles: boolean): void {
+    if (hasFiles) this.#checked.addSaved(store);
+    else if (this.#checked.wasSaved(store) && !this.#hasReportedEmptyTarget) {
+      this.#hasReportedEmptyTarget = true;
+      this.#log(
+        "warn",
+        `${this.#target.location} held a backup of this store, but its files are gone; a new backup starts there, so check that the right volume is mounted or the right bucket is used`,
+      );
+    }
   }
 
   #savedRevision(): number {
@@ -330,12 +370,13 @@ export class NodeBackup {
   /** Stops the backup after saving the latest writes. Never rejects. */
   stop(): Promise<void> {
     this.#stopped ??= (async () => {
+      const running = this.#run?.backup;
       this.#stopping.abort();
       await this.#supervised;
       const { signal: abandoned } = this.#abandoning;
       if (!this.#hasNodeFailed && !abandoned.aborted) {
         const writing = new AbortController();
-        await this.#unlessAbandoned(this.#catchUp(writing), writing).catch((error) =>
+        await this.#unlessAbandoned(this.#catchUp(writing, running), writing).catch((error) =>
           this.#log("error", `it may be missing the latest writes: ${errorMessage(error)}`),
         );
       }
@@ -381,7 +422,7 @@ export class NodeBackup {
     );
   }
 
-  async #catchUp(writing: AbortController): Promise<void> {
+  async #catchUp(writing: AbortController, earlier: Backup | undefined): Promise<void> {
     const endAt = performance.now() + timing.lastWriteMs;
     const onRetry = ({ details }: OperatorError): void => {
       if (performance.now() > endAt) writing.abort(new Error(details.reason));
@@ -389,14 +430,14 @@ export class NodeBackup {
     const target = this.#target.with({ signal: writing.signal, onRetry });
     try {
       const access = { ...this.#node.access(writing.signal), timeoutMs: timing.lastReadMs };
-      await this.#create(access, target).catchUp();
+      await this.#create(access, target).catchUp(earlier);
     } catch (error) {
       if (!(error instanceof OperatorError) || !isClusterUnavailable(error)) throw error;
       // The other instances have stopped, so there is no leader. Fall back to a stale read, which
       // still returns only committed writes. An `OlderStoreError` means that the backup is ahead of
       // this node and already contains all of the node's writes, so ignore that error.
       await this.#create(this.#node.access(writing.signal, "stale"), target)
-        .catchUp()
+        .catchUp(earlier)
         .catch((failure) => {
           if (!(failure instanceof OlderStoreError)) throw failure;
         });

@@ -309,7 +309,10 @@ async function recoverDuringBackup(target: string) {
   await original.interrupt();
   const data = join(temporaryFolder(), "recovered");
   const recover = ["cluster", "recover", "--data", original.folder, "--from", "1", "--out", data];
-  expect(await runExecutable(recover)).toMatchObject({ exit: 0 });
+  expect(await runExecutable(recover)).toMatchObject({
+    exit: 0,
+    stdout: expect.stringMatching(/cluster backup --follow.*restart it/),
+  });
   copyFileSync(original.secretFile, join(data, "secret"));
   const recovered = await up(data);
   await run(recovered, "client put after 2");

@@ -16,6 +16,7 @@ import { addMs, type Revision } from "../../../src/base/ids.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { restoringCaller } from "../../../src/store/operations/identity.ts";
 import { simulatedEtcd } from "../../unit/gateway/simulated-etcd.ts";
+import { memoryListing } from "./memory-listing.ts";
 import { eventually } from "./real-cluster.ts";
 
 const cleanups: (() => unknown)[] = [];
@@ -61,9 +62,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     async prepare() {
       faults.hasFolder = true;
     },
-    async list() {
-      return [...available()].map(([name, { length }]) => ({ name, bytes: length }));
-    },
+    ...memoryListing(available),
     async *read({ name }) {
       await faults.beforeRead(name);
       if (!files.has(name)) throw systemError("ENOENT");

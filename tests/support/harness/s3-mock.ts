@@ -38,16 +38,19 @@ export function startS3({ pageKeys = 1000 } = {}) {
   const state = { isDown: false };
 
   function list(query: URLSearchParams): Response {
-    const [prefix, after] = [query.get("prefix") ?? "", query.get("continuation-token") ?? ""];
+    const [prefix, after] = [
+      query.get("prefix") ?? "",
+      query.get("continuation-token") ?? query.get("start-after") ?? "",
+    ];
     const keys = [...objects.keys()]
       .filter((key) => key.startsWith(prefix) && !key.includes("/", prefix.length) && key > after)
       .sort();
-    const page = keys.slice(0, pageKeys);
+    const page = keys.slice(0, Math.min(pageKeys, Number(query.get("max-keys") ?? pageKeys)));
     const items = page.map(
       (key) =>
         `<Contents><Key>${escaped(key)}</Key><Size>${objects.get(key)!.length}</Size></Contents>`,
     );
-    const more = keys.length > pageKeys;
+    const more = keys.length > page.length;
     const next = more
       ? `<NextContinuationToken>${escaped(page.at(-1)!)}</NextContinuationToken>`
       : "";

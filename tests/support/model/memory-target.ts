@@ -1,6 +1,7 @@
 /** An in-memory backup target. */
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { concat } from "../../../src/base/bytes.ts";
+import { memoryListing } from "../harness/memory-listing.ts";
 
 /**
  * Creates a backup target backed by `files`. `reach` runs before every access, and can delay it or
@@ -12,8 +13,7 @@ export const memoryTarget = (
 ): BackupTarget =>
   new BackupTarget("memory", {
     prepare: async () => undefined,
-    list: () =>
-      reach().then(() => [...files].map(([name, { length: bytes }]) => ({ name, bytes }))),
+    ...memoryListing(() => reach().then(() => files)),
     async *read({ name }) {
       await reach();
       if (!files.has(name)) throw Object.assign(new Error("missing"), { code: "ENOENT" });

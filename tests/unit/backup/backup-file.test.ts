@@ -5,6 +5,7 @@
 
 import { expect, test } from "bun:test";
 import {
+  backupFileName,
   decodeBackupFile,
   encodeBackupFile,
   parseBackupFileName,
@@ -129,4 +130,15 @@ test("every truncation, every flipped bit, an extra byte and a renamed file are 
       results.add(await read([file.with(at, file[at]! ^ (1 << bit))]));
   }
   expect([...results]).toEqual(["backup-damaged"]);
+});
+
+test("a name is accepted only in the form in which it is written", () => {
+  const name = "000000000000001-000000000000002.20260220T200000.000Z.000000000001.changes";
+  const edits = [...name].flatMap((_, at) =>
+    [..."0123469"].map((digit) => `${name.slice(0, at)}${digit}${name.slice(at + 1)}`),
+  );
+  for (const edited of [...edits, name.slice(16), name.replace("changes", "full")]) {
+    const id = parseBackupFileName(edited);
+    if (id !== null || edited === name) expect(backupFileName(id)).toBe(edited);
+  }
 });

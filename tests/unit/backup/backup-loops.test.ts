@@ -19,6 +19,7 @@ import {
 } from "../../../src/backup/writing/store-backup.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { errorTable } from "../../../src/client/failure.ts";
+import { systemClock } from "../../../src/platform/system.ts";
 import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
@@ -41,7 +42,7 @@ const stepNames = [
  * Creates a `Backup` with stubbed steps. For the first calls of each step, `plan` specifies a
  * duration, an error, or both. The returned `at` records the start times of each step.
  */
-function create(plan = {}, fields = {}) {
+function create(plan = {}, fields = {}, options = {}) {
   const time = stubTime();
   stub(Date, "now", time.now);
   const at = {};
@@ -82,7 +83,7 @@ function create(plan = {}, fields = {}) {
   };
   const target = { location: "b", with: () => target, removeUnfinished: mock() };
   const report = ({ kind, work, from }) => events.push(`${kind} ${work ?? from}`);
-  const backup = new Backup({ source, target, report });
+  const backup = new Backup({ source, target, report, ...options });
   async function follow(ms) {
     const ended = track(backup.follow());
     await time.advance(ms);
@@ -108,11 +109,36 @@ test("each step runs at its own interval, and an abort stores the changes fetche
   expect([ended.error, at.store.at(-1), time.timerCount()]).toEqual(["why", 4100, 0]);
 });
 
+test("an interval delays writes and checks, but not the first write, large changes, reports or the last write", async () => {
+  const { follow, at, steps, time, source, stopping } = create({}, {}, { intervalMs: 5000 });
+  await follow(1);
+  steps.fetch = async () => (steps.queuedBytes += 1);
+  await time.advance(8000);
+  expect([at.store, at.list]).toEqual([
+    [0, 1000, 6000],
+    [2000, 7000],
+  ]);
+  expect(source.reportStored).toHaveBeenCalledTimes(5);
+  steps.queuedBytes = 8 << 20;
+  await time.advance(200);
+  stopping.abort();
+  await time.advance(100);
+  expect(at.store.slice(3)).toEqual([8100, 8300]);
+});
+
+test("a long listing does not count as lag while its pages arrive", async () => {
+  const { follow, backup, steps } = create({ list: [9000] });
+  await follow(5000);
+  steps.pageListedAt = systemClock.now() - 100;
+  expect(backup.status().lagMs).toBeCloseTo(100);
+});
+
 const due = { isFullDue: true };
 const withFile = { ...due, neededFiles: () => [{ name: "file" }] };
 
 test.each([
   ["listing uses 1% of the time", { list: [30] }, {}, { list: [2000, 5100] }],
+  ["a large target is checked every 5 s", {}, { isTargetLarge: true }, { list: [2000, 7000] }],
   ["a slow listing is repeated after 10 s", { list: [200] }, {}, { list: [2000, 12_200] }],
   [
     "a listing after a failure is not treated as slow",

@@ -3,8 +3,9 @@
 import { expect, test } from "bun:test";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { changes, file, full, nameOf } from "./listed-files.ts";
+import { removedFiles } from "./removed-files.ts";
 
-test("a catalog does not depend on the order in which its files are listed", () => {
+test("a catalog does not depend on the order in which its files are listed", async () => {
   const owner = (isUpgraded) => ({ id: 7, parent: null, isUpgraded });
   const expected = {
     fulls: [full(1, 1), full(1, 2, owner(false)), full(5, 3, owner(true))],
@@ -17,8 +18,8 @@ test("a catalog does not depend on the order in which its files are listed", () 
     const catalog = new Catalog(listed);
     expect(catalog).toMatchObject({ ...expected, owner: owner(true) });
     expect([catalog.newest.kind, catalog.spans().length]).toEqual(["changes", 1]);
-    expect(catalog.obsoleteFiles(0)).toMatchObject(expected.merged);
-    expect(catalog.obsoleteFiles(3).at(-1)).toMatchObject(changes(2, 5));
+    expect(await removedFiles(catalog, [], 0)).toMatchObject(expected.merged);
+    expect((await removedFiles(catalog, [], 3)).at(-1)).toMatchObject(changes(2, 5));
   }
   expect(new Catalog(files.slice(0, 2)).owner.id).toBe(7);
   expect(new Catalog([]).isBlank).toBe(true);
@@ -45,12 +46,12 @@ test("a revision can be restored if an unbroken chain of change files connects i
 
 test.each([
   [199, ["part"]],
-  [200, ["full10", "part", "to15"]],
-  [9999, ["full10", "full20", "part", "to15", "to25"]],
+  [200, ["part", "full10", "to15"]],
+  [9999, ["part", "full10", "full20", "to15", "to25"]],
 ] as const)(
   "with a retention cutoff at time %d, the files %j are obsolete",
-  (cutoffMs, obsolete) => {
-    expect(catalog.obsoleteFiles(cutoffMs).map(({ name }) => name)).toEqual(
+  async (cutoffMs, obsolete) => {
+    expect((await removedFiles(catalog, [], cutoffMs)).map(({ name }) => name)).toEqual(
       obsolete.map((name) => files[name]),
     );
   },

@@ -58,6 +58,18 @@ test.each([
   [{ kind: "access-unreadable" }, expect.stringMatching(/^warning: .* requires an operator key/)],
   [{ kind: "removed", files: 2 }, "removed 2 files that --keep no longer needs"],
   [{ kind: "failed", work: "start", error }, "warning: it has failed; the backup waits"],
+  [
+    { kind: "failed", work: "changes", error, needsRestart: true },
+    "warning: it has failed; another cluster responds, and is not backed up until you restart the backup",
+  ],
+  [
+    { kind: "locked", location: "b" },
+    "warning: b locks files that the backup no longer needs; they will be removed after their lock has ended",
+  ],
+  [
+    { kind: "beside", store: "z", others: [..."abcdefghijk"] },
+    "this is store z; the target also contains files from store b, c, d, e, f, g, h, i, j, k and 1 earlier store",
+  ],
   [{ kind: "failed", work: "full", error }, "warning: it has failed; the backup continues"],
 ])("formats the event %j", (event, line) => {
   expect(`${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`).toEqual(line);

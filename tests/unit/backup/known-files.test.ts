@@ -1,6 +1,6 @@
 /** Tests which files a running backup treats as usable. */
 import { expect, test } from "bun:test";
-import { Catalog, parseFiles } from "../../../src/backup/catalog.ts";
+import { Catalog } from "../../../src/backup/catalog.ts";
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
 import { changes, full, namesOf } from "./listed-files.ts";
 
@@ -29,7 +29,7 @@ test("a listing does not undo concurrent writes and removals, and a file whose s
   await known.refresh(async () => {
     known.onRemoved(full(1).name);
     known.onWritten(full(6));
-    return parseFiles([full(1), full(2), { ...full(3), bytes: 2 }, full(5)]);
+    return new Catalog([full(1), full(2), { ...full(3), bytes: 2 }, full(5)]);
   });
   expect(known.catalog.files.map(({ to }) => to)).toEqual([2, 5, 6]);
 });

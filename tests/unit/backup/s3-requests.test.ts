@@ -96,8 +96,35 @@ test("the backoff between eight attempts doubles up to 5 s, minus jitter", async
 test("the time allowed for sending an upload doubles after each timeout, for up to four attempts", async () => {
   const storage = bucket([silence], { backoffMs: 0, uploadBytesPerSecond: 2 });
   const error = await time.finish(storage.write("a", [new Uint8Array(2)], {}));
-  expect([pauses(), error.message]).toEqual([[11_000, 12_000, 14_000], "no response within 18 s"]);
+  expect([pauses(), error.message]).toEqual([[11_000, 22_000, 44_000], "no response within 18 s"]);
   expect(requests[0].url).toBe("https://s3.test/b/a");
+});
+
+test.each([
+  [5000, 80_000],
+  [300_000, 300_000],
+  [Infinity, 3_600_000],
+])("with a timeout of %d ms, a silent service is given %d ms", async (timeoutMs, totalMs) => {
+  await time.finish(bucket([silence], { backoffMs: 0 }).list({ timeoutMs }));
+  expect([pauses(), time.now()]).toEqual([[10_000, 20_000, 40_000], totalMs]);
+});
+
+test("only the first slow listing needs a retry", async () => {
+  const storage = bucket([
+    (signal) => time.sleep(12_000, answer("</ListBucketResult>")(), { signal }),
+  ]);
+  for (const _ of "12") expect(await time.finish(storage.list({}))).toEqual([]);
+  expect(requests).toHaveLength(3);
+});
+
+test("a look-up starts at the first name, skips empty pages, and covers the names of one page", async () => {
+  const more = "<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>";
+  const item = "<Contents><Key>b2</Key><Size>1</Size></Contents>";
+  const storage = bucket([more, more + item, ""].map((xml) => answer(`${xml}</ListBucketResult>`)));
+  const lookUp = () => time.finish(storage.lookUp(["b1", "b2", "b3"], {}));
+  expect(await lookUp()).toEqual({ checked: 2, files: [{ name: "b2", bytes: 1 }] });
+  expect(await lookUp()).toEqual({ checked: 3, files: [] });
+  expect(requests[0].url).toContain("start-after=b&");
 });
 
 test("a response does not time out as long as data keeps arriving", async () => {
@@ -136,7 +163,15 @@ test.each([
     2,
     2,
   ]),
-  ...["RequestTimeout", "SlowDown", "InternalError", "BadDigest"].map((code) => [code, 8, 1]),
+  ...[
+    "RequestTimeout",
+    "SlowDown",
+    "InternalError",
+    "BadDigest",
+    "ClientDisconnect",
+    "IncompleteBody",
+    "OperationAborted",
+  ].map((code) => [code, 8, 1]),
   ...["use virtual hosts", "no path-style", "InvalidPathAccess"].map((code) => [code, 2, 1]),
   ["NoSuchKey", 1, 1],
 ])(

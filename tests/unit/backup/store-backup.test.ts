@@ -64,7 +64,7 @@ async function open(files, { id = 7, keepMs = null, ...limits } = {}) {
   };
   const storage = {
     prepare: mock(async () => {}),
-    list: mock(async () => state.files),
+    list: mock(async () => state.files.filter(({ name }) => !state.removed.includes(name))),
     remove: async (name) => state.removed.push(name),
     async write(name, blocks) {
       const { value: header } = await decodeBackupFile([...blocks], {}).next();

@@ -5,11 +5,11 @@ import {
   catalogsOf,
   chooseCatalog,
   lastSuccessor,
-  obsoleteEarlierFiles,
   parseStoreWord,
 } from "../../../src/backup/stores.ts";
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
 import { revision } from "../../../src/base/ids.ts";
+import { removedFiles } from "./removed-files.ts";
 
 /**
  * Builds catalogs from a compact notation. `2<1@30` is a full copy of store 2, the successor of
@@ -139,11 +139,13 @@ test.each([
   ["1@10 9<1@20 2<1@21", 30, "1@10"],
 ])(
   "given the files %s and a retention cutoff at time %d, the obsolete files are [%s]",
-  (files, cutoffMs, expected) => {
+  async (files, cutoffMs, expected) => {
     const all = catalogs(files);
     const own = all.find(({ owner }) => owner.id === 9)!;
     const others = all.filter((catalog) => catalog !== own);
-    const obsolete = obsoleteEarlierFiles(own, others, cutoffMs);
+    const obsolete = (await removedFiles(own, others, cutoffMs)).filter(
+      ({ owner }) => owner.id !== 9,
+    );
     expect(obsolete.map(({ owner, to }) => `${owner!.id}@${to}`).join(" ")).toBe(expected);
   },
 );

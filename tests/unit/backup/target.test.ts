@@ -17,6 +17,7 @@ import {
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
+import { readFolderNames } from "../../../src/platform/folder-names.ts";
 import { lacksLinux, posixTest } from "../../support/harness/skip.ts";
 import { full } from "./listed-files.ts";
 
@@ -42,7 +43,7 @@ test.each([
 test("every failure and retry message names the action and the path", async () => {
   const retried = [];
   const fail = async (...given) => {
-    given.at(-1)?.onRetry?.(new Error("slow"));
+    given.find((one) => one.onRetry)?.onRetry(new Error("slow"));
     throw new Error("down");
   };
   const storage = { prepare: fail, list: fail, write: fail, remove: fail, removeUnfinished: fail };
@@ -111,11 +112,12 @@ test.skipIf(lacksLinux())(
 );
 
 test("a failure to stat or read a file is reported as a target error", async () => {
-  using _names = spyOn(fs, "readdir").mockResolvedValue([full(1).name]);
+  const folder = temporaryFolder();
+  writeFileSync(join(folder, full(1).name), "");
   using _stat = spyOn(fs, "stat").mockImplementation(() => Promise.reject(new Error("EIO")));
-  const target = new BackupTarget("/no/folder");
+  const target = new BackupTarget(folder);
   await expect(target.stores()).rejects.toThrow("EIO");
-  await expect(target.read({ name: "f" }).next()).rejects.toThrow("cannot read /no/folder/f");
+  await expect(target.read({ name: "f" }).next()).rejects.toThrow(`cannot read ${folder}/f`);
 });
 
 test("a read retry is reported with the file name, and the retry listener is optional", async () => {
@@ -162,4 +164,32 @@ test("a file that is larger than one chunk is read completely", async () => {
   const sizes = (await Array.fromAsync(readFileChunks(path))).map(({ length }) => length);
   expect(sizes.length).toBeGreaterThan(1);
   expect(sizes.reduce((sum, size) => sum + size)).toBe(5 << 20);
+});
+
+test.each([
+  ["RequestTimeTooSkewed", "clock"],
+  ["CERT_NOT_YET_VALID", "clock"],
+  ["DEPTH_ZERO_SELF_SIGNED_CERT", "NODE_EXTRA_CA_CERTS"],
+  ["UNABLE_TO_VERIFY_LEAF_SIGNATURE", "NODE_EXTRA_CA_CERTS"],
+  ["no response within 10 s", "delete markers"],
+])("the advice for %s mentions the %s", (code, advice) => {
+  const error = new TargetError("list", "s3://b", Object.assign(new Error("failed"), { code }));
+  expect(error.details.suggestions[0]).toContain(advice);
+});
+
+posixTest("the names in a large folder are read in pages", async () => {
+  const folder = temporaryFolder();
+  const names = Array.from({ length: 900 }, (_, at) => `é${at}`.padEnd(240, "x"));
+  for (const name of names) writeFileSync(join(folder, name), "");
+  const pages = await Array.fromAsync(readFolderNames(folder));
+  expect(pages.length).toBeGreaterThan(1);
+  expect(pages.flat().sort()).toEqual(names.sort());
+});
+
+test("a look-up in a folder also returns the later files if a wanted file is missing", async () => {
+  const target = new BackupTarget(temporaryFolder());
+  for (const at of [1, 2, 4]) writeFileSync(target.pathOf(full(at).name), "x");
+  const find = async (...wanted) => [...(await target.lookUp(wanted)).found.values()];
+  expect(await find(full(2))).toMatchObject([full(2)]);
+  expect(await find(full(2), full(3))).toMatchObject([full(2), full(4)]);
 });

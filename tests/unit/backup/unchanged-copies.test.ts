@@ -1,5 +1,6 @@
 import { expect, test } from "bun:test";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
+import { listingLimits } from "../../../src/backup/listing.ts";
 import { withoutUnchangedCopies } from "../../../src/backup/unchanged-copies.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
@@ -81,4 +82,12 @@ test("a successor store is kept if its parent's files are too new or damaged", a
   expect(await remainingOf([{ second: 11, keys: latest }, restored(latest)])).toEqual([2, 1]);
   const damage = (files) => files.values().next().value.fill(0, 40);
   expect(await remainingOf([original, restored(latest)], damage)).toEqual([1, 2]);
+});
+
+test("a copy is recognized even if the listing omits the parent's changes", async () => {
+  const { batchFiles } = listingLimits;
+  using _ = { [Symbol.dispose]: () => Object.assign(listingLimits, { batchFiles }) };
+  Object.assign(listingLimits, { batchFiles: 1 });
+  const parent = { ...original, changes: [...original.changes, { b: "4" }] };
+  expect(await remainingOf([parent, restored(latest)])).toEqual([1]);
 });

@@ -1,6 +1,7 @@
 /** Tests when an embedded node starts, pauses and stops its backup. Time is simulated. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { getEventListeners } from "node:events";
+import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import * as backups from "../../../src/backup/backup.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { OlderStoreError, OtherStoreError } from "../../../src/backup/writing/ownership.ts";
@@ -8,7 +9,7 @@ import { OperatorError } from "../../../src/base/error.ts";
 import * as statuses from "../../../src/client/status/node-status.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { CheckedStores } from "../../../src/embedded/backup/checked-stores.ts";
-import { NodeBackup } from "../../../src/embedded/backup/node-backup.ts";
+import { loadKey, NodeBackup } from "../../../src/embedded/backup/node-backup.ts";
 import { OwnNode } from "../../../src/embedded/backup/own-node.ts";
 import * as restoring from "../../../src/embedded/backup/restore-if-empty.ts";
 import * as embedded from "../../../src/library/embedded-node.ts";
@@ -50,7 +51,7 @@ function instance(status = leader) {
     state.runs.push(run);
     return {
       follow: () => Promise.race([promise, untilAborted(options.target.signal)]),
-      catchUp: () => state.catchUp(options),
+      catchUp: (earlier) => state.catchUp(options, earlier),
       status: () => ({ lagMs: 5, revision: 9, error: run.error }),
     };
   });
@@ -147,6 +148,60 @@ test("a follower warns once if the backup is more than a minute behind", async (
   expect(lines).toEqual([
     "warn backup: it is more than a minute behind; check that the cluster has a leader, and see the logs of the other instances, one of which runs the backup",
   ]);
+});
+
+test("the warning about lag allows for the interval", async () => {
+  const { start, time, lines } = instance(follower);
+  const backup = await start({ intervalMs: 5000 });
+  await time.advance(65_000);
+  expect([lines, (await backup.status()).intervalMs]).toEqual([[], 5000]);
+  await time.advance(1000);
+  expect(lines).toHaveLength(1);
+});
+
+test("with an interval, shutdown lets the backup write its changes, and then continues from it", async () => {
+  const { start, time, runs, catchUp } = instance();
+  const backup = await start({ intervalMs: 60_000 });
+  await time.advance(0);
+  const stopped = backup.stop();
+  await time.advance(3000);
+  expect([runs[0].intervalMs, runs[0].target.signal.aborted]).toEqual([60_000, false]);
+  runs[0].fail(new Error("stored"));
+  await time.finish(stopped);
+  expect(catchUp.mock.lastCall[1]).toHaveProperty("follow");
+});
+
+test("an empty target is reported once, and only if it has held the same store", async () => {
+  const { start, time, runs, lines } = instance();
+  const folder = temporaryFolder();
+  for (const [location, store, hasFiles, warnings] of [
+    ["/a", 5, false, 0],
+    ["/a", 5, true, 0],
+    ["/b", 5, false, 0],
+    ["/a", 6, false, 0],
+    ["/a", 5, false, 1],
+  ]) {
+    await start({ folder, location });
+    await time.advance(0);
+    for (const _ of "12") runs.at(-1).onPresence(store, hasFiles);
+    expect(lines).toHaveLength(warnings);
+  }
+  expect(lines[0]).toStartWith("warn backup: /a held a backup of this store");
+});
+
+test("an undefined option for encryption causes a warning, unless another one has a key", async () => {
+  const backupKey = await (await import("age-encryption")).generateIdentity();
+  for (const [options, warns] of [
+    [{}, false],
+    [{ backupKey: undefined }, true],
+    [{ backupKeyFile: undefined }, true],
+    [{ backupRecipients: undefined }, true],
+    [{ backupKeyFile: undefined, backupKey }, false],
+  ]) {
+    const log = mock();
+    await loadKey(options, { folder: "/data", location: "/backup", log });
+    expect(log.mock.calls.some(([{ level }]) => level === "warn")).toBe(warns);
+  }
 });
 
 const away = failure("no-leader");

@@ -339,7 +339,12 @@ test("a member is not rejected because of a check in which it did not report its
 });
 
 test("a joining node that does not know the members yet opens beside a stray store, and reports it", async () => {
-  const stray = { ...saved(9), owner: { id: 9, parent: 5 }, spans: () => [] };
+  const stray = {
+    ...saved(9),
+    owner: { id: 9, parent: 5 },
+    spans: () => [],
+    omitted: { files: 0 },
+  };
   const lackOf = (catalogs) => (catalogs.includes(stray) ? "the backup has continued" : null);
   const looks = [{ revision: 4, keys: ["a"], lackOf }];
   const options = {

@@ -86,6 +86,13 @@ const cases = {
 
 /** Further faults, in the same form, for alerts that have more than one cause. */
 const moreCases = [
+  [
+    "RustyBoatBackupBehind",
+    [
+      ["rusty_boat_backup_lag_seconds{}", "650x30", "670x30"],
+      ["rusty_boat_backup_interval_seconds{}", "600x30", "600x30"],
+    ],
+  ],
   // A backup's port does not count, but an embedded node that runs a backup does.
   [
     "RustyBoatMajorityDown",

@@ -12,8 +12,9 @@ import {
 } from "../../../backup/encryption/key-file.ts";
 import { type Encryption, formatEncryption } from "../../../backup/encryption/recipients.ts";
 import { isTargetLocation } from "../../../backup/location.ts";
+import type { BackupSource } from "../../../backup/source.ts";
 import { parseStoreWord } from "../../../backup/stores.ts";
-import { BackupTarget } from "../../../backup/target.ts";
+import { BackupTarget, TargetError } from "../../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../../backup/writing/events.ts";
 import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
@@ -82,6 +83,10 @@ const backupArgs = {
     "Remove files that are not needed to restore any time within this period (default: keep all)",
     durationIn({ min: 1000, max: 36_500 * dayMs, example: 7 * dayMs }),
   ),
+  "backup-interval": option(
+    "With --follow: how often changes are saved; a longer interval needs fewer S3 requests (default: 1s)",
+    durationIn({ min: 1000, max: 60 * 60 * 1000, example: 60_000 }),
+  ),
   "backup-key-file": option(
     "Encrypt the backup with the key in this file, from `cluster backup-key` or `age-keygen` (default: the key in RUSTY_BOAT_BACKUP_KEY)",
     filePath(),
@@ -106,7 +111,8 @@ export const backupCommand = command({
   },
   async run(call) {
     const { context, args } = call;
-    if (args.metrics !== undefined && args.follow !== true) throw metricsWithoutFollowError();
+    for (const name of ["metrics", "backup-interval"] as const)
+      if (args[name] !== undefined && args.follow !== true) throw needsFollowError(`--${name}`);
     const target = await targetWithKey(call);
     const printEvent = createEventPrinter(context, target.encryption);
     for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {
@@ -163,12 +169,18 @@ async function targetWithKey({
   const recipients = lists.flatMap((list) => list.split(",").map((word) => word.trim()));
   const { key } = await loadKey(context, { file, recipients, target: target.location });
   if (key === undefined && recipients.length > 0) throw recipientWithoutKeyError();
-  return target.with({ key });
+  return target.with({ key, timeoutMs: args.timeout });
 }
 
 async function runBackup(
   scope: OperationScope,
-  { target, follow = false, keep, metrics }: CommandInput<typeof backupArgs>["args"],
+  {
+    target,
+    follow = false,
+    keep,
+    metrics,
+    "backup-interval": intervalMs,
+  }: CommandInput<typeof backupArgs>["args"],
   printEvent: PrintEvent,
 ): Promise<void> {
   const { context, connection } = scope;
@@ -183,10 +195,21 @@ async function runBackup(
   // Ignore any error while printing, so that the backup continues even if its log cannot be
   // written.
   const report = (event: BackupEvent): void => {
-    printed = printed.then(() => printEvent(event)).catch(() => undefined);
+    const needsRestart =
+      event.kind === "failed" && !(event.error instanceof TargetError) && isClusterReplaced(scope);
+    const shown = needsRestart ? { ...event, needsRestart } : event;
+    printed = printed.then(() => printEvent(shown)).catch(() => undefined);
   };
+  const source = sourceOf(scope);
+  let isFirstStore = true;
   const backup = new Backup({
-    source: sourceOf(scope),
+    source,
+    intervalMs,
+    onPresence(_, hasFiles) {
+      if (follow && isFirstStore && !hasFiles)
+        warnOfEmptyTarget(context, source, target).catch(() => undefined);
+      isFirstStore = false;
+    },
     target: target.with({ signal: ending.signal }),
     keepMs: keep ?? null,
     report,
@@ -215,6 +238,27 @@ async function runBackup(
     await Promise.all([printed, server?.stop(true)]);
   }
 }
+
+/**
+ * Warns if the nodes know of an earlier backup. The command keeps no state, so it cannot tell
+ * whether that backup used the same target.
+ */
+async function warnOfEmptyTarget(
+  { messages }: CommandContext,
+  source: BackupSource,
+  { location }: BackupTarget,
+): Promise<void> {
+  if ((await source.statuses()).every(({ backup }) => backup === null)) return;
+  await messages.printLine(
+    `warning: this cluster has been backed up before, but ${location} has no files of its store; unless the target or the store is new, check that the right volume is mounted or the right bucket is used`,
+  );
+}
+
+/** Returns whether a node of another cluster responds at one of the addresses. */
+const isClusterReplaced = ({ connection }: OperationScope): boolean =>
+  (connection.nodes?.report() ?? []).some(
+    ({ reachability }) => reachability.kind === "other-cluster",
+  );
 
 /**
  * Returns a function that warns once if another cluster responds at a node's address. The backup
@@ -300,10 +344,10 @@ const recipientWithoutKeyError = (): OperatorError =>
     suggestions: ["create a key file with `rusty-boat cluster backup-key FILE`, and pass it too"],
   });
 
-const metricsWithoutFollowError = (): OperatorError =>
+const needsFollowError = (name: string): OperatorError =>
   usageError({
     code: "bad-value",
-    message: "--metrics needs --follow",
+    message: `${name} needs --follow`,
     reason: "without it, the command exits after one full copy",
-    suggestions: ["add --follow, or omit --metrics"],
+    suggestions: [`add --follow, or omit ${name}`],
   });

@@ -278,6 +278,7 @@ function formatReport({
     ...(hasRevokedKeys
       ? ["all named keys are revoked, because a revocation may have been lost; create them again"]
       : []),
+    "a running `cluster backup --follow` does not back up the new cluster; restart it with the new addresses or folder",
     ...formatNextSteps(created),
   );
   return lines;

@@ -111,7 +111,10 @@ export const restoreCommand = command({
       await call.context.messages.printLine(
         `--at ${shellQuote(at!)} is ${formatWithAge(moment.timeMs)}`,
       );
-    const target = await chooseStore(call.args.target.with({ key }), { store, moment });
+    const target = await chooseStore(call.args.target.with({ key, timeoutMs: call.args.timeout }), {
+      store,
+      moment,
+    });
     if (call.args.verify === true) return verify(target, call.context, warnings);
     return withConnection(call, (scope) =>
       restore(scope, { ...call.args, target }, { moment, keyWarnings: warnings }),
