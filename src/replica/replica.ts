@@ -1226,8 +1226,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
-    const kind = !this.#isFlooded && this.persister.isStalled(now) ? "disk-stalled" : "tick";
-    this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
+    const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
+    // A flooded leader cannot judge its disk or its quorum, because it has not read their responses.
+    if (this.#isWithdrawn) this.#step(this.state, now, { kind: "disk-full" });
+    else if (!this.#isFlooded || this.state.role.kind !== "leader")
+      this.#step(this.state, now, { kind });
     // The tick elects a single server, whose first write must already contain its level.
     this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
     this.snapshots.activateCompleted(now);

@@ -110,6 +110,14 @@ describe("during a flood of datagrams, a leader", () => {
     expect(applied).toEqual([2, 2, 2, 3]);
   });
 
+  test("checks its quorum only after it has read the waiting datagrams", () => {
+    const { replica } = leaderWithSession();
+    const later = replica.state.now + 1000;
+    const { datagrams } = replica.handle(later, [{ kind: "flooded" }]);
+    expect(datagrams.map(({ kind }) => kind)).toContain("heartbeat");
+    expect(replica.handle(later, []).events.map(({ code }) => code)).toContain("quorum-lost");
+  });
+
   test("does not blame its disk for an fsync whose completion it cannot have seen", () => {
     const lone = leaderWithSession();
     lone.request(put(1, 1));
