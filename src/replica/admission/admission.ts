@@ -7,7 +7,7 @@
  * - If time is short, the request waits, and the clients take turns (fair-queue.ts). A write waits
  *   for space in the log (log-window.ts), and a read for a turn with time left (turn-budget.ts).
  */
-import type { Proposal } from "../../machine/state-machine.ts";
+import type { Proposal, WriteId } from "../../machine/state-machine.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { Counters } from "../counters.ts";
 import type { Backlog } from "../snapshots/backlog.ts";
@@ -78,11 +78,17 @@ export class Admission {
     return isFull && this.#slowdown() === null;
   }
 
-  /** Like `admitWrite`, for a write that is not decoded yet. It must pass the throttle later. */
-  admitUnchecked({ client, bytes }: AcceptedWrite): "queue" | "busy" {
-    if (!this.#writeMemory.hasSpace(client, bytes)) return "busy";
-    this.#writeMemory.add(client, bytes);
-    return "queue";
+  /**
+   * Like `admitWrite`, for a write that is not decoded yet. It must pass the throttle later. With
+   * "exchange", the client's newest write is refused instead (`WriteQueue.isOverdue`).
+   */
+  admitUnchecked(write: AcceptedWrite, id: WriteId): "queue" | "exchange" | "busy" {
+    const { client, bytes } = write;
+    const memory = this.#writeMemory;
+    if (!memory.hasSpace(client, bytes, this.writes.isOverdue(write, id))) return "busy";
+    const decision = memory.hasSpace(client, bytes) ? "queue" : "exchange";
+    memory.add(client, bytes);
+    return decision;
   }
 
   passesThrottle({ sent, client }: AcceptedWrite, proposal: Proposal<unknown>): boolean {

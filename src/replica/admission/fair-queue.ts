@@ -9,7 +9,7 @@
 import { must } from "../../base/assert.ts";
 import type { Millis } from "../../base/ids.ts";
 
-type Link<Item> = { readonly item: Item; next: Link<Item> | null };
+type Link<Item> = { item: Item; next: Link<Item> | null };
 
 type Flow<Item> = {
   first: Link<Item> | null;
@@ -56,6 +56,18 @@ export class FairQueue<Item extends { readonly workUs: number }> {
     const flow = { first: link, last: link, servedUs, finishUs: 0, waitingSince: now };
     this.#flows.set(name, flow);
     this.#schedule(flow, item);
+  }
+
+  /**
+   * Puts an item before the first item of its flow that `isLater` selects. The flow keeps its
+   * length, so the method returns the newest item, which no longer fits.
+   */
+  displace(name: string, item: Item, isLater: (other: Item) => boolean): Item {
+    let link = this.#flows.get(name)?.first ?? null;
+    while (link !== null && !isLater(link.item)) link = link.next;
+    let displaced = item;
+    for (; link !== null; link = link.next) [link.item, displaced] = [displaced, link.item];
+    return displaced;
   }
 
   /** Removes `next`, and charges its flow with the work that the item has caused. */

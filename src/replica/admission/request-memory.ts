@@ -1,7 +1,7 @@
 /**
  * Limits the number and the size of the requests that a server holds. At the limit, a reserve
  * remains for the clients that hold little, so the clients that hold the most are refused first.
- * An accepted request is never evicted, because that would reorder its client's writes.
+ * No client loses an accepted request to another, because that would reorder its writes.
  */
 import { must } from "../../base/assert.ts";
 

@@ -154,6 +154,20 @@ describe("large writes that have to wait", () => {
     for (const put of puts) expect(resultOf(put).kind).toBe("committed");
   });
 
+  test("regain their order after they were refused, so that evicted replies do not fail them", () => {
+    const { cluster, burst, send, replica, resultOf } = busyCluster({ pendingBytesMax: 500_000 });
+    const clients = Array.from({ length: 16 }, () => cluster.client());
+    clients.map((client) => send(putOperation("first", emptyBytes), client)).map(resultOf);
+    burst(6, 150);
+    const puts = clients.map((client) => [1, 2, 3].map(() => send(large, client)));
+    for (const own of puts) {
+      const indexes = own.map((put) => resultOf(put).index);
+      expect(indexes).toEqual(indexes.toSorted((a, b) => a - b));
+    }
+    expect(replica.counters.get("writes-failed")).toBeGreaterThan(10);
+    expect(replica.clientService.admission.writeCount).toBe(0);
+  });
+
   test("obey a throttle that begins while they wait", () => {
     const { cluster, burst, send, replica, resultOf } = busyCluster();
     burst(10);
