@@ -272,3 +272,8 @@ test("an etcd snapshot is recognized", async () => {
   const { exit, stderr } = await client(["import", "-"], { stdin });
   expect([exit, stderr]).toEqual([2, expect.stringContaining("is an etcd snapshot")]);
 });
+
+test("the warning about leases names at most three keys", async () => {
+  const text = byLines([..."abcd"].map((key) => ({ key, value: "", lease: 7 })));
+  expect((await importText(text)).stderr).toContain("(a, b, c, …)");
+});
