@@ -98,6 +98,8 @@ async function prepare(days: number) {
 type Setup = Awaited<ReturnType<typeof prepare>>;
 type Sample = Record<"cpuMs" | "peakKiB" | "list" | "other" | "at", number>;
 
+const started: Bun.Subprocess[] = [];
+
 async function run({ days, data, bucket, backup }: Setup): Promise<string[]> {
   const backupOptions = { backup, backupIntervalMs: flags.interval };
   const options = { ...common, data, ...(days > 0 && backupOptions) };
@@ -107,7 +109,11 @@ async function run({ days, data, bucket, backup }: Setup): Promise<string[]> {
   const child = Bun.spawn([flags.runtime ?? process.execPath, program, task], {
     env: bucket.variables,
     serialization: "json",
-    ipc: (message) => void samples.push({ ...message, ...bucket.counts, at: performance.now() }),
+    ipc(message, sender) {
+      if (message.stage !== "started")
+        samples.push({ ...message, ...bucket.counts, at: performance.now() });
+      else if (started.push(sender) === setups.length) for (const one of started) one.send("go");
+    },
   });
   if ((await child.exited) !== 0) throw new Error(`the application with ${days} days has failed`);
   const [steady, stopping, stopped] = samples as [Sample, Sample, Sample];

@@ -375,6 +375,7 @@ const readBytes = 512 << 10;
 const writeBytesMin = 256 << 10;
 const garbageBytesPerName = 2500;
 const concurrentStatsMax = 64;
+const siblingsMax = 32;
 const nearbyFilesMax = 2000;
 const temporarySuffix = /\.[0-9a-f-]{36}\.part$/;
 
@@ -426,46 +427,55 @@ async function listFolder(folder: string, collector: FileCollector): Promise<Sto
   return withSizes(folder, await collector.finish());
 }
 
-export const folderStorage = (folder: string): Storage => ({
-  async prepare() {
-    createFolders(folder);
-  },
-  async removeUnfinished(isOwn) {
-    const isUnfinished = (name: string): boolean =>
-      temporarySuffix.test(name) && isOwn(name.replace(temporarySuffix, ""));
-    for (const { name } of await listFolder(folder, collectFiles(isUnfinished)))
-      await rm(join(folder, name), { force: true });
-  },
-  list: (_, collector = collectFiles(isListed)) => listFolder(folder, collector),
-  async lookUp(names) {
-    const checked = names.length;
-    const files = await withSizes(folder, names.map(withoutSize));
-    if (files.length === 0 || files.length === checked) return { checked, files };
-    // Another backup may have merged the missing files, so look for their replacement.
-    let count = 0;
-    const nearby = collectFiles(
-      (name) => name > names[0]! && isListed(name) && count++ < nearbyFilesMax,
-    );
-    return { checked, files: [...files, ...(await listFolder(folder, nearby))] };
-  },
-  read: ({ name }) => readFileChunks(join(folder, name)),
-  async write(name, blocks) {
-    const temporary = join(folder, `${name}.${randomUUID()}.part`);
-    try {
-      await using file = await open(temporary, "wx", 0o600);
-      inheritOwner(temporary);
-      for await (const part of joinChunks(blocks, writeBytesMin)) await file.appendFile(part);
-      await file.sync();
-      await rename(temporary, join(folder, name));
-    } catch (error) {
-      await rm(temporary, { force: true }).catch(() => undefined);
-      throw error;
-    }
-    // Windows cannot fsync a directory, and does not need to.
-    if (process.platform === "win32") return;
-    await using names = await open(folder, "r");
-    await names.sync();
-    await flushDrive(names.fd);
-  },
-  remove: (name) => rm(join(folder, name), { force: true }),
-});
+export function folderStorage(folder: string): Storage {
+  /** Some recent names in a large folder, from which `inheritOwner` can find the files' owner. */
+  let siblings: readonly string[] | undefined;
+  return {
+    async prepare() {
+      createFolders(folder);
+    },
+    async removeUnfinished(isOwn) {
+      const isUnfinished = (name: string): boolean =>
+        temporarySuffix.test(name) && isOwn(name.replace(temporarySuffix, ""));
+      for (const { name } of await listFolder(folder, collectFiles(isUnfinished)))
+        await rm(join(folder, name), { force: true });
+    },
+    async list(_, collector = collectFiles(isListed)) {
+      const files = await listFolder(folder, collector);
+      if (files.length > siblingsMax) siblings = files.slice(-siblingsMax).map(({ name }) => name);
+      return files;
+    },
+    async lookUp(names) {
+      const checked = names.length;
+      const files = await withSizes(folder, names.map(withoutSize));
+      if (files.length === 0 || files.length === checked) return { checked, files };
+      // Another backup may have merged the missing files, so look for their replacement.
+      let count = 0;
+      const nearby = collectFiles(
+        (name) => name > names[0]! && isListed(name) && count++ < nearbyFilesMax,
+      );
+      return { checked, files: [...files, ...(await listFolder(folder, nearby))] };
+    },
+    read: ({ name }) => readFileChunks(join(folder, name)),
+    async write(name, blocks) {
+      const temporary = join(folder, `${name}.${randomUUID()}.part`);
+      try {
+        await using file = await open(temporary, "wx", 0o600);
+        inheritOwner(temporary, { siblings });
+        for await (const part of joinChunks(blocks, writeBytesMin)) await file.appendFile(part);
+        await file.sync();
+        await rename(temporary, join(folder, name));
+        siblings &&= [...siblings.slice(1), name];
+      } catch (error) {
+        await rm(temporary, { force: true }).catch(() => undefined);
+        throw error;
+      }
+      // Windows cannot fsync a directory, and does not need to.
+      if (process.platform === "win32") return;
+      await using names = await open(folder, "r");
+      await names.sync();
+      await flushDrive(names.fd);
+    },
+    remove: (name) => rm(join(folder, name), { force: true }),
+  };
+}

@@ -24,18 +24,22 @@ const entriesMax = 32;
  * When running as root, changes the owner of `path` to the owner of the enclosing folder. If `path`
  * is going to replace an existing file, pass that file as `replaced`. `path` then gets the same
  * owner as the replaced file. Call this function right after creating `path`, before any rename.
+ * In a large folder, pass the names of some `siblings`, so that the folder is not listed.
  *
  * System errors are ignored, because some file systems have no file ownership, and a container can
  * prevent root from changing owners.
  */
 export function inheritOwner(
   path: string,
-  { replaced }: { readonly replaced?: string } = {},
+  {
+    replaced,
+    siblings,
+  }: { readonly replaced?: string; readonly siblings?: readonly string[] | undefined } = {},
 ): void {
   if (process.geteuid?.() !== rootUid) return;
   try {
     const isReplacement = replaced !== undefined && existsSync(replaced);
-    const owner = isReplacement ? lstatSync(replaced) : ownerOfFolder(dirname(path));
+    const owner = isReplacement ? lstatSync(replaced) : ownerOfFolder(dirname(path), siblings);
     if (owner === null || owner.uid === rootUid) return;
     // The folder's owner could have replaced `path` with a link to an arbitrary file, so never
     // change the owner of a link.
@@ -51,14 +55,14 @@ export function inheritOwner(
  * Returns the user who should own new files in `folder`. Returns null if the folder is shared by
  * all users, like `/tmp`, or if the user cannot be determined.
  */
-function ownerOfFolder(folder: string): Owner | null {
+function ownerOfFolder(folder: string, names?: readonly string[]): Owner | null {
   const stats = statSync(folder);
   if ((stats.mode & modes.sticky) !== 0) return null;
   if (stats.uid !== rootUid || (stats.mode & modes.writableByOthers) === 0) return stats;
   // A mounted volume often belongs to root, while the application writes to the volume through
   // group permissions. In that case, assume that the application runs as the user who owns the
   // private files in the folder.
-  for (const name of readdirSync(folder).slice(0, entriesMax)) {
+  for (const name of (names ?? readdirSync(folder)).slice(0, entriesMax)) {
     const entry = lstatSync(join(folder, name), { throwIfNoEntry: false });
     if (entry?.isFile() && entry.uid !== rootUid && (entry.mode & modes.anyForOthers) === 0)
       return entry;

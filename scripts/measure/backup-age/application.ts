@@ -1,4 +1,5 @@
 /** Writes twice a second to an embedded node, and sends its measurements to the parent process. */
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -12,6 +13,9 @@ async function write(duration: number): Promise<void> {
 }
 
 while ((await boat.status()).backup?.lagMs === Number.POSITIVE_INFINITY) await sleep(500);
+// CPU time depends on the machine's load, so all applications are measured at the same time.
+process.send!({ stage: "started" });
+await once(process, "message");
 await write(20);
 process.send!({ stage: "steady" });
 const before = process.cpuUsage();

@@ -1,6 +1,7 @@
 /** Tests a backup target's file operations and errors. */
 
 import { expect, spyOn, test } from "bun:test";
+import * as syncFs from "node:fs";
 import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import * as fs from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -193,3 +194,19 @@ test("a look-up in a folder also returns the later files if a wanted file is mis
   expect(await find(full(2))).toMatchObject([full(2)]);
   expect(await find(full(2), full(3))).toMatchObject([full(2), full(4)]);
 });
+
+posixTest(
+  "root does not list a large shared folder to find the owner of each new file",
+  async () => {
+    const target = new BackupTarget(temporaryFolder());
+    for (let at = 1; at < 40; at++) writeFileSync(target.pathOf(full(at).name), "");
+    await target.stores();
+    using _user = spyOn(process, "geteuid").mockReturnValue(0);
+    using _folder = spyOn(syncFs, "statSync").mockReturnValue({ uid: 0, mode: 0o770 });
+    using listing = spyOn(syncFs, "readdirSync");
+    using examined = spyOn(syncFs, "lstatSync");
+    for (const at of [40, 41]) await target.write(full(at).name, []);
+    expect(listing).not.toHaveBeenCalled();
+    expect(examined).toHaveBeenCalled();
+  },
+);

@@ -196,6 +196,8 @@ test.each([
   ["secretFile", "a\0", "a path"],
   ["backup", "ftp://a", "a folder or s3://BUCKET/PREFIX"],
   ["backup", "", "a folder or s3://BUCKET/PREFIX"],
+  ["backupIntervalMs", 999, "a number from 1000 to 3600000"],
+  ["backupIntervalMs", 3_600_001, "a number from 1000 to 3600000"],
   ["backupKeepMs", 999, "a number of at least 1000"],
   ["backupKeepMs", "1000", "a number of at least 1000"],
   ["timeoutMs", "1", "a number"],
@@ -214,6 +216,7 @@ test.each([
 test.each([
   [{ x: 1 }, "`x` is unknown; the options must be"],
   [{ restoreIfEmpty: true }, "`restoreIfEmpty` needs `backup`"],
+  [{ backupIntervalMs: 1000 }, "`backupIntervalMs` needs `backup`"],
   [{ backupKeepMs: 1000 }, "`backupKeepMs` needs `backup`"],
   [{ ...joins, learner: true, replaces: 1 }, "`learner` and `replaces` are mutually exclusive"],
   [{ insecure: true, secretFile }, "`insecure` and `secretFile` are mutually exclusive"],
