@@ -34,10 +34,15 @@ const abortMs = 2000;
 const sliceBytes = 512 << 10;
 
 const pageFilesMax = 1000;
+const batchFiles = 100;
+const garbageBytesPerFile = 4000;
 /** A look-up lists twice as many files as it wants, plus this many, to see other writers' files. */
 const nearbyFiles = 16;
 
-type ListingPage = { readonly files: readonly StoredFile[]; readonly next: string | null };
+type ListingPage = {
+  readonly batches: Iterable<readonly StoredFile[]>;
+  readonly next: string | null;
+};
 
 const ignore = (): void => undefined;
 
@@ -72,7 +77,8 @@ export class BucketStorage implements Storage {
     attempts: Attempts,
     collector: FileCollector = collectFiles(() => true),
   ): Promise<readonly StoredFile[]> {
-    for await (const { files } of this.#pages({}, attempts)) await collector.add(files);
+    for await (const { batches } of this.#pages({}, attempts))
+      for (const files of batches) await collector.add(files);
     return collector.finish();
   }
 
@@ -82,7 +88,8 @@ export class BucketStorage implements Storage {
       "max-keys": `${Math.min(pageFilesMax, 2 * names.length + nearbyFiles)}`,
     };
     // A server may send empty pages before the first name.
-    for await (const { files, next } of this.#pages(range, attempts)) {
+    for await (const { batches, next } of this.#pages(range, attempts)) {
+      const files = [...batches].flat();
       const last = files.at(-1)?.name ?? "";
       const checked = names.filter((name) => next === null || name <= last).length;
       if (checked > 0) return { checked, files };
@@ -228,19 +235,36 @@ async function* equalParts(
  * page. Without this check, such a response could be mistaken for the listing of an empty bucket.
  */
 function parseListing({ body }: S3Response): ListingPage {
-  applicationGarbage.onWork(2 * body.length);
-  const xml = body.toString();
-  freeWholeBuffer(body);
-  const isTruncated = elementIn(xml, "IsTruncated") === "true";
-  const next = isTruncated ? elementIn(xml, "NextContinuationToken") : null;
-  if (!xml.includes("</ListBucketResult>") || (isTruncated && !next))
+  const element = (name: string): string | null => {
+    const start = body.indexOf(`<${name}>`);
+    const end = body.indexOf(`</${name}>`) + `</${name}>`.length;
+    return start < 0 ? null : elementIn(body.toString("utf8", start, end), name);
+  };
+  const isTruncated = element("IsTruncated") === "true";
+  const next = isTruncated ? element("NextContinuationToken") : null;
+  if (!body.includes("</ListBucketResult>") || (isTruncated && !next))
     throw new Error("the response is not a complete S3 listing");
-  const files = [...xml.matchAll(/<Contents>.*?<\/Contents>/gs)].map(([item]) => ({
-    // The name is copied, because a substring would keep the whole page in memory.
-    name: Buffer.from((elementIn(item, "Key") ?? "").split("/").at(-1)!).toString(),
-    bytes: Number(elementIn(item, "Size")),
-  }));
-  return { files, next };
+  return { batches: parseObjects(body), next };
+}
+
+/**
+ * Parses a page's objects a few at a time, and then frees the page. A whole parsed page would
+ * survive garbage collections, which makes the runtime enlarge its heap.
+ */
+function* parseObjects(body: Buffer): Generator<readonly StoredFile[]> {
+  const files: StoredFile[] = [];
+  for (let end = 0; ; ) {
+    const start = body.indexOf("<Contents>", end);
+    end = start < 0 ? -1 : body.indexOf("</Contents>", start);
+    if (end < 0) break;
+    const item = body.toString("utf8", start, end);
+    const name = (elementIn(item, "Key") ?? "").split("/").at(-1)!;
+    if (files.push({ name, bytes: Number(elementIn(item, "Size")) }) < batchFiles) continue;
+    yield files.splice(0);
+    applicationGarbage.onWork(garbageBytesPerFile * batchFiles);
+  }
+  freeWholeBuffer(body);
+  yield files;
 }
 
 function parseUploadId({ body }: S3Response): string {

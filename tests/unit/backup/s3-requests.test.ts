@@ -311,3 +311,12 @@ test("a failed request throws the error from the credential command or from `fet
   command.error = null;
   expect((await time.finish(storage.list({}))).message).toBe("reset");
 });
+
+test("every object of a large page is listed once", async () => {
+  const files = Array.from({ length: 250 }, (_, bytes) => ({ name: `é${bytes}`, bytes }));
+  const items = files.map(
+    ({ name, bytes }) => `<Contents><Key>p/${name}</Key><Size>${bytes}</Size></Contents>`,
+  );
+  const storage = bucket([answer(`${items.join("")}</ListBucketResult>`)]);
+  expect(await time.finish(storage.list({}))).toEqual(files);
+});
