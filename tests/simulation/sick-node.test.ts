@@ -78,6 +78,13 @@ describe("a slow disk", () => {
     expect({ slowdown: backlog.slowdown }).toMatchObject({ slowdown });
   });
 
+  test("a client that keeps writing also keeps its lock if syncs take a second", () => {
+    const sick = new SickCluster({ servers: 1 });
+    sick.load.intervalMs = 125;
+    sick.slowSyncs(sick.leader, 1000);
+    expect(sick.measure(7000)).toEqual(unharmed);
+  });
+
   test("a single node keeps leading with syncs of 2 s, but not with a disk that hangs", () => {
     const sick = new SickCluster({ servers: 1 });
     sick.embeddedSyncs(sick.leader, 2000);
