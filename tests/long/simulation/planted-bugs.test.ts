@@ -212,9 +212,9 @@ describe("the checkers detect", () => {
     const found = failures(
       withEveryReplica((replica) => {
         const { clientService, state } = replica;
-        const start = clientService.startReads.bind(clientService);
-        clientService.startReads = (now) => {
-          if (state.role.kind === "leader") start(now);
+        const confirm = clientService.onReadsConfirmed.bind(clientService);
+        clientService.onReadsConfirmed = (reads) => {
+          if (state.role.kind === "leader") confirm(reads);
         };
       }),
       "L2",
