@@ -1,6 +1,5 @@
 /** Runs a node's search for members (client/stores/member-search.ts) on the simulated network. */
 import type { Address } from "../base/address.ts";
-import type { Clock } from "../base/clock.ts";
 import type { NodeId } from "../base/ids.ts";
 import { seededRandom } from "../base/random.ts";
 import { parseNodeStatus } from "../client/status/node-status.ts";
@@ -13,7 +12,6 @@ type SimSearchOptions = Pick<
   SimClientOptions,
   "clock" | "network" | "keys" | "datagramBytesMax" | "storeLimits" | "isOld"
 > & {
-  readonly localClock: Pick<Clock, "now" | "scheduleAt">;
   readonly replica: Replica;
   /** Returns an unused address on the server's machine. */
   readonly nextAddress: () => Address;
@@ -34,7 +32,8 @@ export function createSimSearch(options: SimSearchOptions): MemberSearch {
     });
   };
   return new MemberSearch({
-    clock: options.localClock,
+    // An alarm that is set on the server's own clock during a freeze would never be brought forward.
+    clock: options.clock,
     self() {
       const status = statusIfAlone(replica);
       return status && { status };

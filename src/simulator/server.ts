@@ -345,7 +345,6 @@ export class SimServer {
       ...this.#settings,
       clock: this.#clock,
       network: this.#network,
-      localClock: this.localClock,
       isOld: this.supportedLevel < noiseLevel,
       replica,
       nextAddress: () => ({
