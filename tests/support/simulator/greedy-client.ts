@@ -104,9 +104,14 @@ export class GreedyScenario {
     for (let call = 0; call < fills; call++) this.#call(bystander, fill(call));
     for (const client of greedy) this.#call(client, putOperation("opens a session", emptyBytes));
     this.#awaitCalls();
-    this.#holdLock(bystander, "bystander");
+    // A small call may wait for a few greedy calls, and for those that are on the network.
+    const quickMs = (400 + 20 * delayMs) * Math.max(1, misestimate * followerSlowness);
+    this.#holdLock(bystander, "bystander", 5000);
+    // A renewal has a third of the TTL, and the greedy client may first register a session for it.
+    const greedyTtlMs = Math.max(5000, 3 * 2 * quickMs);
     // With only a few writes on its connection, a renewal may have to wait behind them.
-    if (calls / connections > clientLimits.burstWritesMin) this.#holdLock(greedy[0]!, "greedy");
+    if (calls / connections > clientLimits.burstWritesMin)
+      this.#holdLock(greedy[0]!, "greedy", greedyTtlMs);
     for (const server of cluster.servers.values()) this.#letWorkTakeTime(server);
     const { state } = must(cluster.leaders()[0]?.replica, "the cluster has a leader");
     const { term } = state;
@@ -124,8 +129,6 @@ export class GreedyScenario {
           revisions.get(client)![Math.floor(call / connections)] = reply.revision;
       });
     }
-    // A small call may wait for a few greedy calls, and for those that are on the network.
-    const quickMs = (400 + 20 * delayMs) * Math.max(1, misestimate * followerSlowness);
     while (greedyCalls > 0) {
       this.#call(bystander, putOperation("mine", emptyBytes), quickMs);
       this.#call(bystander, getOperation("mine"), quickMs);
@@ -173,12 +176,12 @@ export class GreedyScenario {
     server.hooks.push({ afterStep });
   }
 
-  #holdLock(client: SimClient, name: string): void {
+  #holdLock(client: SimClient, name: string, ttlMs: number): void {
     const { clock, random } = this.cluster;
     this.#openCalls += 1;
     holdLock(
       accessOf(client, clock),
-      { prefix: queuePrefix({ kind: "lock", name }), value: emptyBytes, ttlMs: 5000, random },
+      { prefix: queuePrefix({ kind: "lock", name }), value: emptyBytes, ttlMs, random },
       {
         onHeld: () => void this.#openCalls--,
         onLost: () => this.#fail(`the lock "${name}" was lost`),
