@@ -30,8 +30,7 @@ const idleTrailerMs = 200;
 const slowSyncMs = 100;
 
 /**
- * How long a sole voter with a slow disk waits for an fsync before it steps down. No other server
- * could take over, and the election would need more fsyncs.
+ * How long a sole voter with a slow disk waits for an fsync before it reports a stall.
  */
 const soleVoterStallMs = 10_000;
 
@@ -71,15 +70,23 @@ export class Persister {
 
   /**
    * Returns true if the current fsync has been running for too long, which is normally the maximum
-   * election timeout. If so, a leader must step down.
+   * election timeout.
    */
   isStalled(now: Millis): boolean {
     if (this.#pendingSync === null) return false;
-    const { settings, membership } = this.#state;
+    const { settings } = this.#state;
     const runningMs = now - this.#pendingSync.startedAt;
     if (runningMs < settings.timing.electionMsMax) return false;
-    const isSoleVoter = tallyVotes(membership.current, (id) => id === settings.me) === "won";
-    return !isSoleVoter || !this.#isDiskSlow || runningMs >= soleVoterStallMs;
+    return !this.waitsOutStalls || runningMs >= soleVoterStallMs;
+  }
+
+  /**
+   * A leader steps down if its disk stalls, unless it is the sole voter and the disk was already
+   * slow. No other server could take over, and the election would need more fsyncs.
+   */
+  get waitsOutStalls(): boolean {
+    const { settings, membership } = this.#state;
+    return this.#isDiskSlow && tallyVotes(membership.current, (id) => id === settings.me) === "won";
   }
 
   /**

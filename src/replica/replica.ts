@@ -1226,7 +1226,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
-    const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
+    const kind =
+      this.persister.isStalled(now) && !this.persister.waitsOutStalls ? "disk-stalled" : "tick";
     // A flooded leader cannot judge its disk or its quorum, because it has not read their responses.
     if (this.#isWithdrawn) this.#step(this.state, now, { kind: "disk-full" });
     else if (!this.#isFlooded || this.state.role.kind !== "leader")

@@ -85,14 +85,15 @@ describe("a slow disk", () => {
     expect(sick.measure(7000)).toEqual(unharmed);
   });
 
-  test("a single node keeps leading with syncs of 2 s, but not with a disk that hangs", () => {
+  test("a single node keeps leading with syncs of 2 s, and reports a disk that then hangs", () => {
     const sick = new SickCluster({ servers: 1 });
     sick.embeddedSyncs(sick.leader, 2000);
     for (let at = 0; at < 5; at++) expect(sick.request(put()).kind).toBe("committed");
     expect(sick.count("steps down")).toBe(0);
     sick.slowSyncs(sick.leader, 60_000);
     sick.request(put(), 11_000);
-    expect(sick.count("its disk does not respond")).toBe(1);
+    expect(sick.count("steps down")).toBe(0);
+    expect(sick.leader.replica.describe()).toContain("stalled");
   });
 
   test.each([
