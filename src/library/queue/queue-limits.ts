@@ -41,7 +41,7 @@ export type { QueueLimits };
 export type SetLimitsOptions = CallOptions & {
   /**
    * If true, omitted limits are kept, atomically. If false, they are removed. By default, they are
-   * removed with a warning.
+   * removed with a warning. To remove one limit, pass the others with `merge: false`.
    */
   readonly merge?: boolean;
 };

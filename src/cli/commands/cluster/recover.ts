@@ -325,7 +325,7 @@ function formatCandidate(candidate: JournalCandidate): string {
     }`;
   }
   const { last, commitIndex, damaged, hasLostEnd } = candidate;
-  const end = hasLostEnd ? "; the end of the log is lost" : "";
+  const end = hasLostEnd ? "; the end of the log is lost, unless this is a rescued copy" : "";
   const text = `node${candidate.node}: last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
   return damaged === null ? text : `${text}; damaged from entry ${damaged.from} to ${damaged.to}`;
 }
