@@ -399,6 +399,8 @@ const flushDrive = (descriptor: number): Promise<void> =>
     systemDriveFlush.start(descriptor, (error) => (error === null ? onDone() : onFailed(error)));
   });
 
+const isTemporary = (name: string): boolean => temporarySuffix.test(name);
+
 const withoutSize = (name: string): StoredFile => ({ name, bytes: Number.NaN });
 
 /** Fills in the sizes of the files, and leaves out those that do not exist. */
@@ -430,18 +432,25 @@ async function listFolder(folder: string, collector: FileCollector): Promise<Sto
 export function folderStorage(folder: string): Storage {
   /** Some recent names in a large folder, from which `inheritOwner` can find the files' owner. */
   let siblings: readonly string[] | undefined;
+  /** The temporary files in the last listing, so that removing them needs no second listing. */
+  let unfinished: readonly StoredFile[] | null = null;
   return {
     async prepare() {
       createFolders(folder);
     },
     async removeUnfinished(isOwn) {
-      const isUnfinished = (name: string): boolean =>
-        temporarySuffix.test(name) && isOwn(name.replace(temporarySuffix, ""));
-      for (const { name } of await listFolder(folder, collectFiles(isUnfinished)))
-        await rm(join(folder, name), { force: true });
+      const files = unfinished ?? (await listFolder(folder, collectFiles(isTemporary)));
+      unfinished = null;
+      for (const { name } of files)
+        if (isOwn(name.replace(temporarySuffix, ""))) await rm(join(folder, name), { force: true });
     },
     async list(_, collector = collectFiles(isListed)) {
-      const files = await listFolder(folder, collector);
+      const temporary = collectFiles(isTemporary);
+      const files = await listFolder(folder, {
+        add: (page) => temporary.add(page).then(() => collector.add(page)),
+        finish: () => collector.finish(),
+      });
+      unfinished = await temporary.finish();
       if (files.length > siblingsMax) siblings = files.slice(-siblingsMax).map(({ name }) => name);
       return files;
     },

@@ -41,6 +41,9 @@ test("a backup removes only the unfinished files of its own store", async () => 
   for (const name of parts) writeFileSync(target.pathOf(name), "");
   await target.removeUnfinished(1);
   expect(readdirSync(target.location).sort()).toEqual([nameOf(1, 2), ...parts.slice(1)]);
+  await target.stores();
+  await target.removeUnfinished(2);
+  expect(readdirSync(target.location).sort()).toEqual([nameOf(1, 2), parts[2]]);
 });
 
 test("--verify picks the latest successor store, inspect lists the stores, and both accept --store to select one", async () => {
