@@ -8,7 +8,6 @@
 import { noStore, type StoreId } from "../base/ids.ts";
 import { guardFileName } from "./backup-file.ts";
 import { type BackupFile, Catalog, nothingOmitted, type Omitted, parseFile } from "./catalog.ts";
-import { parseLoneMarkName } from "./lone-marks.ts";
 import type { FileCollector, StoredFile } from "./storage.ts";
 
 export const listingLimits = {
@@ -53,8 +52,7 @@ export class Listing implements FileCollector {
     for (const stored of page) {
       const file = parseFile(stored);
       if (file !== null) this.#addFile(file);
-      else if (stored.name === guardFileName || parseLoneMarkName(stored.name) !== null)
-        this.#otherFiles.push(stored);
+      else if (stored.name === guardFileName) this.#otherFiles.push(stored);
     }
     if (this.#filesUntilCondensing <= 0) await this.#condense();
   }

@@ -1,6 +1,7 @@
 /** Tests listings, checks and retention in targets with many files. Only the files' names matter. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { everyFile, listingLimits } from "../../../src/backup/listing.ts";
+import { guardFileName } from "../../../src/backup/backup-file.ts";
+import { everyFile, Listing, listingLimits } from "../../../src/backup/listing.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { catalogsOf, formatCatalog, lastSuccessor } from "../../../src/backup/stores.ts";
 import { BackupTarget, chooseStore } from "../../../src/backup/target.ts";
@@ -318,4 +319,18 @@ test("old full copies are not sorted again after a write, but retention still se
   site.now = 2;
   await site.remove();
   expect(site.names()).toEqual(copies.slice(5));
+});
+
+test("a listing keeps the guard file, but no unrelated files", async () => {
+  const listing = new Listing({});
+  await listing.add(["notes", guardFileName].map((name) => ({ name, bytes: 1 })));
+  expect(namesOf(await listing.finish())).toEqual([guardFileName]);
+});
+
+test("another writer's file counts if it extends a known file or replaces a missing one", async () => {
+  const site = await open(aged);
+  const twin = file("changes", 1203, 1203, 1204, own).name;
+  site.files.set(twin, [0]).set(changes(1205, 1206), [0]).delete(changes(1203));
+  await site.check();
+  expect([site.lists, site.inventory.files.catalog.spans().at(-1).to]).toEqual([1, 1206]);
 });
