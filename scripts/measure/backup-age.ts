@@ -106,7 +106,7 @@ async function run({ days, data, bucket, backup }: Setup): Promise<string[]> {
   const program = join(import.meta.dir, "backup-age", "application.ts");
   const task = JSON.stringify({ library, options, seconds: flags.seconds });
   const samples: Sample[] = [];
-  const child = Bun.spawn([flags.runtime ?? process.execPath, program, task], {
+  const child = Bun.spawn([Bun.which(flags.runtime ?? process.execPath)!, program, task], {
     env: bucket.variables,
     serialization: "json",
     ipc(message, sender) {
