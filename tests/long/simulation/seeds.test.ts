@@ -64,6 +64,7 @@ const regressionSeeds = [
     seed: 793,
     was: "a leader that became the only voter during a heartbeat round stopped answering reads",
   },
+  { seed: 880054, was: "the alarm of a search for members was set during a clock freeze" },
   { seed: 70, was: "a vote went to a corrupted node ID, which never campaigns" },
   { seed: 201, was: "initial members that lost their data formed a second cluster" },
   {

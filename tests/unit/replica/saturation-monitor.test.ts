@@ -41,7 +41,7 @@ function stepDownsOf(conditionsAt, seconds = 10): number[] {
     state.role = { kind: "leader", clusterTime: 0, followers };
     state.settings = { me: 1, timing: { ...defaultRaftTiming, electionMsMin } };
     applier.applied = state.commitIndex - unapplied;
-    monitor.advance();
+    for (let turn = 0; turn < 3; turn++) monitor.advance();
   }
   return times;
 }

@@ -112,6 +112,26 @@ describe("queued writes", () => {
     until(() => replica.clientService.admission.writeCount === 0);
   });
 
+  test("stay queued during a leadership transfer, and continue if it fails", () => {
+    const { cluster, burst, leader, replica, resultOf } = busyCluster({ servers: 3 });
+    const puts = burst(30);
+    const target = [...cluster.servers.values()].find((server) => server !== leader);
+    target.pause();
+    leader.push({ kind: "transfer-leadership", target: target.id });
+    cluster.clock.advance(80);
+    const { admission, writes } = replica.clientService;
+    expect([admission.writeCount, writes.pending.count]).toEqual([27, 0]);
+    expect(new Set(puts.map((put) => resultOf(put).reply.revision)).size).toBe(30);
+  });
+
+  test("are refused, and then retried, if they would see too many expired keys", () => {
+    const { burst, send, replica, resultOf } = busyCluster();
+    burst(10);
+    using _ = spyOn(replica.machine.expiry, "commandBefore").mockReturnValueOnce("wait");
+    expect(resultOf(send({ kind: "delete", key: "first" })).reply.kind).toBe("deleted");
+    expect(replica.counters.get("writes-failed")).toBe(1);
+  });
+
   test("are completed by a single server that stops", () => {
     const { burst, leader, resultOf } = busyCluster();
     const puts = burst(60);
@@ -168,6 +188,16 @@ describe("large writes that have to wait", () => {
     expect(replica.clientService.admission.writeCount).toBe(0);
   });
 
+  test("are all proposed in the turn in which their server stops", () => {
+    const { burst, send, replica, until } = busyCluster();
+    const { admission } = replica.clientService;
+    burst(4, 1000);
+    for (let at = 0; at < 3; at++) send(putOperation("huge", new Uint8Array(600_000)));
+    until(() => admission.writeCount === 7);
+    replica.handle(replica.state.now, [{ kind: "prepare-stop" }]);
+    expect(admission.writes.isEmpty).toBe(true);
+  });
+
   test("obey a throttle that begins while they wait", () => {
     const { cluster, burst, send, replica, resultOf } = busyCluster();
     burst(10);
@@ -190,7 +220,9 @@ test("a client that waits for seconds is named once, until a minute has passed",
   resultOf(burst(150, 100).at(-1));
   expect(named()).toEqual([{ node: 1, client: "host 127.0.0.1" }]);
   expect(named(false)).toEqual([]);
-  expect(leader.events.filter(({ code }) => code === "client-held-back")).toHaveLength(1);
+  expect(leader.events.filter(({ code }) => code === "client-held-back")).toMatchObject([
+    { text: expect.stringContaining("node 1 has held back requests from host 127.0.0.1") },
+  ]);
   expect(replica.counters.get("clients-held-back")).toBe(1);
   expect(replica.describe()).not.toContain("slow");
   cluster.clock.advance(61_000);
