@@ -80,6 +80,8 @@ sweepTest(
     cluster.clock.advance(2000);
     expect(problem()).toMatch(/^the session limit is 80 % used .* without a named key has 8/);
     for (const client of clients) client.close();
+    // On the fast clock, a sync of a millisecond would look like a slow disk.
+    cluster.server(1).nextSyncMs = () => 1 / 3600;
     cluster.server(1).changeClock((time) => time.setRate(3600));
     cluster.clock.advance(1100);
     expect(problem()).toBeNull();

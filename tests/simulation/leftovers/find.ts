@@ -50,12 +50,12 @@ const lasting = names(
   // Running totals.
   "CongestionControl.#deliveredBytes CongestionControl.#limitedUntilBytes CongestionControl.#round.startBytes",
   "IdentityHandshake.#requestCount Journal.#durableJournalEnd.bytes Journal.#openCount Journal.#recordedCount",
-  "ChannelKeys.sentCount Watcher.#sentCount",
+  "ChannelKeys.sentCount Watcher.#sentCount SnapshotPauses.#sample.journalBytes",
   // Sizes.
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
   "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
   "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
-  "Journal.historyBytes",
+  "Journal.historyBytes CongestionControl.#floorBytes",
   "AddressMap.#byHost[][].channel.idleRoute.windowBytes",
   "ChannelTable.#channels[].idleRoute.windowBytes ChannelTable.#channels[].link.channel.idleRoute.windowBytes",
 );

@@ -170,5 +170,7 @@ test("only the modules that own data folders create one, open its disk or acquir
     "cli/aliases/repair-copy.ts",
     "node/data-folder.ts",
     "node/executable-claim.ts",
+    // A node that holds its claim saves a copy in a subfolder, in which no node can start.
+    "node/rescue.ts",
   ]);
 });
