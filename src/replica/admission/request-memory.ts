@@ -15,6 +15,9 @@ const reserveShares = { count: 1 / 4, bytes: 1 } as const;
  */
 const clientShare = 1 / 64;
 
+/** Up to this many clients keep their entry when they hold nothing, which saves work for each put. */
+const keptClientsMax = 256;
+
 export class RequestMemory {
   readonly #max: Readonly<Amount>;
   readonly #total: Amount = { count: 0, bytes: 0 };
@@ -62,6 +65,7 @@ export class RequestMemory {
     const held = must(this.#byClient.get(client), "the client holds the request");
     held.count -= 1;
     held.bytes -= bytes;
-    if (held.count === 0) this.#byClient.delete(client);
+    if (this.#byClient.size <= keptClientsMax + 2 * this.#total.count) return;
+    for (const [name, { count }] of this.#byClient) if (count === 0) this.#byClient.delete(name);
   }
 }
