@@ -23,10 +23,11 @@ import { lacks, lacksRelease } from "../../support/harness/skip.ts";
 /** With GATE set, the application cannot list a folder, such as its backup, until that file exists. */
 const application = `const { LIBRARY, OPTIONS, GATE } = process.env;
   const fs = require("node:fs");
-  const { readdir } = fs.promises;
-  if (GATE) fs.promises.readdir = async (...args) => {
+  const { opendir } = fs.promises;
+  if (GATE) fs.promises.opendir = async (...args) => {
+    console.log("waiting at the gate");
     while (!fs.existsSync(GATE)) await new Promise((resolve) => setTimeout(resolve, 20));
-    return readdir(...args);
+    return opendir(...args);
   };
   const log = ({ level, message }) => console.log(level, message);
   require(LIBRARY + "/embedded.cjs").open({ ...JSON.parse(OPTIONS), log }).then((boat) => {
@@ -201,6 +202,7 @@ test.each([[[1]], [[1, 2, 3]]])(
 
     const GATE = join(root, "gate");
     const apps = ids.map((id) => startApp(id, { ...options, data: `new${id}` }, { GATE }));
+    for (const app of apps) await app.logs("waiting at the gate");
     const fresh = await client(1);
     await until("a write is told to wait for the restore", () =>
       fresh.put("early", "1", { timeoutMs: 1000 }).then(
@@ -230,7 +232,7 @@ test("a released instance joins a node that awaits its restore, and takes the re
   await boat.put("orders", "40");
   await lost.stop("SIGTERM");
   await startApp(1, { data: "new", restoreIfEmpty: true }, { GATE: join(root, "never") }).logs(
-    "listens on",
+    "waiting at the gate",
   );
   const writer = await client(1);
   keepWriting(writer);
