@@ -33,6 +33,7 @@ import {
   lastErrorText,
   lastLogLines,
   nodeLogPath,
+  rotateLog,
   spawnNode,
 } from "./node-process.ts";
 import {
@@ -338,6 +339,7 @@ export class LocalCluster {
     while (this.#phase === "running") {
       if (this.isFolderLost)
         return this.#stopRequested.resolve(clusterFolderLostError(this.#options.plan));
+      this.#rotateLogs();
       const started = this.#gateways.filter(({ isStarting }) => !isStarting);
       this.#supervisor.setGatewayProblems(started.flatMap(({ problem }) => problem ?? []));
       this.#status = await this.#queryNodes();
@@ -345,6 +347,12 @@ export class LocalCluster {
       if (this.#phase === "running") this.#updateLeader();
       await Bun.sleep(this.#readyInfo === null ? timing.pollUntilReadyMs : timing.pollMs);
     }
+  }
+
+  #rotateLogs(): void {
+    for (const node of this.#nodes.keys()) rotateLog(this.#logPath(node));
+    for (const name of ["gateway.txt", "cluster.txt"])
+      rotateLog(join(this.#options.plan.dataFolder, name));
   }
 
   /**

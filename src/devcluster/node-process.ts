@@ -6,7 +6,7 @@
  * supervisor exits, each node sees its IPC channel close and stops. However, a paused node cannot
  * react to the closed channel, so a helper process (the orphan reaper) kills the node instead.
  */
-import { statSync } from "node:fs";
+import { appendFileSync, lstatSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type ExitCode, exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -15,6 +15,7 @@ import type { BlockedLinks } from "../node/link-filter.ts";
 import type { ProcessExit } from "../platform/child-process.ts";
 import { exitOf, spawnProgram } from "../platform/child-process.ts";
 import { readBytes } from "../platform/disk.ts";
+import { inheritOwner } from "../platform/file-owner.ts";
 import { type OrphanReaper, startOrphanReaper } from "../platform/orphan-reaper.ts";
 
 export type NodeSignal = "SIGTERM" | "SIGKILL" | "SIGSTOP" | "SIGCONT";
@@ -108,6 +109,35 @@ const errorBlockLinesMax = 40;
 
 export const nodeLogPath = (dataFolder: string, node: NodeId): string =>
   join(dataFolder, `node${node}.txt`);
+
+const logBytesMax = 32 << 20;
+
+/**
+ * Moves the contents of a large `NAME.txt` to `NAME.old.txt`. The log is copied and truncated instead
+ * of renamed, because its writer keeps it open. If the copy fails, the log is truncated anyway,
+ * because the usual cause is a full disk.
+ */
+export function rotateLog(path: string, bytesMax: number = logBytesMax): void {
+  try {
+    if ((lstatSync(path, { throwIfNoEntry: false })?.size ?? 0) < bytesMax) return;
+    const oldPath = path.replace(/\.txt$/, ".old.txt");
+    try {
+      rmSync(oldPath, { force: true });
+      writeFileSync(oldPath, "", { flag: "wx", mode: 0o600 });
+      inheritOwner(oldPath);
+      // A log from an earlier release can have any size, and copying all of it could fill the disk.
+      for (let at = Math.max(0, sizeOf(path) - 2 * bytesMax); at < sizeOf(path); ) {
+        const bytes = readBytes(path, at, readBytesMax);
+        appendFileSync(oldPath, bytes);
+        at += bytes.length;
+      }
+    } finally {
+      truncateSync(path);
+    }
+  } catch {
+    // A log that cannot be rotated must not stop the cluster.
+  }
+}
 
 /** Lines read from a log file. Pass `offset` to `readNewLines` to continue after them. */
 export type LogLines = { readonly lines: readonly string[]; readonly offset: number };

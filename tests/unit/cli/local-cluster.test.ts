@@ -41,7 +41,12 @@ import {
   planCluster,
 } from "../../../src/devcluster/cluster-plan.ts";
 import { callControl, serveControl } from "../../../src/devcluster/control.ts";
-import { lastLines, lastLogLines, readNewLines } from "../../../src/devcluster/node-process.ts";
+import {
+  lastLines,
+  lastLogLines,
+  readNewLines,
+  rotateLog,
+} from "../../../src/devcluster/node-process.ts";
 import type { SupervisedNode } from "../../../src/devcluster/supervisor.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
@@ -289,6 +294,20 @@ describe("reading a log", () => {
     expect(readNewLines(path, next.offset).lines).toEqual(["five"]);
     writeFileSync(path, "anew\n");
     expect(readNewLines(path, next.offset).lines).toEqual(["anew"]);
+  });
+
+  test("a large log moves to one older file of limited size", () => {
+    const folder = newFolder();
+    const paths = ["node1.txt", "node1.old.txt"].map((name) => join(folder, name));
+    const linesAfter = (text) => {
+      appendFileSync(paths[0], text);
+      rotateLog(paths[0], 8);
+      return paths.map((path) => lastLines(path, 9).lines.join());
+    };
+    expect(linesAfter("one\n")).toEqual(["one", ""]);
+    expect(linesAfter("two\n")).toEqual(["", "one,two"]);
+    expect(linesAfter("six\n")).toEqual(["six", "one,two"]);
+    expect(linesAfter("seventy\nhundred\n")).toEqual(["", "seventy,hundred"]);
   });
 
   test("returns the final error without its stack trace", () => {

@@ -12,7 +12,7 @@ import * as plans from "../../../src/devcluster/cluster-plan.ts";
 import * as controls from "../../../src/devcluster/control.ts";
 import { LocalCluster } from "../../../src/devcluster/local-cluster.ts";
 import * as processes from "../../../src/devcluster/node-process.ts";
-import { FolderClaim } from "../../../src/node/data-folder.ts";
+import { FolderClaim, isDataFile } from "../../../src/node/data-folder.ts";
 import { executableLocks } from "../../../src/node/executable-claim.ts";
 import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
 import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
@@ -78,6 +78,17 @@ test("each loss and each return of a leader is reported once", async () => {
     "leader-lost",
     "leader 2",
   ]);
+});
+
+test("the supervisor rotates every log into a file that `--fresh` deletes", async () => {
+  const { rotateLog } = processes;
+  stub(processes, "rotateLog", (path) => rotateLog(path, 1));
+  const { folder, time } = await startCluster();
+  const logs = ["cluster", "gateway", "node3"];
+  for (const log of logs) writeFileSync(join(folder, `${log}.txt`), "line\n");
+  await time.advance(400);
+  const rotated = readdirSync(folder).filter((name) => name.includes(".old.") && isDataFile(name));
+  expect(rotated.sort()).toEqual(logs.map((log) => `${log}.old.txt`));
 });
 
 test("a restart waits until the node responds, no matter how many polls that takes", async () => {
