@@ -52,7 +52,7 @@ type BackupOptions = Pick<
   "source" | "keepMs" | "report" | "onWritten" | "onPresence"
 > & {
   readonly target: BackupTarget;
-  /** Saves changes, and checks the target, only this often. Large changes are saved sooner. */
+  /** Saves changes, and checks a bucket, only this often. Large changes are saved sooner. */
   readonly intervalMs?: number | undefined;
   readonly limits?: Partial<BackupLimits>;
   /**
@@ -283,9 +283,10 @@ export class Backup {
       const sharedMs = this.#errors.has("list") ? 0 : (clock.now() - startedAt) / listingShare;
       // A large target needs two checks to look up both its data and its access file.
       const pauseMs = backup.isTargetLarge ? limits.checkMsMax / 2 : sharedMs;
+      // The interval saves paid requests, but checking a folder is free.
+      const intervalMs = target.location.startsWith("s3://") ? this.#intervalMs : 0;
       this.#listingDueAt =
-        clock.now() +
-        Math.max(limits.checkMs, this.#intervalMs, Math.min(limits.checkMsMax, pauseMs));
+        clock.now() + Math.max(limits.checkMs, intervalMs, Math.min(limits.checkMsMax, pauseMs));
       isRemovalDue = true;
     };
     const remove = (target: BackupTarget): Promise<void> =>

@@ -48,6 +48,8 @@ const lockCodes = ["ObjectLockedByBucketPolicy", "RetentionPolicyNotMet"];
 
 function adviceFor(location: string, problem: string): string {
   if (!location.startsWith("s3://")) return "check the path, its permissions and the free space";
+  if (lockCodes.some((code) => problem.includes(code)))
+    return "the bucket locks this file; a backup will remove it after the lock has expired";
   if (problem.includes("RequestTimeTooSkewed")) return "correct this machine's clock";
   if (/SELF_SIGNED_CERT|UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)/.test(problem))
     return "to trust the server, set NODE_EXTRA_CA_CERTS to a file with its certificate or its CA's";

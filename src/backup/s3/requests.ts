@@ -24,11 +24,6 @@ export const s3Limits = {
   /** The first attempt times out if no data arrives for this long. */
   silenceMs: 10_000,
   /**
-   * Each retry after a timeout waits twice as long. Together, the attempts wait for this multiple of
-   * `silenceMs`, or for the caller's timeout if that is longer.
-   */
-  silenceFactorMax: 8,
-  /**
    * The assumed upload rate, used to extend the `silenceMs` timeout by the time needed to send the
    * request body. The assumed rate is halved after each timeout.
    */
@@ -199,11 +194,14 @@ export class BucketRequests {
     }
   }
 
-  /** Returns how long to wait for data at first, and after each timeout. */
+  /**
+   * Returns how long to wait for data at first, and after each timeout. Every attempt gets at least
+   * `silenceMs`. The waits double as far as the caller's timeout allows.
+   */
   #planWaits({ name }: S3Request, timeoutMs: number): readonly number[] {
-    const { silenceMs, silenceFactorMax, silencesMax } = this.#limits;
+    const { silenceMs, silencesMax } = this.#limits;
     const firstMs = Math.max(silenceMs, name === undefined ? 2 * this.#listingDelayMs : 0);
-    let leftMs = Math.max(silenceFactorMax * silenceMs, Math.min(timeoutMs, timeoutMsMax));
+    let leftMs = Math.min(timeoutMs, timeoutMsMax);
     return Array.from({ length: silencesMax }, (_, silences) => {
       const laterAttempts = silencesMax - 1 - silences;
       const availableMs = Math.max(silenceMs, leftMs - laterAttempts * silenceMs);

@@ -25,7 +25,7 @@ export type BackupEvent =
    * Backup files are missing or corrupt. `restorable` is the last revision that can still be
    * restored, or 0 if there is none.
    */
-  | { readonly kind: "lost"; readonly restorable: Revision }
+  | { readonly kind: "lost"; readonly location: string; readonly restorable: Revision }
   /** The backup target also contains files from other stores, which are listed in `others`. */
   | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
   /** The backup's credentials do not allow it to read the users and named keys. */
@@ -50,8 +50,6 @@ export type BackupEvent =
   /** A cluster that is not being backed up responds at a node's address. */
   | { readonly kind: "other-cluster"; readonly cluster: string; readonly address: string }
   | { readonly kind: "removed"; readonly files: number }
-  /** The bucket refuses to delete files until they have reached a certain age. */
-  | { readonly kind: "locked"; readonly location: string }
   /**
    * A task failed and will be retried. Consecutive failures with the same error code are reported
    * only once. `needsRestart` is set if retries are futile, because the cluster has been replaced.
@@ -84,7 +82,6 @@ export const isWarning = (event: BackupEvent): boolean =>
         "other-cluster",
         "gap",
         "lost",
-        "locked",
         "failed",
       ].includes(event.kind);
 
@@ -108,7 +105,7 @@ export function formatEvent(event: BackupEvent): string {
     case "gap":
       return `the changes from revision ${event.from} were compacted before they were read; taking a new full copy`;
     case "lost":
-      return `backup files are missing or damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
+      return `backup files are missing or damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy in ${event.location}`;
     case "beside":
       return `this is store ${event.store}; the target also contains files from store ${formatStores(event.others)}`;
     case "access-unreadable":
@@ -126,8 +123,6 @@ export function formatEvent(event: BackupEvent): string {
       return `cluster ${event.cluster} at ${event.address} is not being backed up; if it replaces the previous cluster, as after \`cluster recover\`, restart the backup with the new cluster's addresses or folder`;
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
-    case "locked":
-      return `${event.location} locks files that the backup no longer needs; they will be removed after their lock has ended`;
     case "failed":
       if (event.needsRestart)
         return `${event.error.message}; another cluster responds, and is not backed up until you restart the backup`;

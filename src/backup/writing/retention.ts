@@ -34,7 +34,6 @@ export class Retention {
   readonly #backoffs = new Map<Job, Backoff>();
   /** The listing that the last round has used, and the number of expired copies known after it. */
   #done: { readonly listing: number; readonly expiredCopies: number } | null = null;
-  #hasReportedLock = false;
 
   constructor(context: RetentionContext, inventory: Inventory) {
     this.#context = context;
@@ -42,20 +41,18 @@ export class Retention {
   }
 
   /**
-   * Removes the obsolete files, and then throws if one remains for a reason other than a lock. With
-   * `backsOff`, a job that has failed recently is not tried again, but its error is still thrown.
+   * Removes the obsolete files, and then throws if one remains. With `backsOff`, a job that has
+   * failed recently is not tried again, but its error is still thrown.
    */
   async run(target: BackupTarget, backsOff: boolean): Promise<void> {
-    const { clock, report } = this.#context;
+    const { clock } = this.#context;
     for (const job of ["merged", "expired"] as const) {
       const isPaused = backsOff && clock.now() < (this.#backoffs.get(job)?.until ?? -Infinity);
       if (!isPaused) await this.#runJob(job, target);
     }
-    for (const { error } of this.#backoffs.values()) {
-      if (!error.isLocked) throw error;
-      if (!this.#hasReportedLock) report({ kind: "locked", location: target.location });
-      this.#hasReportedLock = true;
-    }
+    const errors = [...this.#backoffs.values()].map(({ error }) => error);
+    // A lock is expected, so it must not hide another problem.
+    if (errors.length > 0) throw errors.find(({ isLocked }) => !isLocked) ?? errors[0];
   }
 
   async #runJob(job: Job, target: BackupTarget): Promise<void> {

@@ -42,7 +42,7 @@ const stepNames = [
  * Creates a `Backup` with stubbed steps. For the first calls of each step, `plan` specifies a
  * duration, an error, or both. The returned `at` records the start times of each step.
  */
-function create(plan = {}, fields = {}, options = {}) {
+function create(plan = {}, fields = {}, { location = "b", ...options } = {}) {
   const time = stubTime();
   stub(Date, "now", time.now);
   const at = {};
@@ -81,7 +81,7 @@ function create(plan = {}, fields = {}, options = {}) {
     servingNodes: async () => (steps.id === 0 ? [1] : []),
     currentRevision: async () => 4,
   };
-  const target = { location: "b", with: () => target, removeUnfinished: mock() };
+  const target = { location, with: () => target, removeUnfinished: mock() };
   const report = ({ kind, work, from }) => events.push(`${kind} ${work ?? from}`);
   const backup = new Backup({ source, target, report, ...options });
   async function follow(ms) {
@@ -110,7 +110,11 @@ test("each step runs at its own interval, and an abort stores the changes fetche
 });
 
 test("an interval delays writes and checks, but not the first write, large changes, reports or the last write", async () => {
-  const { follow, at, steps, time, source, stopping } = create({}, {}, { intervalMs: 5000 });
+  const { follow, at, steps, time, source, stopping } = create(
+    {},
+    {},
+    { intervalMs: 5000, location: "s3://b" },
+  );
   await follow(1);
   steps.fetch = async () => (steps.queuedBytes += 1);
   await time.advance(8000);
@@ -124,6 +128,12 @@ test("an interval delays writes and checks, but not the first write, large chang
   stopping.abort();
   await time.advance(100);
   expect(at.store.slice(3)).toEqual([8100, 8300]);
+});
+
+test("an interval does not delay the checks of a folder", async () => {
+  const { follow, at } = create({}, {}, { intervalMs: 60_000 });
+  await follow(5000);
+  expect(at.list).toEqual([2000, 4000]);
 });
 
 test("a long listing does not count as lag while its pages arrive", async () => {

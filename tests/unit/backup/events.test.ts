@@ -44,12 +44,12 @@ test.each([
     `warning: the changes from revision 5 were compacted before they were read; ${newCopy}`,
   ],
   [
-    { kind: "lost", restorable: 1 },
-    `warning: backup files are missing or damaged, so nothing after revision 1 can be restored; ${newCopy}`,
+    { kind: "lost", location: "b", restorable: 1 },
+    `warning: backup files are missing or damaged, so nothing after revision 1 can be restored; ${newCopy} in b`,
   ],
   [
-    { kind: "lost", restorable: 0 },
-    `warning: backup files are missing or damaged, so nothing can be restored; ${newCopy}`,
+    { kind: "lost", location: "b", restorable: 0 },
+    `warning: backup files are missing or damaged, so nothing can be restored; ${newCopy} in b`,
   ],
   [
     { kind: "beside", store: "a", others: ["b", "c"] },
@@ -61,10 +61,6 @@ test.each([
   [
     { kind: "failed", work: "changes", error, needsRestart: true },
     "warning: it has failed; another cluster responds, and is not backed up until you restart the backup",
-  ],
-  [
-    { kind: "locked", location: "b" },
-    "warning: b locks files that the backup no longer needs; they will be removed after their lock has ended",
   ],
   [
     { kind: "beside", store: "z", others: [..."abcdefghijk"] },

@@ -1,12 +1,13 @@
 /** Tests listings, checks and retention in targets with many files. Only the files' names matter. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { guardFileName } from "../../../src/backup/backup-file.ts";
+import { guardFileName, parseBackupFileName } from "../../../src/backup/backup-file.ts";
 import { everyFile, Listing, listingLimits } from "../../../src/backup/listing.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { catalogsOf, formatCatalog, lastSuccessor } from "../../../src/backup/stores.ts";
 import { BackupTarget, chooseStore } from "../../../src/backup/target.ts";
 import { Inventory } from "../../../src/backup/writing/inventory.ts";
 import { Retention } from "../../../src/backup/writing/retention.ts";
+import { seededRandom } from "../../../src/base/random.ts";
 import { memoryListing } from "../../support/harness/memory-listing.ts";
 import { file, namesOf } from "./listed-files.ts";
 
@@ -40,7 +41,7 @@ async function open(names, { keepMs = null, owner = own } = {}) {
   const files = new Map(names.map((name) => [name, { length: 1 }]));
   const state = { now: 0, lists: 0, removals: 0, events: [], refusal: () => null, onListed() {} };
   const listing = memoryListing(() => files);
-  const target = new BackupTarget("b", {
+  const target = new BackupTarget("s3://b", {
     lookUp: listing.lookUp,
     list(...given) {
       state.lists += 1;
@@ -83,6 +84,7 @@ async function open(names, { keepMs = null, owner = own } = {}) {
 
 /** Returns the retention period that has its cutoff at this time when a test starts. */
 const cutoffAt = (timeMs) => ({ keepMs: 10_000 - timeMs });
+const expectLocked = (error) => expect(error.isLocked).toBe(true);
 const child = { ...own, parent: 2 };
 const succession = [
   ...history(100, 290, { ...own, id: 1 }),
@@ -146,7 +148,9 @@ test.each([
   harm(site.files);
   await site.check();
   expect(site.lists).toBeGreaterThan(1);
-  expect(site.events).toEqual(restorable === null ? [] : [{ kind: "lost", restorable }]);
+  expect(site.events).toEqual(
+    restorable === null ? [] : [{ kind: "lost", location: "s3://b", restorable }],
+  );
 });
 
 test("another writer's merge and full copy are noticed without a full listing", async () => {
@@ -239,12 +243,15 @@ test("small files are kept if the merged file is known to be damaged", async () 
   ]);
 });
 
-test("locked files cost few requests and one warning, and are removed after the lock ends", async () => {
+test("locked files cause an error but few requests, and are removed after the lock ends", async () => {
   const site = await open([...aged, changes(301, 1200)].sort(), cutoffAt(300));
   site.refusal = (name) => name > changes(300).replace("-", "~") && "ObjectLockedByBucketPolicy";
-  for (const _ of "12") await site.remove();
+  for (const _ of "12") {
+    const { details } = await site.remove().catch((error) => error);
+    expect(details.suggestions[0]).toContain("the bucket locks this file");
+  }
   expect(site.names().slice(0, 3)).toEqual([access, full(300), changes(301)]);
-  expect(site.events.map(({ kind }) => kind)).toEqual(["removed", "locked"]);
+  expect(site.events.map(({ kind }) => kind)).toEqual(["removed"]);
   expect(site.removals).toBeLessThan(202 + 100);
   site.refusal = () => null;
   site.now = 100_000;
@@ -285,7 +292,7 @@ test("whichever file cannot be removed, a restore still finds the latest store",
     for (const locked of names) {
       const site = await open(names, { owner, ...cutoffAt(30) });
       site.refusal = (name) => name === locked && "RetentionPolicyNotMet";
-      await site.remove();
+      await site.remove().catch(expectLocked);
       expect(lastSuccessor(await site.target.stores(), "b").owner.id, locked).toBe(7);
       Object.assign(site, { refusal: () => null, now: 5000 });
       await site.check(1);
@@ -295,13 +302,45 @@ test("whichever file cannot be removed, a restore still finds the latest store",
   }
 });
 
+/** Returns the revisions that can be restored from the full copies at `first` or later. */
+function restorableFrom(first, names) {
+  const files = names.map(parseBackupFileName);
+  const has = (kind, at) =>
+    files.some((one) => one.kind === kind && one.from <= at && at <= one.to);
+  const revisions = [];
+  for (let at = first; at < 400; at++)
+    if (has("full", at) || (revisions.at(-1) === at - 1 && has("changes", at))) revisions.push(at);
+  return revisions;
+}
+
+test("with overlapping, lost and locked files, retention keeps every restore point after the cutoff", async () => {
+  for (let seed = 1; seed <= 12; seed++) {
+    const random = seededRandom(seed);
+    const names = history(100, 350);
+    for (let from = 101; from < 340; from += 1 + random.below(30))
+      names.push(changes(from, from + 1 + random.below(40)));
+    const cutoffMs = 50 + random.below(300);
+    const site = await open(Object.values(orders)[seed % 3](names), cutoffAt(cutoffMs - 5000));
+    site.now = 5000;
+    for (const name of names) {
+      const { kind, from, to } = parseBackupFileName(name);
+      if (random.below(kind === "full" || from < to ? 4 : 200) === 0) site.files.delete(name);
+    }
+    const base = [300, 200].find((at) => at <= cutoffMs && site.files.has(full(at))) ?? 0;
+    const before = restorableFrom(base, site.names());
+    site.refusal = () => random.below(20) === 0 && "RetentionPolicyNotMet";
+    await site.remove().catch(expectLocked);
+    expect(restorableFrom(base, site.names()), `seed ${seed}`).toEqual(before);
+  }
+});
+
 test("merged files that cannot be removed do not pile up in memory", async () => {
   const site = await open([...history(100, 199), changes(101, 200)]);
   const { files } = site.inventory;
   expect(files.catalog.merged.length).toBe(20);
   for (const name of history(100, 199)) files.onWritten({ name, bytes: 1 });
   site.refusal = () => "RetentionPolicyNotMet";
-  await site.remove();
+  await expect(site.remove()).rejects.toThrow("cannot remove");
   expect(files.catalog.merged.length).toBe(20);
 });
 

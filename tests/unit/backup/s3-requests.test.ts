@@ -96,24 +96,28 @@ test("the backoff between eight attempts doubles up to 5 s, minus jitter", async
 test("the time allowed for sending an upload doubles after each timeout, for up to four attempts", async () => {
   const storage = bucket([silence], { backoffMs: 0, uploadBytesPerSecond: 2 });
   const error = await time.finish(storage.write("a", [new Uint8Array(2)], {}));
-  expect([pauses(), error.message]).toEqual([[11_000, 22_000, 44_000], "no response within 18 s"]);
+  expect([pauses(), error.message]).toEqual([[11_000, 12_000, 14_000], "no response within 18 s"]);
   expect(requests[0].url).toBe("https://s3.test/b/a");
 });
 
 test.each([
-  [5000, 80_000],
-  [300_000, 300_000],
-  [Infinity, 3_600_000],
-])("with a timeout of %d ms, a silent service is given %d ms", async (timeoutMs, totalMs) => {
-  await time.finish(bucket([silence], { backoffMs: 0 }).list({ timeoutMs }));
-  expect([pauses(), time.now()]).toEqual([[10_000, 20_000, 40_000], totalMs]);
-});
+  [5000, 40_000, [10_000, 10_000, 10_000]],
+  [60_000, 60_000, [10_000, 20_000, 20_000]],
+  [300_000, 300_000, [10_000, 20_000, 40_000]],
+  [Infinity, 3_600_000, [10_000, 20_000, 40_000]],
+])(
+  "with a timeout of %d ms, a silent service is given %d ms",
+  async (timeoutMs, totalMs, waits) => {
+    await time.finish(bucket([silence], { backoffMs: 0 }).list({ timeoutMs }));
+    expect([pauses(), time.now()]).toEqual([waits, totalMs]);
+  },
+);
 
 test("only the first slow listing needs a retry", async () => {
   const storage = bucket([
     (signal) => time.sleep(12_000, answer("</ListBucketResult>")(), { signal }),
   ]);
-  for (const _ of "12") expect(await time.finish(storage.list({}))).toEqual([]);
+  for (const _ of "12") expect(await time.finish(storage.list({ timeoutMs: 60_000 }))).toEqual([]);
   expect(requests).toHaveLength(3);
 });
 

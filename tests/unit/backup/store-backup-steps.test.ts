@@ -206,7 +206,7 @@ test("verification throws if a file cannot be read, but not if it is missing or 
   await backup.verify(target, all);
   expect(state.events).toMatchObject([
     { kind: "failed", work: "full" },
-    { kind: "lost", restorable: full },
+    { kind: "lost", location: expect.any(String), restorable: full },
   ]);
   expect([backup.isFullDue, backup.restorable()?.revision]).toEqual([true, full]);
 });
@@ -247,6 +247,8 @@ test("a listing reports lost files and recreates a missing folder", async () => 
   await backup.list(target);
   faults.hasFolder = false;
   await backup.list(target);
-  expect(state.events).toEqual([full, 0].map((restorable) => ({ kind: "lost", restorable })));
+  expect(state.events).toEqual(
+    [full, 0].map((restorable) => ({ kind: "lost", location: expect.any(String), restorable })),
+  );
   expect(faults.hasFolder).toBe(true);
 });

@@ -193,7 +193,7 @@ test("every other store that has keys in the target is reported once", async () 
   const beside = (...ids) => ({ kind: "beside", store: storeWord(7), others: ids.map(storeWord) });
   expect(events.splice(0)).toEqual([beside(2), beside(2, 0)]);
   await run("list", { files: [file("full", 3, unnamed)] });
-  expect(events).toEqual([{ kind: "lost", restorable: 0 }]);
+  expect(events).toEqual([{ kind: "lost", location: expect.any(String), restorable: 0 }]);
   expect(storage.prepare).toHaveBeenCalledTimes(1);
 });
 
