@@ -6,7 +6,7 @@
  * changes, the persister compares the term and vote with the last recorded values and collects the
  * entries that the log marks as unrecorded.
  *
- * At most one fsync is in flight at a time. A vote or acknowledgement is sent only after the state
+ * At most one batch is being synced at a time. A vote or acknowledgement is sent only after the state
  * that it reports has been synced.
  */
 import { assert, unreachable } from "../base/assert.ts";
@@ -29,9 +29,7 @@ const idleTrailerMs = 200;
 /** The disk counts as slow while its latest fsync has taken longer than this. */
 const slowSyncMs = 100;
 
-/**
- * How long a sole voter with a slow disk waits for an fsync before it reports a stall.
- */
+/** How long a sole voter with a slow disk waits for an fsync before it reports a stall. */
 const soleVoterStallMs = 10_000;
 
 type WaitingMessage = { readonly message: Message; readonly waitsFor: JournalPosition };
@@ -91,16 +89,21 @@ export class Persister {
 
   /**
    * Handles a completed fsync. Returns the durable journal position, the last durable log entry and
-   * the duration of the fsync.
+   * the duration of the fsync, or null if the batch still waits for other fsyncs.
    */
   onSynced(
     now: Millis,
     operationId: number,
-  ): { readonly durable: JournalPosition; readonly last: EntryId; readonly durationMs: number } {
+  ): {
+    readonly durable: JournalPosition;
+    readonly last: EntryId;
+    readonly durationMs: number;
+  } | null {
     const pendingSync = this.#pendingSync;
     assert(pendingSync !== null, "an fsync is in flight");
-    this.#pendingSync = null;
     const durable = this.#journal.onSynced(operationId);
+    if (durable === null) return null;
+    this.#pendingSync = null;
     this.#trailerAt = this.#isStopping ? now : addMs(now, idleTrailerMs);
     const durationMs = now - pendingSync.startedAt;
     this.#isDiskSlow = durationMs > slowSyncMs;

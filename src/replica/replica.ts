@@ -1203,7 +1203,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #onDurable(operationId: number): void {
-    const { durable, last, durationMs } = this.persister.onSynced(this.#now, operationId);
+    const synced = this.persister.onSynced(this.#now, operationId);
+    if (synced === null) return;
+    const { durable, last, durationMs } = synced;
     this.#recorder.sync.add(durationMs);
     this.#step(this.state, this.#now, { kind: "durable", last });
     this.snapshots.onDurable(durable);

@@ -204,7 +204,8 @@ export type SegmentRotation = {
   readonly active: string;
   readonly closed: string;
   readonly temporary: string;
-  readonly header: Uint8Array;
+  /** Null if the active segment and the temporary file with its header are already durable. */
+  readonly header: Uint8Array | null;
 };
 
 /** Performs a disk effect. Returns the result of a "read", and null for all other effects. */
@@ -271,8 +272,10 @@ function extendIfSpaceAllows(disk: Disk, { file, end, size }: FileExtension): vo
  * torn write.
  */
 function rotateSegment(disk: Disk, { active, closed, temporary, header }: SegmentRotation): void {
-  disk.sync(active);
-  createTemporaryFile(disk, { temporary, header });
+  if (header !== null) {
+    disk.sync(active);
+    createTemporaryFile(disk, { temporary, header });
+  }
   disk.rename(active, closed);
   disk.syncFolder();
   disk.rename(temporary, active);

@@ -85,6 +85,14 @@ describe("a slow disk", () => {
     expect(sick.measure(7000)).toEqual(unharmed);
   });
 
+  test("a rotation fails no call if a single node's syncs take a second", () => {
+    const sick = new SickCluster({ servers: 1, settings: { segmentBytesMax: 20_000 } });
+    sick.load.intervalMs = 500;
+    sick.slowSyncs(sick.leader, 1000);
+    expect(sick.measure(26_000).failedCalls).toBe(0);
+    expect(sick.leader.disk.list().filter((name) => name.endsWith(".log"))).toHaveLength(3);
+  });
+
   test("a single node keeps leading with syncs of 2 s, and reports a disk that then hangs", () => {
     const sick = new SickCluster({ servers: 1 });
     sick.embeddedSyncs(sick.leader, 2000);

@@ -52,6 +52,35 @@ describe("group commit", () => {
     expect(kindsOf(journal.flush({ ...none, isDiskSlow })).includes("rotate")).toBe(!isDiskSlow);
   });
 
+  test.each(["flush", "writeTrailer"])(
+    "%s completes a rotation that a slow disk prepared",
+    (next) => {
+      const disk = newDisk();
+      const bench = new Workbench(disk, 4096);
+      bench.isDiskSlow = true;
+      for (let at = 1; at < segmentBytesMax && !disk.list().includes("node1.log.new"); at++) {
+        bench.journal.recordState({ term: term(at), votedFor: null });
+        bench.syncAll();
+      }
+      const operations = [];
+      disk.faults = ({ kind }) => {
+        operations.push(kind);
+        return null;
+      };
+      if (next === "flush") bench.journal.recordPeer(nodeId(2), 5);
+      bench[next]();
+      expect(operations.slice(0, 5)).toEqual([
+        "rename",
+        "syncFolder",
+        "rename",
+        "syncFolder",
+        "append",
+      ]);
+      disk.crash("lose-all");
+      expect(open(disk).journal.end.segment).toBe(2);
+    },
+  );
+
   test("defers records that are added during a sync to the next batch", () => {
     const { disk, journal } = createJournal();
     journal.recordState({ term: term(1), votedFor: me });

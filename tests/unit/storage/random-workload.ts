@@ -17,7 +17,8 @@ const stepCount = 240;
 
 /**
  * Runs a workload until it completes or a fault stops it. Returns null if the fault occurred before
- * the journal was created. If the seed is even, the active segment is preallocated with zeros.
+ * the journal was created. If the seed is even, the active segment is preallocated with zeros. If
+ * it is a multiple of 7, the disk mostly counts as slow, so that rotations are prepared.
  */
 export function runWorkload(seed: number, faults: DiskFaultPlan): Workbench | null {
   const disk = newDisk();
@@ -26,7 +27,10 @@ export function runWorkload(seed: number, faults: DiskFaultPlan): Workbench | nu
   try {
     bench = new Workbench(disk, seed % 2 === 0 ? 4096 : 0);
     const random = seededRandom(seed);
-    for (let step = 0; step < stepCount; step++) performRandomStep(bench, random);
+    for (let step = 0; step < stepCount; step++) {
+      bench.isDiskSlow = seed % 7 === 0 && step % 8 > 0;
+      performRandomStep(bench, random);
+    }
     bench.syncAll();
   } catch (error) {
     const isPlanned =

@@ -130,7 +130,8 @@ export class Workbench {
   /** The previous snapshot file, which is removed once the new snapshot's record is durable. */
   #outdated: { readonly at: number; readonly name: string | null } | null = null;
   /** The ID of the sync that is in progress, or null. */
-  #operationId: number | null = null;
+  readonly #operationIds: number[] = [];
+  isDiskSlow = false;
   #hardState: HardState;
   #peers = new Map<NodeId, number>();
   /** The number of records that were written before the last restart. */
@@ -250,7 +251,9 @@ export class Workbench {
   }
 
   flush(): void {
-    this.#perform(this.journal.flush({ commitIndex: this.commitIndex }));
+    this.#perform(
+      this.journal.flush({ commitIndex: this.commitIndex, isDiskSlow: this.isDiskSlow }),
+    );
   }
 
   writeTrailer(): void {
@@ -262,11 +265,16 @@ export class Workbench {
   }
 
   finishSync(): void {
-    if (this.#operationId === null) return;
-    const { operationId, outcome } = this.disk.finishSync(this.#operationId);
-    if (outcome.kind === "failed") throw outcome.error;
-    this.#operationId = null;
-    this.durableCount = this.#earlier + this.journal.onSynced(operationId);
+    // The syncs of a prepared rotation complete in any order.
+    const ids = this.#operationIds;
+    while (ids.length > 0) {
+      const [id] = ids.splice(this.states.length % ids.length, 1);
+      const { operationId, outcome } = this.disk.finishSync(id);
+      if (outcome.kind === "failed") throw outcome.error;
+      const durable = this.journal.onSynced(operationId);
+      assert((durable === null) === ids.length > 0, "a batch waits for all of its syncs");
+      if (durable !== null) this.durableCount = this.#earlier + durable;
+    }
   }
 
   /** Writes and syncs all records. */
@@ -290,7 +298,7 @@ export class Workbench {
   #perform(effects: readonly DiskEffect[]): void {
     for (const effect of effects) {
       performDiskEffect(this.disk, effect);
-      if (effect.kind === "sync") this.#operationId = effect.operationId;
+      if ("operationId" in effect) this.#operationIds.push(effect.operationId);
     }
   }
 
