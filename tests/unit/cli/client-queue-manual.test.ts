@@ -58,6 +58,14 @@ test.each([
   expect((await jsonOf(run("run q s --json"))).added).toBe(true);
 });
 
+test("unlike `run`, the library's `add` ignores a schedule's `overlap`", async () => {
+  const { queue, run } = await start();
+  await queue.repeat("s", 1, { ...hourly, overlap: "skip" });
+  await run("run q s");
+  await queue.add(1);
+  expect(await queue.counts()).toEqual({ ...none, waiting: 2 });
+});
+
 test("a manual run survives a rewrite of its schedule, but not its removal", async () => {
   const queue = t.boat.queue("q");
   await queue.repeat("s", 1, hourly);

@@ -1,0 +1,94 @@
+/** Runs the guides' recipes for cron, a larger disk and erasing a value against real nodes. */
+import { beforeAll, expect } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { blocksIn } from "../../../scripts/shared/manual.ts";
+import { freePorts } from "../../support/harness/ports.ts";
+import {
+  buildExecutable,
+  executable,
+  jitVariables,
+  RealCluster,
+  temporaryFolder,
+} from "../../support/harness/real-cluster.ts";
+import { posixTest } from "../../support/harness/skip.ts";
+
+const cwd = temporaryFolder();
+
+beforeAll(buildExecutable);
+
+const startCluster = async (options = {}): Promise<RealCluster> =>
+  RealCluster.up({ size: 1, basePort: await freePorts(), flags: ["--http=off"], ...options });
+
+async function shell(cluster: RealCluster, code: string) {
+  const env = {
+    ...jitVariables,
+    PATH: `${dirname(executable)}:${process.env["PATH"]}`,
+    RUSTY_BOAT_NODES: `127.0.0.1:${cluster.basePort}`,
+    RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
+    RUSTY_BOAT_TIMEOUT: "60s",
+  };
+  const child = Bun.spawn(["sh", "-ec", code], { cwd, env, stdout: "pipe", stderr: "pipe" });
+  const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  return { exit: await child.exited, stdout, stderr };
+}
+
+async function run(cluster: RealCluster, code: string): Promise<string> {
+  const { exit, stdout, stderr } = await shell(cluster, code);
+  expect(exit, stderr).toBe(0);
+  return stdout;
+}
+
+const hasText = (folder: string, text: string): boolean =>
+  readdirSync(folder, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .some(({ parentPath, name }) => readFileSync(join(parentPath, name)).includes(text));
+
+posixTest("the crontab line runs its job once for each scheduled time", async () => {
+  await using cluster = await startCluster();
+  const [crontab] = blocksIn("guides/locks.md#A cron job on several machines", "crontab");
+  const [, line] = /^0 \* \* \* \* (.*)/m.exec(crontab)!;
+  // Cron ends the command at the first unescaped percent sign.
+  const command = line.replace(/(?<!\\)%.*/, "").replaceAll("\\%", "%");
+  const runAt = async (day: string, hour: string): Promise<number> => {
+    const clock = `date() { echo "$2" | sed 's/^+//; s/%F/${day}/; s/%H/${hour}/'; }`;
+    const job = command.replace("send-report", `echo ${day} ${hour} >> runs`);
+    return (await shell(cluster, `${clock}\n${job}`)).exit;
+  };
+  const exits = await Promise.all([runAt("2030-01-01", "03"), runAt("2030-01-01", "03")]);
+  expect(exits.toSorted()).toEqual([0, 1]);
+  // This machine's clock is behind, so it starts after the job has finished.
+  expect(await runAt("2030-01-01", "03")).toBe(1);
+  await runAt("2030-01-01", "04");
+  await runAt("2030-01-02", "03");
+  const runs = readFileSync(join(cwd, "runs"), "utf8");
+  expect(runs).toBe("2030-01-01 03\n2030-01-01 04\n2030-01-02 03\n");
+});
+
+posixTest("a node that has moved to a larger disk starts with its data", async () => {
+  await using old = await startCluster();
+  await run(old, "rusty-boat client put color blue");
+  await old.interrupt();
+  const folder = join(cwd, "large");
+  const [recipe] = blocksIn("guides/troubleshooting.md#Move a node to a larger disk");
+  const commands = recipe
+    .replaceAll("/var/lib/rusty-boat", old.folder)
+    .replaceAll("/mnt/large/rusty-boat", folder);
+  expect(await run(old, commands)).toContain("node1 now uses the files");
+  await using moved = await startCluster({ folder, basePort: old.basePort });
+  expect(await run(moved, "rusty-boat client get color")).toBe("blue");
+});
+
+posixTest("an erased value is in neither the new backup nor the new cluster's files", async () => {
+  await using old = await startCluster();
+  await run(old, "rusty-boat client put customer/7 erased-value");
+  await run(old, "rusty-boat client put customer/8 kept-value");
+  await run(old, blocksIn("guides/troubleshooting.md#Erase a value permanently")[0]);
+  await old.interrupt();
+  await using restored = await startCluster();
+  await run(restored, "rusty-boat cluster restore clean-backup --overwrite");
+  await restored.interrupt();
+  const folders = [old.folder, join(cwd, "clean-backup"), restored.folder];
+  expect(folders.map((folder) => hasText(folder, "kept-value"))).toEqual([true, true, true]);
+  expect(folders.map((folder) => hasText(folder, "erased-value"))).toEqual([true, false, false]);
+});
