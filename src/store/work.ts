@@ -74,12 +74,17 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
     return this.#scale * (prices.request + this.#operationUs(query));
   }
 
-  #operationUs(operation: Operation): number {
+  /** `isUnbounded` is true inside a transaction that may delete ranges of any size. */
+  #operationUs(operation: Operation, isUnbounded = false): number {
     const { keys, leases } = this.#store;
     switch (operation.kind) {
       case "txn": {
         const { compare, success, failure } = operation;
-        const stepsUs = Math.max(this.#stepsUs(success), this.#stepsUs(failure));
+        const hasNoLimit = isUnbounded || operation.isUnbounded === true;
+        const stepsUs = Math.max(
+          this.#stepsUs(success, hasNoLimit),
+          this.#stepsUs(failure, hasNoLimit),
+        );
         return prices.transaction + this.#compareUs(compare) + stepsUs;
       }
       case "put":
@@ -100,8 +105,12 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       }
       case "queue-query":
         return this.#queueQueryUs(operation);
-      case "delete-range":
-        return countInRange(keys, operation) * changeUs(operation.prefix);
+      case "delete-range": {
+        const count = countInRange(keys, operation);
+        const { rangeKeysMax } = keys.limits;
+        const isRefused = count > rangeKeysMax && !isUnbounded && operation.isUnbounded !== true;
+        return isRefused ? rangeKeysMax * prices.lookup : count * changeUs(operation.prefix);
+      }
       case "schedule":
         return prices.queueChange;
       case "take": {
@@ -125,9 +134,9 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
     }
   }
 
-  #stepsUs(steps: readonly Operation[]): number {
+  #stepsUs(steps: readonly Operation[], isUnbounded: boolean): number {
     let sum = 0;
-    for (const step of steps) sum += this.#operationUs(step);
+    for (const step of steps) sum += this.#operationUs(step, isUnbounded);
     return sum;
   }
 
@@ -137,7 +146,7 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       return compare.operands.reduce((sum, operand) => sum + this.#compareUs(operand), 0);
     const { keys } = compare;
     if (typeof keys === "string" || compare.kind === "exists") return prices.lookup;
-    return countInRange(this.#store.keys, keys) * prices.lookup;
+    return this.#count(keys, this.#store.keys.limits.comparedKeysMax) * prices.lookup;
   }
 
   /** The number of keys is an upper bound on the number of groups or queues that a query scans. */

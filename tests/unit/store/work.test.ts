@@ -83,3 +83,18 @@ test("a read counts as work, but does not bring the next snapshot closer", () =>
   expect((machine.work.spentUs - spentUs) / machine.work.queryUs(listAllKeys)).toBeCloseTo(1, 1);
   expect(machine.costs.appliedUs).toBe(appliedUs);
 });
+
+test("a range that the store will refuse is not charged for deleting its keys", () => {
+  for (let part = 0; part < 11; part++) {
+    const success = puts.map((_, at) => putOperation(`huge/${part}/${at}`, emptyBytes));
+    apply(request(txn({ success })));
+  }
+  const workOf = (operation) => machine.work.commandUs(request(operation), 0);
+  const all = { kind: "delete-range", prefix: "huge/", from: "", to: "" };
+  const partUs = workOf({ ...all, prefix: "huge/0/" });
+  for (const operation of [all, txn({ success: [all] })]) {
+    expect(apply(request(operation)).kind).toBe("range-too-large");
+    expect(workOf(operation)).toBeWithin(partUs, 3 * partUs);
+    expect(workOf({ ...operation, isUnbounded: true })).toBeGreaterThan(10 * partUs);
+  }
+});
