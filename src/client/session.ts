@@ -9,6 +9,7 @@
  */
 import { assert } from "../base/assert.ts";
 import type { Millis } from "../base/ids.ts";
+import { clientLimits } from "./timing.ts";
 
 export type ClientSessionLimits = {
   readonly window: number;
@@ -21,6 +22,8 @@ export class ClientSession {
   /** The lowest sequence number whose write has not completed yet. */
   acknowledged = 1;
   usedAt: Millis;
+  /** The sequence number of the newest large write, or 0 if there has been none. */
+  #lastLarge = 0;
   #next = 1;
   readonly #window: number;
   readonly #idleMsMax: number;
@@ -37,8 +40,15 @@ export class ClientSession {
   }
 
   /** The number of writes that are waiting for their replies. */
-  get pendingCount(): number {
+  get #pendingCount(): number {
     return this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
+  }
+
+  /** True if a busy leader could keep a new write waiting behind the pending ones for long. */
+  get isInBurst(): boolean {
+    return (
+      this.#lastLarge >= this.acknowledged || this.#pendingCount >= clientLimits.burstWritesMin
+    );
   }
 
   /**
@@ -46,7 +56,7 @@ export class ClientSession {
    * wait for replies. If the result is "exhausted", the caller must register a new session.
    */
   state(now: Millis): "open" | "full" | "exhausted" {
-    if (this.pendingCount === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
+    if (this.#pendingCount === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
     // A full window normally drains as replies arrive. However, if the oldest write in the window
     // has timed out, only a retry of that write can unblock the window. The caller may never retry,
@@ -73,6 +83,11 @@ export class ClientSession {
     else this.#completed.add(sequence);
     while (this.#completed.size > 0 && this.#completed.delete(this.acknowledged))
       this.acknowledged++;
+  }
+
+  /** Records that the newest write is large. */
+  markLarge(): void {
+    this.#lastLarge = this.#next - 1;
   }
 
   /** Records that a write timed out with an unknown outcome. */

@@ -104,7 +104,7 @@ export const clientLimits = {
    * current node is responding to other requests.
    */
   attemptsPerNode: 3,
-  /** With this many writes in flight, the client sends its renewals in a session of their own. */
+  /** With this many writes in flight, the client sends its renewals in a separate session. */
   burstWritesMin: 4,
 } as const;
 

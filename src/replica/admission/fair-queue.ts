@@ -39,6 +39,11 @@ export class FairQueue<Item extends { readonly workUs: number }> {
     return this.#waiting.at(-1)?.first?.item ?? null;
   }
 
+  /** Returns true if a flow has been served ahead of the others, so its next item must wait. */
+  isAhead(name: string): boolean {
+    return (this.#flows.get(name)?.servedUs ?? 0) > this.#virtualUs;
+  }
+
   /** Returns the newest item of a flow, or null if the flow is empty. */
   lastOf(name: string): Item | null {
     return this.#flows.get(name)?.last?.item ?? null;

@@ -4,8 +4,8 @@
  *
  * The window must also keep the server busy while entries wait for the network and the disks, so it
  * grows with the commit latency. That latency is measured only for an entry that finds the window
- * empty. Otherwise it would include the wait behind other entries, and the window would feed its
- * own growth.
+ * almost empty. Otherwise it would include the wait behind other entries, and the window would feed
+ * its own growth. If commits become slow during a burst, the window therefore grows only afterward.
  */
 import { assert } from "../../base/assert.ts";
 import type { LogIndex, Millis, Term } from "../../base/ids.ts";
@@ -20,6 +20,9 @@ const samplesMax = 4;
  * a server can be faster than the estimates assume.
  */
 const windowUsPerLatencyMs = 3000;
+
+/** With slow commits, even a trickle of small writes keeps the window from becoming empty. */
+const almostEmptyUs = workLimits.windowUs / 8;
 
 type State = Pick<RaftState, "term" | "commitIndex">;
 
@@ -77,7 +80,8 @@ export class LogWindow {
    * window. While it is applied, a second one can then be acknowledged and a third one sent.
    */
   add(index: LogIndex, workUs: number, now: Millis): number {
-    if (this.#usedUs === 0) this.#timed = { index, proposedAt: now };
+    const isTimed = this.#usedUs === 0 || (this.#timed === null && this.#usedUs <= almostEmptyUs);
+    if (isTimed) this.#timed = { index, proposedAt: now };
     const windowUs = Math.ceil(Math.min(workUs, this.#sizeUs / 3));
     this.#usedUs += windowUs;
     return windowUs;

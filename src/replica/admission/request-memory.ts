@@ -47,7 +47,10 @@ export class RequestMemory {
 
   #fitsReserve(client: string, unit: keyof Amount, added: number): boolean {
     const left = (1 + reserveShares[unit]) * this.#max[unit] - this.#total[unit];
-    return (this.#byClient.get(client)?.[unit] ?? 0) + added <= clientShare * left;
+    const held = this.#byClient.get(client)?.[unit] ?? 0;
+    if (held + added <= clientShare * left) return true;
+    // A client's only request may be larger, if it leaves half of the reserve.
+    return held === 0 && left - added >= (reserveShares[unit] * this.#max[unit]) / 2;
   }
 
   add(client: string, bytes: number): void {

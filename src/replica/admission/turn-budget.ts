@@ -1,7 +1,7 @@
 /**
  * Bounds one kind of work in a replica's turn, so that heartbeats and responses are sent in time.
- * Applying and reading each have a budget, so neither can starve the other. Watches have limits of
- * their own (`watcherLimits`).
+ * Applying and reading each have a budget, so neither can starve the other. Watches have separate
+ * limits (`watcherLimits`).
  */
 import { workLimits } from "./limits.ts";
 

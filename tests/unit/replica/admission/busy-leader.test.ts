@@ -153,6 +153,31 @@ describe("large writes that have to wait", () => {
     expect(validate.mock.calls.flat().filter(isLarge)).toHaveLength(1);
   });
 
+  test("are overtaken by their client's renewal, even if there are only two", () => {
+    const { burst, send, other, resultOf } = busyCluster({
+      storeLimits: { ...storeLimits, replyBytesMax: 1 << 20 },
+    });
+    const { lease } = resultOf(send({ kind: "lease-grant", ttlMs: 60_000, lease: 0 })).reply;
+    burst(80, 10, other);
+    const [first, second] = [send(large), send(large)];
+    resultOf(first);
+    const renewal = resultOf(send({ kind: "lease-keep-alive", lease }));
+    expect(renewal.index).toBeLessThan(resultOf(second).index);
+  });
+
+  test("do not count against their client's next renewal", () => {
+    const { cluster, burst, send, other, resultOf } = busyCluster();
+    const grant = { kind: "lease-grant", ttlMs: 60_000, lease: 0 };
+    const clients = [cluster.client(), cluster.client()];
+    const leases = clients.map((client) => resultOf(send(grant, client)).reply.lease);
+    burst(80, 10, other);
+    resultOf(send(large, clients[0]));
+    const [busy, idle] = leases
+      .map((lease, at) => send({ kind: "lease-keep-alive", lease }, clients[at]))
+      .map(resultOf);
+    expect(busy.index).toBeLessThanOrEqual(idle.index + 1);
+  });
+
   test("are still validated before they are proposed", () => {
     const { burst, send, replica, resultOf } = busyCluster();
     burst(10);

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
 import { FairQueue } from "../../../../src/replica/admission/fair-queue.ts";
-import { workLimits } from "../../../../src/replica/admission/limits.ts";
+import { requestLimits, workLimits } from "../../../../src/replica/admission/limits.ts";
 import { LogWindow } from "../../../../src/replica/admission/log-window.ts";
 import { RequestMemory } from "../../../../src/replica/admission/request-memory.ts";
 import { TurnBudget } from "../../../../src/replica/admission/turn-budget.ts";
@@ -100,7 +100,7 @@ describe("the memory for requests", () => {
   }
 
   test("is all for one client, and becomes free again", () => {
-    const memory = new RequestMemory({ count: 1000, bytes: 64 << 20 });
+    const memory = new RequestMemory({ count: 1000, bytes: requestLimits.writeBytesMax });
     expect(fill(memory, "a", 1 << 20)).toBe(64);
     expect(memory.hasSpace("a", 1)).toBe(false);
     for (let at = 0; at < 63; at++) memory.remove("a", 1 << 20);
@@ -122,6 +122,12 @@ describe("the memory for requests", () => {
       expect(fill(memory, "small", 100)).toBeGreaterThan(20);
     },
   );
+
+  test("admits one large request of another client while a burst fills it", () => {
+    const memory = new RequestMemory({ count: 1000, bytes: 4 << 20 });
+    const counts = ["a", "b", "c", "d"].map((client) => fill(memory, client, 1 << 20));
+    expect(counts).toEqual([4, 1, 1, 0]);
+  });
 
   test("has twice the bytes for a client's own renewals", () => {
     const memory = new RequestMemory({ count: 1000, bytes: 1000 });
@@ -186,6 +192,16 @@ describe("the log's window", () => {
       return size;
     });
     expect(sizes).toEqual([4, 4, 4, 4, 4, 4, 4, 19, 4]);
+  });
+
+  test("grows if commits become slow while small writes keep overlapping", () => {
+    const { state, window, fill } = createWindow();
+    for (let index = 1; index <= 5; index++) {
+      window.add(index, 10, 50 * index);
+      state.commitIndex = index;
+      window.advance(50 * index + (index === 1 ? 0 : 50));
+    }
+    expect(fill(10_000)).toBe(19);
   });
 
   test("does not count the entries of an earlier term", () => {
