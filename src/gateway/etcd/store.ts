@@ -174,6 +174,8 @@ export class EtcdStore {
   /** Number of `sendSnapshot` calls in progress. This field is used only on the `own` instance. */
   snapshotCalls = 0;
   ranges: RangeResources;
+  /** The latest holder of each lock (leases/locks.ts). Used only on the `own` instance. */
+  readonly lockHolders = new Map<string, string>();
   readonly lockReads = new SharedReads();
   readonly connection: Connection;
   readonly renewals = new LeaseRenewals(

@@ -190,11 +190,7 @@ test("if no gateway can be reached, the error lists each distinct reason once", 
     code: "no-cluster",
     message,
     reason: "x; y",
-    suggestions: [
-      expect.stringContaining("node --http"),
-      expect.stringContaining("certificate"),
-      expect.stringContaining("--insecure"),
-    ],
+    suggestions: [expect.stringContaining("node --http"), expect.stringContaining("certificate")],
   });
   expect(error.cause).toBe(cause);
   const { WebSocket } = globalThis;

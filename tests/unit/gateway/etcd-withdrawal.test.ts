@@ -61,10 +61,10 @@ test("a lease whose grant times out is kept if the caller has chosen its ID", as
   expect(await heal()).toEqual([0, 2]);
 });
 
-test("a holder that asks again keeps its key and value, even if that call times out", async () => {
-  const { cluster, boat, lock, heal } = await start();
-  const leader = await lock({ value: Buffer.from("mine") });
-  expect([await lock(), (await boat.get(leader.key)).text()]).toEqual([leader, "mine"]);
+test("a holder that asks again changes nothing, even if that call times out", async () => {
+  const { cluster, store, lock, heal } = await start();
+  const leader = await lock();
+  expect([await lock(), await store.currentRevision()]).toEqual([leader, leader.rev]);
   cluster.pause(1);
   expect(await lock()).toMatchObject(timedOut);
   expect(await heal()).toEqual([1, 1]);
@@ -182,16 +182,51 @@ test("a canceled call leaves the key with which an earlier call holds the lock",
   expect(await boat.get(key)).not.toBeNull();
 });
 
-test("waiting campaigns write each new value once, so the latest value is elected", async () => {
+test("waiting campaigns write their values, and their election writes nothing", async () => {
   const { store, boat, lock, heal, ID } = await start();
   const holder = await lock({ lease: 0 });
   for (const text of "aabc") {
     void lock({ value: Buffer.from(text) });
     await heal();
   }
-  expect(await store.currentRevision()).toBe(holder.rev + 3);
+  expect(await store.currentRevision()).toBe(holder.rev + 4);
   await resign(store, holder);
   await heal();
   const versions = await boat.history(`a/${ID.toString(16)}`);
-  expect(versions.map((version) => version.text()).join("")).toMatch(/^c+ba$/);
+  expect(versions.map((version) => version.text()).join("")).toBe("cbaa");
+});
+
+test("other gateways rewrite a holder's key only once, and keep its value", async () => {
+  const { store, client, boat, lock } = await start();
+  const { key, rev } = await lock({ value: Buffer.from("mine") });
+  for (const _ of [1, 2]) await lock({ via: new EtcdStore(client, 0) });
+  expect([await store.currentRevision(), (await boat.get(key)).text()]).toEqual([rev + 1, "mine"]);
+});
+
+test("a gateway does not mistake a holder's new key for the one that it knows", async () => {
+  const { store, client, lock } = await start();
+  await resign(store, await lock());
+  const { rev } = await lock({ via: new EtcdStore(client, 0) });
+  await lock();
+  expect(await store.currentRevision()).toBe(rev + 1);
+});
+
+test("a cleanup keeps a waiting key that is elected just before the delete", async () => {
+  const { store, client, boat, lock, heal } = await start();
+  const holder = await lock({ lease: 0 });
+  const via = new EtcdStore(client, 0);
+  const stop = new AbortController();
+  const canceled = lock({ via, signal: stop.signal });
+  await heal();
+  const retry = lock({ value: Buffer.from("retry") });
+  await heal();
+  spyOn(via, "list")
+    .mockImplementationOnce((...read) => store.list(...read))
+    .mockImplementationOnce((...read) =>
+      store.list(...read).finally(() => resign(store, holder).then(() => retry)),
+    );
+  stop.abort();
+  await heal();
+  expect(await canceled).toMatchObject({ code: "cancelled" });
+  expect(await boat.get((await retry).key)).not.toBeNull();
 });
