@@ -20,7 +20,12 @@ import { sleep } from "../platform/deferred.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { systemClock } from "../platform/system.ts";
-import { readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
+import {
+  greetingMs,
+  readGreeting,
+  readRefusal,
+  WebSocketNetwork,
+} from "../platform/websocket-network.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "./client.ts";
 
@@ -252,20 +257,25 @@ export async function askGateways(
     const suggestions = ["pass the nodes' addresses"];
     throw new OperatorError({ ...failure, code: "no-websocket", message, reason, suggestions });
   }
+  const deadline = systemClock.now() + (timeoutMs || greetingMs);
   const { gateway, greeting } = await readGreeting(gateways, { timeoutMs }).catch(
-    (cause: AggregateError) => {
+    async (cause: AggregateError) => {
+      const remainingMs = Math.min(deadline - systemClock.now(), greetingMs);
+      const refusal = remainingMs > 0 ? await readRefusal(gateways, remainingMs) : null;
       const error = new OperatorError({
         ...failure,
         code: errorTable.unreachable.commandLine,
         message,
-        reason: [...new Set(cause.errors.map(errorMessage))].join("; "),
-        suggestions: [
-          "check that a node serves HTTP at this address: node --http HOST:PORT",
-          gateways.some((url) => /^wss:/i.test(url))
-            ? "if its certificate is self-signed, name that file in NODE_EXTRA_CA_CERTS"
-            : "unless it listens on loopback, give it a certificate and use wss://",
-          "behind a proxy, the store needs a secret, or `cluster gateway --insecure` if the proxy has its own login",
-        ],
+        reason: refusal ?? [...new Set(cause.errors.map(errorMessage))].join("; "),
+        suggestions:
+          refusal !== null
+            ? ["correct this on the gateway's host, and try again"]
+            : [
+                "check that a node serves HTTP at this address: node --http HOST:PORT",
+                gateways.some((url) => /^wss:/i.test(url))
+                  ? "if its certificate is self-signed, name that file in NODE_EXTRA_CA_CERTS"
+                  : "unless it listens on loopback, give it a certificate and use wss://",
+              ],
       });
       throw Object.assign(error, { cause });
     },

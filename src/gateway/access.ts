@@ -96,7 +96,7 @@ const forwardingHeader =
 
 /**
  * Returns whether a request to a server on loopback has visibly come through a proxy. A proxy that
- * rewrites the `Host` header and adds no header of its own cannot be recognized.
+ * rewrites the `Host` header and adds no forwarding header cannot be recognized.
  */
 export function isProxied(
   headers: Headers,

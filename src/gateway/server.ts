@@ -34,6 +34,7 @@ import { encodeUtf8 } from "../base/bytes.ts";
 import { errorMessage, OperatorError } from "../base/error.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
 import type { NodeAddress } from "../client/nodes.ts";
+import { otherSecretText } from "../client/request.ts";
 import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
 import { diagnoseCluster } from "../client/status/diagnosis.ts";
 import { formatMetrics, metricsContentType } from "../client/status/metrics.ts";
@@ -46,7 +47,7 @@ import { keyCallsOf } from "../library/key-calls.ts";
 import { QueueMetrics } from "../library/monitoring/queue-metrics.ts";
 import { hostToBind } from "../platform/local-hosts.ts";
 import { activityLimits } from "../protocol/activity.ts";
-import type { RoleKeys } from "../protocol/encryption.ts";
+import { type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { type Operation, storeLimits } from "../store/operations/command.ts";
 import { isReadOperation } from "../store/operations/declarations.ts";
 import { operationSchema, replySchema } from "../store/operations/encoding.ts";
@@ -68,7 +69,7 @@ import {
 import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
-import { authorizationOf } from "./key-header.ts";
+import { authorizationsOf, keyHeader } from "./key-header.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -89,11 +90,14 @@ export type GatewayOptions = {
   readonly clusterId: number;
   readonly keys: RoleKeys;
   /**
-   * Whether the cluster has a secret. If it does not, `keys` are the publicly known default keys.
+   * Whether the cluster appears to have a secret at startup. The relay does not rely on this,
+   * because a node can start later without one.
    */
   readonly hasSecret: boolean;
   /** Whether to serve clients behind a proxy even if the cluster has no secret (`--insecure`). */
   readonly trustsProxies: boolean;
+  /** Called the first time that the relay disconnects a client because a node has no secret. */
+  readonly onMissingSecret?: () => void;
   /**
    * The additional allowed origins. These are the origins of reverse proxies and of other websites
    * that may connect to `/client`.
@@ -139,6 +143,8 @@ export class Gateway {
   readonly #clusterObserver: ClusterObserver;
   /** Observes the nodes that the health checks and metrics describe (see `ownNode`). */
   readonly #healthObserver: ClusterObserver;
+  /** Asks the nodes without a key. Null once the cluster is expected to have a secret. */
+  #keylessObserver: ClusterObserver | null;
   readonly #relay: Relay;
   readonly #queueMetrics: QueueMetrics;
   readonly #page = readPage();
@@ -173,7 +179,12 @@ export class Gateway {
         ? this.#clusterObserver
         : this.#observe([ownNode], { followsMembers: false, wantsEvents: false });
     const { machine = realMachine } = options;
+    this.#keylessObserver = options.hasSecret
+      ? null
+      : this.#observe(nodes, { followsMembers: false, wantsEvents: false, keys: wellKnownKeys });
     this.#relay = new Relay({
+      keys: options.keys,
+      onMissingSecret: options.onMissingSecret,
       nodes,
       openSocket: machine.openSocket,
       datagramBytesMax: options.datagramBytesMax,
@@ -218,6 +229,7 @@ export class Gateway {
         // and so not for HEAD.
         if (response?.headers.has("content-type") === false)
           response.headers.set("content-type", "text/plain;charset=utf-8");
+        if (request.headers.has(keyHeader)) response?.headers.set(keyHeader, "received");
         if (this.#isStopping || server !== this.#servers[0])
           response?.headers.set("connection", "close");
         return response;
@@ -253,6 +265,16 @@ export class Gateway {
     return observer.observe(await this.#knownMembers());
   }
 
+  /** The nodes can have a secret that the gateway was not given, or get one after it has started. */
+  async #expectsSecret(): Promise<boolean> {
+    const messages = (await this.#keylessObserver?.observe()) ?? [];
+    if (messages.some(({ error }) => error?.includes(otherSecretText))) {
+      this.#keylessObserver?.close();
+      this.#keylessObserver = null;
+    }
+    return this.#keylessObserver === null;
+  }
+
   get port(): number {
     return this.#servers[0]!.port ?? this.#options.listen.port;
   }
@@ -276,6 +298,7 @@ export class Gateway {
       await Bun.sleep(stopTiming.pollMs);
     for (const server of this.#servers) void server.stop(true);
     for (const observer of new Set([this.#clusterObserver, this.#healthObserver])) observer.close();
+    this.#keylessObserver?.close();
     const { cluster, members } = await this.#connection;
     members.close();
     cluster.client.close();
@@ -283,7 +306,12 @@ export class Gateway {
 
   #observe(
     nodes: readonly NodeAddress[],
-    how: { followsMembers: boolean; wantsEvents: boolean; onMessage?: (m: FeedMessage) => void },
+    how: {
+      keys?: RoleKeys;
+      followsMembers: boolean;
+      wantsEvents: boolean;
+      onMessage?: (m: FeedMessage) => void;
+    },
   ): ClusterObserver {
     const { clusterId, keys, machine = realMachine } = this.#options;
     return new ClusterObserver({
@@ -297,7 +325,7 @@ export class Gateway {
   }
 
   async #respond(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
-    const { origins, path, keys, token, hasSecret, trustsProxies } = this.#options;
+    const { origins, path, keys, token, trustsProxies } = this.#options;
     const host = request.headers.get("host");
     const origin = request.headers.get("origin");
     // A missing Host header is allowed, because HTTP/1.0 health checks omit it and browsers always
@@ -317,8 +345,9 @@ export class Gateway {
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
-        : origins.includes(origin ?? "") && authorizationOf(request.headers) !== null;
-    if (!isOwnOrigin(request.headers, origins) && !isPermittedSite)
+        : origins.includes(origin ?? "") && authorizationsOf(request.headers).length > 0;
+    const isOtherSite = !isOwnOrigin(request.headers, origins);
+    if (isOtherSite && !isPermittedSite)
       return errorResponse(
         403,
         "the request comes from an origin that is not listed in --http-origin",
@@ -330,15 +359,18 @@ export class Gateway {
         403,
         "without a certificate and a secret, only /livez and /readyz exist",
       );
-    const acceptsKeys =
-      hasSecret || trustsProxies || !isProxied(request.headers, { port: this.port, origins });
-    if (!acceptsKeys && route === "GET /client")
+    const needsSecret =
+      !this.#isLocal ||
+      (!trustsProxies && isProxied(request.headers, { port: this.port, origins }));
+    if (needsSecret && route === "GET /client" && !(await this.#expectsSecret()))
       return errorResponse(
         403,
         `a store without a secret does not serve clients through a proxy: ${proxyAdvice}`,
       );
-    const access = { keys: acceptsKeys ? keys : null, token };
-    const role = roleOf(authorizationOf(request.headers), access);
+    const access = { keys: needsSecret && keys === wellKnownKeys ? null : keys, token };
+    const [role = null] = authorizationsOf(request.headers).flatMap(
+      (value) => roleOf(value, access) ?? [],
+    );
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
     const neededRole = needed === "operator" ? needed : "reader";
     if (!isPublic && !includesRole(role, neededRole))
@@ -381,7 +413,7 @@ export class Gateway {
         } satisfies PageSession);
       }
       case "GET /client":
-        return this.#relay.accept(request, server);
+        return this.#relay.accept(request, server, { needsSecret: needsSecret || isOtherSite });
       case "GET /feed":
         if (isHead) return new Response(null, { headers: feedHeaders });
         return this.#feed(request.signal, await this.#knownMembers());
@@ -523,7 +555,7 @@ const feedHeaders = {
  * client with a named key must use the WebSocket, where the nodes check the client's key.
  */
 function explainMissingKey(route: string, role: HttpRole, headers: Headers): string {
-  const isNamed = /^Bearer +(named|child):/i.test(authorizationOf(headers) ?? "");
+  const isNamed = authorizationsOf(headers).some((value) => /^Bearer +(named|child):/i.test(value));
   const needs = `${route} needs a key: Authorization: Bearer ${role}:…`;
   return isNamed ? `${needs}; a named key works only through the WebSocket, GET /client` : needs;
 }

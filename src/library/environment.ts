@@ -17,8 +17,7 @@ export { findSecretFile, followSecretFile } from "../platform/secret-file.ts";
 
 export const hasUdp: boolean = true;
 
-export const noConnectionHint =
-  ". Behind a proxy, the store needs a secret, or `cluster gateway --insecure` if the proxy has its own login";
+export const noConnectionHint = "";
 
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
 Pass the file that \`rusty-boat cluster client-secret --secret-file CLUSTER_SECRET_FILE\` prints as secretFile, or in RUSTY_BOAT_SECRET_FILE`;

@@ -12,9 +12,13 @@ import { exponentialBackoff } from "../base/duration.ts";
 import { errorMessage } from "../base/error.ts";
 import { addMs, type Millis } from "../base/ids.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
+import { toSafeMessage } from "../base/safe-message.ts";
 import { kindOfDatagram } from "../protocol/datagram.ts";
 import { systemClock } from "./system.ts";
 import type { SocketEvents } from "./udp-socket.ts";
+
+/** Default timeout for connecting and receiving the gateway's greeting. */
+export const greetingMs = 5000;
 
 const limits = {
   /** Initial delay before reconnecting. It doubles up to `reconnectMsMax`. */
@@ -26,8 +30,6 @@ const limits = {
    * Maximum number of datagrams buffered until the connection opens. The oldest are dropped first.
    */
   earlyFramesMax: 32,
-  /** Default timeout for connecting and receiving the gateway's greeting. */
-  greetingMs: 5000,
   /**
    * Initial timeout for opening a connection and for receiving a response to a datagram. After
    * failures, the timeout doubles until it reaches `silentMsMax`.
@@ -169,7 +171,7 @@ export async function readGreeting(
 ): Promise<{ readonly gateway: string; readonly greeting: Greeting }> {
   const { timeoutMs: given = 0, ...ownRuntime } = options;
   const runtime = { ...thisRuntime, ...ownRuntime };
-  const timeoutMs = given > 0 ? given : limits.greetingMs;
+  const timeoutMs = given > 0 ? given : greetingMs;
   const links: Link[] = [];
   const greetings = gateways.flatMap((gateway) =>
     clientUrls(gateway).map(
@@ -195,6 +197,33 @@ export async function readGreeting(
     cancel();
     for (const link of links) link.close();
   }
+}
+
+/**
+ * Returns the reason why a gateway refuses WebSockets, or null if no gateway gives one. The
+ * WebSocket API hides the response, so the request is repeated over plain HTTP.
+ */
+export function readRefusal(
+  gateways: readonly string[],
+  timeoutMs: number,
+): Promise<string | null> {
+  const done = new AbortController();
+  const cancel = systemClock.scheduleAt(addMs(systemClock.now(), timeoutMs), () => done.abort());
+  const reasons = gateways.flatMap(clientUrls).map(async (url) => {
+    const init = { signal: done.signal, redirect: "manual" } as const;
+    const { status, body } = await fetch(url.replace(/^ws/, "http"), init);
+    // A refusal fits into the first chunk, and another server's response could be endless.
+    const first = status === 403 || status === 421 ? await body?.getReader().read() : undefined;
+    const { error } = JSON.parse(new TextDecoder().decode(first?.value));
+    if (typeof error !== "string") throw new TypeError("the response is not a gateway's refusal");
+    return toSafeMessage(error);
+  });
+  return Promise.any(reasons)
+    .catch(() => null)
+    .finally(() => {
+      cancel();
+      done.abort();
+    });
 }
 
 export class WebSocketNetwork implements Network {

@@ -24,7 +24,7 @@ import {
   type Permissions,
 } from "../model/source.ts";
 import { askSelf, type Session } from "./session.ts";
-import { errorOf, headersFor, urlOf } from "./store-connection.ts";
+import { errorOf, fetchWithKey } from "./store-connection.ts";
 
 type Listeners = {
   readonly onUpdate: () => void;
@@ -161,7 +161,7 @@ export class LiveCluster implements ClusterSource {
   async #readFeed(): Promise<void> {
     for (;;) {
       try {
-        const response = await fetch(urlOf("feed"), { headers: headersFor(this.#key) });
+        const response = await fetchWithKey("feed", { key: this.#key });
         if (!response.ok || response.body === null) throw new Error(await errorOf(response));
         // The server's feed begins by replaying the nodes' entire retained history, so start a new
         // recording to avoid duplicates.
@@ -206,9 +206,9 @@ export class LiveCluster implements ClusterSource {
         .then(({ reply }) => expectReply(reply, "written", "deleted", "absent"))
         .then(() => null, errorMessage);
     }
-    const response = await fetch(urlOf("control"), {
+    const response = await fetchWithKey("control", {
       method: "POST",
-      headers: headersFor(this.#key),
+      key: this.#key,
       body: JSON.stringify(toAction(control)),
     }).catch(() => null);
     if (response === null) return "the server is not responding";

@@ -15,7 +15,7 @@ import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { parseSecret } from "../../platform/secret-text.ts";
 import { prefixGrants } from "../../store/operations/rights.ts";
-import { connectToNodes, errorOf, headersFor, throughGateway, urlOf } from "./store-connection.ts";
+import { connectToNodes, errorOf, fetchWithKey, throughGateway } from "./store-connection.ts";
 
 export type Session = Omit<PageSession, "role"> & {
   readonly key: string;
@@ -60,7 +60,7 @@ async function openNamed(key: string): Promise<Session> {
 }
 
 async function openRole(key: string): Promise<Session> {
-  const response = await fetch(urlOf("session"), { headers: headersFor(key) }).catch(() => {
+  const response = await fetchWithKey("session", { key }).catch(() => {
     throw new Error("the server is not responding");
   });
   if (response.status === 401) throw new Error(notAccepted);

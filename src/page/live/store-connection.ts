@@ -19,10 +19,32 @@ const timeoutMs = 10_000;
  * Returns the URL of a server route, relative to the web UI's own path. A reverse proxy may serve
  * that path with or without a trailing slash.
  */
-export const urlOf = (route: string): string =>
+const urlOf = (route: string): string =>
   `${location.origin}${location.pathname.replace(/\/$/, "")}/${route}`;
 
-export const headersFor = (key: string) => ({ [keyHeader]: `Bearer ${key}` });
+/** True once the key has had to be sent in `Authorization`, which every gateway accepts. */
+let needsAuthorization = false;
+
+/**
+ * Sends a request with the user's key. `keyHeader` is tried first, because `Authorization` would
+ * replace the credentials for a proxy's HTTP Basic authentication. The fallback is for proxies that
+ * drop unknown headers and for older gateways. A refused request has no effect, so it is safe to
+ * repeat.
+ */
+export async function fetchWithKey(
+  route: string,
+  { key, ...init }: RequestInit & { readonly key: string },
+): Promise<Response> {
+  const sendIn = (header: string): Promise<Response> =>
+    fetch(urlOf(route), { ...init, headers: { [header]: `Bearer ${key}` } });
+  if (!needsAuthorization) {
+    const first = await sendIn(keyHeader);
+    if (![401, 403].includes(first.status) || first.headers.has(keyHeader)) return first;
+  }
+  const response = await sendIn("authorization");
+  needsAuthorization ||= response.ok;
+  return response;
+}
 
 /**
  * Body of an HTTP error response. `code` and `applied` describe a failed store request (see
@@ -72,9 +94,9 @@ export function throughGateway(key: string): Requests {
               : "unreachable",
         applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
       });
-    const response = await fetch(urlOf(`request?times${stale}${limit}`), {
+    const response = await fetchWithKey(`request?times${stale}${limit}`, {
       method: "POST",
-      headers: headersFor(key),
+      key,
       body: operationSchema.encode(operation).slice(),
       signal: AbortSignal.any([timeout, options.signal ?? timeout]),
     }).catch(() => {

@@ -36,6 +36,7 @@ function configuration(folder: string): string {
     "proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;";
   const others = `
     location /default/ { proxy_pass http://${upstream}/; }
+    location /filter/ { proxy_pass http://${upstream}/; proxy_set_header Rusty-Boat-Authorization ""; }
     location /kept { proxy_pass http://${upstream}; ${upgrade} }
     location = /socket { proxy_pass http://${upstream}/client; ${upgrade} }
     location /v3/ { proxy_pass http://127.0.0.1:${ports.etcd}; proxy_set_header Host $host; }`;
@@ -49,6 +50,14 @@ function configuration(folder: string): string {
   return `daemon off; master_process off; pid ${folder}/pid; events {}
     http { access_log off; ${temporary.join(" ")} ${documented} }`;
 }
+
+/** Repeats a call without a key until the node has refused it, because a timeout proves nothing. */
+const expectKeyRefusal = (call: () => Promise<string>) =>
+  eventually("a refusal", async () => {
+    const outcome = await call();
+    expect(["read", "written"]).not.toContain(outcome);
+    return outcome.includes("the embedded node has another secret") || null;
+  });
 
 const lacksNginx = lacks("`nginx` on the PATH", nginx !== null);
 
@@ -150,9 +159,9 @@ describe.skipIf(lacksNginx)("behind nginx", () => {
 
   test.skipIf(lacksChromium())("the web UI shows the cluster and writes a key", async () => {
     const browser = await TestBrowser.launch();
-    // The last path does not forward WebSocket connections.
-    for (const path of ["/boat/", "/kept", "/default/"]) {
-      expect(browser.problems).toEqual([]);
+    // The last two paths do not forward WebSocket connections, which the browser reports.
+    for (const path of ["/boat/", "/kept", "/default/", "/filter/"]) {
+      if (path !== "/filter/") expect(browser.problems).toEqual([]);
       const allowed = new RegExp(`^(data:|http://${site}${path})`);
       const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
       // When it is not served by `cluster up`, the web UI opens in the Keys view.
@@ -228,7 +237,7 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     for (const flags of [[], [`--secret-file=${secretFile}`]]) {
       await boat.delete("visitor");
       await using gateway = await serve("plain", "cluster", "gateway", ...flags);
-      expect(await write(proxied)).toMatch(/needs a secret.*--insecure/);
+      expect(await write(proxied)).toMatch(/does not serve clients through a proxy.*--insecure/);
       expect(await boat.get("visitor")).toBeNull();
       expect(await write(`ws://${upstream}`)).toBe("written");
       expect(await gateway.stop()).toMatch(/^serving .*warning: the store has no secret/s);
@@ -265,14 +274,16 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     const { stdout, stderr } = await createKey("web");
     await using gateway = await serve("keys", "cluster", "gateway");
     expect(await write(proxied, { secret: `${stdout}`.trim() })).toBe("written");
-    expect(await write(proxied, { timeoutMs: 1000 })).not.toBe("written");
+    await expectKeyRefusal(() => write(proxied, { timeoutMs: 1000 }));
     expect(`${stderr}${await gateway.stop()}`).not.toContain("warning");
   });
 
   test.skipIf(lacksChromium())("can be changed in the web UI with the link's key", async () => {
     await using boat = await openStore("console");
     await using gateway = await serve("console", "cluster", "gateway");
-    const [key] = /#key=\S+/.exec(await gateway.log.text())!;
+    const [key] = await eventually("the link", async () =>
+      /#key=\S+/.exec(await gateway.log.text()),
+    );
     const browser = await TestBrowser.launch();
     const allowed = new RegExp(`^(data:|http://${site}/boat/)`);
     const page = await browser.open(`http://${site}/boat/${key}`, { allowed });
@@ -335,6 +346,12 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
       expect(browser.problems).toEqual([]);
       await page.close();
 
+      const mistyped = await browser.open(`http://${site}/boat/#key=wrong`, { allowed });
+      await mistyped.getByText("does not accept this key").waitFor();
+      await mistyped.close();
+      // A second request would have replaced the proxy's credentials.
+      expect(browser.problems.splice(0)).toEqual([expect.stringContaining("401")]);
+
       expect(await statusOf("", { headers: {} })).toBe(401);
       for (const route of ["session", "feed"]) expect(await statusOf(route)).toBe(401);
       for (const route of ["status", "metrics"]) expect(await statusOf(route)).toBe(403);
@@ -343,12 +360,12 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
       const nodes = `ws://${site}/socket`;
       await using visitor = await connect({ nodes, timeoutMs: 60_000 });
       await using reader = await connect({ nodes, timeoutMs: 60_000, secret: key });
-      const calls = await Promise.allSettled([
-        visitor.get("color", { timeoutMs: 500 }),
-        visitor.put("color", "red", { timeoutMs: 500 }),
-        reader.put("color", "red"),
-      ]);
-      expect(calls.map(({ status }) => status)).not.toContain("fulfilled");
+      const brief = { timeoutMs: 500 };
+      await expectKeyRefusal(() => visitor.get("color", brief).then(() => "read", String));
+      await expectKeyRefusal(() =>
+        visitor.put("color", "red", brief).then(() => "written", String),
+      );
+      expect(await reader.put("color", "red").catch(({ code }) => code)).toBe("not-permitted");
       expect((await boat.get("color"))?.text()).toBe("blue");
     }
   },

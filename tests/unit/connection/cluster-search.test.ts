@@ -184,6 +184,7 @@ test("the gateway that responds supplies the node list and is tried first afterw
 test("if no gateway can be reached, the error lists each distinct reason once", async () => {
   const cause = new AggregateError(["x", "y", "x"].map((text) => new Error(text)));
   stub(sockets, "readGreeting", () => Promise.reject(cause));
+  stub(sockets, "readRefusal", async () => null);
   const ask = () => askGateways(["a", "b"]);
   const message = "cannot connect to a, b";
   const error = await expectFailure(ask, {

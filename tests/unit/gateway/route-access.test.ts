@@ -13,6 +13,7 @@ import { Connection } from "../../../src/connection/connection.ts";
 import { isProxied } from "../../../src/gateway/access.ts";
 import { EtcdServer } from "../../../src/gateway/etcd/server.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../../src/gateway/etcd/services.ts";
+import { keyHeader } from "../../../src/gateway/key-header.ts";
 import { Gateway, neededRoles } from "../../../src/gateway/server.ts";
 import { connect } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
@@ -21,11 +22,13 @@ import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { ensureSecretFile, readSecrets } from "../../../src/platform/secret-file.ts";
 import { formatSecret } from "../../../src/platform/secret-text.ts";
-import { WebSocketNetwork } from "../../../src/platform/websocket-network.ts";
+import { encodeFrame, WebSocketNetwork } from "../../../src/platform/websocket-network.ts";
+import { encodeHello } from "../../../src/protocol/channel/handshake.ts";
 import { keysOf, wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
+import { eventually } from "../../support/harness/real-cluster.ts";
 import { sweepTest } from "../../support/harness/sweep.ts";
 import { until } from "./served-etcd.ts";
 
@@ -120,10 +123,11 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     rmSync(folder, { recursive: true });
   });
 
-  function startGateway(trustsProxies: boolean) {
+  function startGateway(trustsProxies: boolean, changes = {}) {
     const gateway = new Gateway({
       ...{ ...target, clusterId: 7, listen: anyPort, tls: null, ownNode: null, path: "" },
       ...{ hasSecret, trustsProxies, origins: ["https://boat.example"], token: "link" },
+      ...changes,
     });
     return { host: `127.0.0.1:${gateway.port}`, [Symbol.dispose]: () => void gateway.drain() };
   }
@@ -158,6 +162,55 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     }
     const headers = { origin: "https://other.example" };
     expect((await fetch(`http://${http.host}/client`, { headers })).status).toBe(403);
+  });
+
+  test("a key in Authorization takes precedence, unless it is not one of ours", async () => {
+    using http = startGateway(false);
+    for (const [authorization, role] of [
+      [`Bearer ${formatSecret(secretOf("reader"))}`, "reader"],
+      ["Bearer of-the-proxy", "operator"],
+    ]) {
+      const headers = { authorization, [keyHeader]: "Bearer link" };
+      const response = await fetch(`http://${http.host}/session`, { headers });
+      expect(await response.json()).toMatchObject({ role });
+      expect(response.headers.get(keyHeader)).toBe("received");
+    }
+  });
+
+  test("a proxied handshake depends on the node's secret, not on the gateway's", async () => {
+    let warnings = 0;
+    using http = startGateway(false, {
+      hasSecret: true,
+      keys: hasSecret ? keys : keysOf({ kind: "peer", bytes: new Uint8Array(32) }),
+      onMissingSecret: () => warnings++,
+    });
+    const [roleKey] = keys.of("reader");
+    const namedKey = { ...roleKey, keyInfo: { id: "ab".repeat(16), name: "web", child: null } };
+    const nonce = new Uint8Array(16).fill(7);
+    const clients = [paths["public name"], { origin: "https://boat.example" }];
+    const handshakes = clients.flatMap((headers) =>
+      [roleKey, namedKey].map((key) => {
+        const socket = new WebSocket(`ws://${http.host}/client`, { headers });
+        const hello = encodeHello({ role: "reader", nonce, keys: [key], hasStream: false });
+        return new Promise((resolve) => {
+          socket.onclose = ({ reason }) => resolve(reason);
+          socket.onmessage = ({ data }) =>
+            typeof data === "string"
+              ? socket.send(encodeFrame(JSON.parse(data).nodes[0], hello))
+              : resolve(data.includes(nonce) && "answered");
+        }).finally(() => socket.close());
+      }),
+    );
+    for (const outcome of await Promise.all(handshakes))
+      expect(outcome).toBe(hasSecret ? "answered" : "the store has no secret");
+    expect(warnings).toBe(hasSecret ? 0 : 1);
+  });
+
+  sweepTest("a gateway without a key asks the nodes whether it may serve a proxy", async () => {
+    using http = startGateway(false, { hasSecret: false, keys: wellKnownKeys });
+    const ask = () => fetch(`http://${http.host}/client`, { headers: paths["public name"] });
+    const expected = hasSecret ? 426 : 403;
+    await eventually(`status ${expected}`, async () => (await ask()).status === expected || null);
   });
 
   sweepTest("a WebSocket client has only the rights of its key", async () => {

@@ -101,6 +101,12 @@ export const gatewayCommand = command({
             keys: target.keys,
             hasSecret,
             trustsProxies,
+            onMissingSecret: () =>
+              void context.messages
+                .printLine(
+                  `warning: refused a remote client, because the store has no secret\n  ${proxyAdvice}`,
+                )
+                .catch(() => undefined),
             datagramBytesMax,
             machine,
             control: (action, members) => executeControl(action, args.data, target, members),
@@ -124,8 +130,8 @@ export const gatewayCommand = command({
 });
 
 /**
- * Returns whether the nodes require a key. A running embedded node is asked, because passing
- * `--secret-file` to the gateway alone does not protect the store.
+ * Returns whether the nodes appear to require a key. A running embedded node is asked, because
+ * passing `--secret-file` to the gateway alone does not protect the store.
  */
 async function hasStoreSecret({ secretFile, embeddedLog }: Target, data: string): Promise<boolean> {
   if (secretFile === null) return false;
