@@ -33,18 +33,36 @@ const checkMs = {
   replicated: 20,
 } as const;
 
+type ClosedFile = { readonly name: string; readonly bytes: number };
+
+type GuardedNode = {
+  readonly isReplicated: () => boolean;
+  /** Returns the closed segments that no snapshot covers. The others hold only history. */
+  readonly neededSegments?: () => readonly ClosedFile[];
+  readonly rescue: (truncatedFile: string) => Error;
+};
+
 /**
  * Returns a function that throws an `OperatorError` if the journal file is no longer intact. Call
  * the returned function before each iteration of the replica's event loop. The journal must already
- * be open. If the file was truncated, the function calls `rescue` and throws the result.
+ * be open. If a segment was truncated, the function calls `rescue` and throws the result.
  */
 export function guardFolder(
-  disk: Pick<FileDisk, "folder" | "check">,
+  disk: Pick<FileDisk, "folder" | "check" | "size">,
   node: NodeId,
-  { isReplicated, rescue }: { readonly isReplicated: () => boolean; readonly rescue: () => Error },
+  { isReplicated, neededSegments, rescue }: GuardedNode,
 ): (now: Millis, inputs: readonly Pick<ReplicaInput, "kind">[]) => void {
   const journal = activeSegmentName(node);
   let checkedAt = distantPast;
+  let closedCheckedAt = distantPast;
+  const isTruncated = ({ name, bytes }: ClosedFile): boolean => {
+    try {
+      return disk.size(name) < bytes;
+    } catch {
+      // The file does not have this name until its rotation has finished.
+      return false;
+    }
+  };
   disk.check(journal);
   return (now, inputs) => {
     if (now - checkedAt < checkMs.replicated && isReplicated()) return;
@@ -55,7 +73,12 @@ export function guardFolder(
     checkedAt = now;
     const state = disk.check(journal);
     if (state === "gone") throw folderLostError(disk.folder);
-    if (state === "truncated") throw rescue();
+    if (state === "truncated") throw rescue(journal);
+    // A tick can come from `watchFolder`, and the node may not have another turn soon.
+    if (now - closedCheckedAt < checkMs.idle && inputs[0]?.kind !== "tick") return;
+    closedCheckedAt = now;
+    const truncated = neededSegments?.().find(isTruncated);
+    if (truncated !== undefined) throw rescue(truncated.name);
   };
 }
 

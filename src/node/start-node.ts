@@ -9,7 +9,7 @@
 import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import type { FeatureLevel, NodeId } from "../base/ids.ts";
+import { type FeatureLevel, type NodeId, noIndex } from "../base/ids.ts";
 import { formatNodes } from "../client/status/format-nodes.ts";
 import { statusIfAlone } from "../client/stores/member-search.ts";
 import { latestLevel } from "../machine/feature-level.ts";
@@ -264,8 +264,8 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   let truncation: OperatorError | null = null;
   const { socket, driver, close }: ServedReplica<UdpSocket> = await listen(node, {
     onPeer,
-    rescue() {
-      truncation = rescueStore(node);
+    rescue(truncatedFile) {
+      truncation = rescueStore(node, truncatedFile);
       return truncation;
     },
     afterTurn() {
@@ -385,7 +385,7 @@ function listen(
     afterTurn,
     rescue,
   }: {
-    readonly rescue: () => Error;
+    readonly rescue: (truncatedFile: string) => Error;
     readonly onPeer: (from: Address) => void;
     readonly afterTurn: () => void;
   },
@@ -394,6 +394,8 @@ function listen(
   const checkFolder = guardFolder(disk, config.id, {
     // A sleeping node must not postpone a check, because it may not have another turn soon.
     isReplicated: () => replica.state.membership.current.voters.length > 1 && !replica.isAsleep,
+    neededSegments: () =>
+      journal.index.closedAfter(replica.snapshots.current?.id.last.index ?? noIndex),
     rescue,
   });
   return serveReplica({

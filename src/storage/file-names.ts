@@ -12,7 +12,7 @@
  * A snapshot is `node1.<index>.snap`, named after the index of its last entry. It has a temporary
  * name while it is being written or received.
  */
-import type { NodeId } from "../base/ids.ts";
+import { isNodeId, type NodeId } from "../base/ids.ts";
 
 const numberDigits = 15;
 
@@ -61,6 +61,15 @@ export const completeSnapshotNames = (node: NodeId, names: readonly string[]): r
 /** Returns the name of a repaired journal that has not yet replaced the damaged one. */
 export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complete"): string =>
   `node${node}.log.${state === "complete" ? "repaired" : "repairing"}`;
+
+/**
+ * Returns the name of a journal that was saved from memory, which only `cluster recover` reads. The
+ * name avoids ".log", so that the job that has truncated the original does not match it.
+ */
+export const rescuedSegmentName = (node: NodeId): string => `node${node}.rescued`;
+
+export const rescuedNodes = (names: readonly string[]): readonly NodeId[] =>
+  names.map((name) => Number(/^node(\d+)\.rescued$/.exec(name)?.[1])).filter(isNodeId);
 
 /**
  * Returns the name under which a damaged file is kept after it has been replaced. `copy` is a

@@ -38,6 +38,11 @@ export class JournalIndex {
     return this.#segments.length > 1 ? this.#segments[0]! : null;
   }
 
+  /** Returns the closed segments that have entries after `index`. */
+  closedAfter(index: LogIndex): readonly IndexedSegment[] {
+    return this.#segments.slice(0, -1).filter(({ lastIndex }) => lastIndex > index);
+  }
+
   /** The index of the last entry before the oldest segment. */
   get baseIndex(): LogIndex {
     return this.#segments[0]!.points[0]!.lastIndex;

@@ -1,6 +1,6 @@
 /** Tests that nodes whose journals are truncated save the store, and that their advice recovers it. */
 import { expect, spyOn, test } from "bun:test";
-import { readdirSync, truncateSync, writeFileSync } from "node:fs";
+import { readdirSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { formatError } from "../../../src/cli/output/format-error.ts";
@@ -51,6 +51,8 @@ async function recoverKeys(error, size: number): Promise<string[]> {
     const argv = words.map((word) => (word === "recovered" ? out : word));
     const { stdout, stderr } = await runArgv(rootCommand, argv);
     expect(stderr).toBe("");
+    expect(stdout).toMatch(/rescued copy, .*no write that was acknowledged before the rescue/s);
+    expect(stdout).not.toMatch(/end of the log|not necessary/);
     text = stdout;
   }
   const nodes = start(out, size, { clusterId: readClusterFile(out)!.clusterId });
@@ -80,6 +82,7 @@ test.each([1, 3])(
     await Promise.all(writers);
     for (const { message } of errors)
       expect(message).toMatch(/was truncated .* has saved its store/);
+    truncateLogs(join(folder, "rescued"));
     for (const place of [folder, join(folder, "rescued")])
       for (const { details } of await failuresOf(start(place, size)))
         expect(details.exitCode).toBe(6);
@@ -118,4 +121,30 @@ test("a node that cannot save its store says so, and stops", async () => {
     reason: expect.stringContaining("could not be saved"),
     suggestions: ["restore a backup"],
   });
+});
+
+test("a truncated closed segment is noticed, and so is an incomplete copy of the rescue", async () => {
+  const folder = temporaryFolder();
+  const failures = failuresOf(start(folder, 1, { segmentBytesMax: 4096 }));
+  const findClosed = () => readdirSync(folder).find((name) => /\d{15}\.log$/.test(name));
+  const boat = await connectClient();
+  do await boat.put("k", "v".repeat(3000));
+  while (findClosed() === undefined);
+  boat.close();
+  truncateSync(join(folder, findClosed()), 100);
+  const [error] = await failures;
+  expect(error.message).toContain(`${findClosed()} was truncated`);
+  expect(await recoverKeys(error, 1)).toEqual(["k"]);
+
+  const data = join(folder, "rescued");
+  const file = join(data, "node1.rescued");
+  truncateSync(file, statSync(file).size - 8);
+  const { stdout, stderr } = await runArgv(rootCommand, [
+    "cluster",
+    "recover",
+    "--dry-run",
+    "--data",
+    data,
+  ]);
+  expect(stdout + stderr).toMatch(/end of the log is lost|not usable/);
 });

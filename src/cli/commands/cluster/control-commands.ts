@@ -155,7 +155,8 @@ export const downCommand = command({
       return context.output.print(actionResult("", "down", null));
     }
     await waitForExit(supervisor.pid);
-    if (file?.nodes.some(({ id }) => isRescued(args.data, id)) === true)
+    const hasRescued = file?.nodes.some(({ id }) => isRescued(args.data, id)) === true;
+    if (hasRescued)
       await context.messages.printLine(
         formatAdvice([
           "warning: a node has saved its store because its log was truncated; if the cluster does not start again, run ",
@@ -164,7 +165,7 @@ export const downCommand = command({
         ]),
       );
     return context.output.print(
-      actionResult("stopped the cluster; its data is kept", "down", null),
+      actionResult(`stopped the cluster${hasRescued ? "" : "; its data is kept"}`, "down", null),
     );
   },
 });

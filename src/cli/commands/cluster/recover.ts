@@ -30,7 +30,7 @@ import {
 } from "../../../storage/disaster-recovery.ts";
 import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
-import { rejectionMarkName } from "../../../storage/file-names.ts";
+import { rejectionMarkName, rescuedNodes } from "../../../storage/file-names.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { emptyRevision } from "../../../store/operations/command.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
@@ -66,7 +66,10 @@ export const recoverCommand = command({
       "then: rusty-boat cluster up --data recovered",
   },
   async run({ args, context }) {
-    const nodes = nodesInFolder(listFolder(args.data));
+    const names = listFolder(args.data);
+    const nodes = [...new Set([...nodesInFolder(names), ...rescuedNodes(names)])].sort(
+      (a, b) => a - b,
+    );
     if (nodes.length === 0) throw noReadableLogError(args.data, []);
     const report = await withClaimedDisk(args.data, { purpose: "recover", nodes }, (disk) =>
       recover(disk, nodes, args),
@@ -263,9 +266,13 @@ function formatReport({
   }
   const isAlone =
     candidates.length === 1 && memberIds(source.configuration).join() === `${source.node}`;
+  const hasRescued = candidates.some((one) => one.kind === "readable" && one.isRescued);
   if (isRejected)
     lines.push(`node${source.node} was rejected: this log does not contain its cluster's writes`);
-  else lines.push(...formatLoss(loss, { folder, last: best.last.index, isOutdated, isAlone }));
+  else
+    lines.push(
+      ...formatLoss(loss, { folder, last: best.last.index, isOutdated, isAlone, hasRescued }),
+    );
   if (created === null) {
     const flags = `--data ${shellQuote(folder)} --from ${source.node} --out recovered`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
@@ -325,8 +332,9 @@ function formatCandidate(candidate: JournalCandidate): string {
     }`;
   }
   const { last, commitIndex, damaged, hasLostEnd } = candidate;
-  const end = hasLostEnd ? "; the end of the log is lost, unless this is a rescued copy" : "";
-  const text = `node${candidate.node}: last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
+  const end = hasLostEnd ? "; the end of the log is lost" : "";
+  const origin = candidate.isRescued ? "rescued copy, " : "";
+  const text = `node${candidate.node}: ${origin}last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
   return damaged === null ? text : `${text}; damaged from entry ${damaged.from} to ${damaged.to}`;
 }
 
@@ -337,17 +345,21 @@ function formatLoss(
     last,
     isOutdated,
     isAlone,
+    hasRescued,
   }: {
     readonly folder: string;
     readonly last: number;
     readonly isOutdated: boolean;
     readonly isAlone: boolean;
+    readonly hasRescued: boolean;
   },
 ): readonly string[] {
   const lines: string[] = [];
   if (lost !== null)
     lines.push(`lost: entries ${lost.from} to ${lost.to} were committed, but are not in this log`);
-  if (hasMajority) {
+  if (hasMajority && hasRescued) {
+    if (!isOutdated) lines.push("no write that was acknowledged before the rescue is lost");
+  } else if (hasMajority) {
     if (!isOutdated)
       lines.push("a majority of the logs is readable, so no acknowledged write is lost");
     lines.push(
@@ -373,7 +385,15 @@ function formatLoss(
 function candidateJson(candidate: JournalCandidate): object {
   if (candidate.kind === "unreadable") return candidate;
   const { node, kind, last, commitIndex: commit, damaged, hasLostEnd } = candidate;
-  return { node, kind, last, commit, damaged, hasLostEnd };
+  return {
+    node,
+    kind,
+    last,
+    commit,
+    damaged,
+    hasLostEnd,
+    ...(candidate.isRescued && { isRescued: true }),
+  };
 }
 
 const noReadableLogError = (
