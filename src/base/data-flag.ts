@@ -4,7 +4,7 @@
  * must therefore name the node's data folder.
  */
 
-import { shellQuote } from "./command-line.ts";
+import { addressVariables, shellQuote, withoutVariables } from "./command-line.ts";
 import { formatReferences } from "./references.ts";
 
 export { shellQuote };
@@ -22,8 +22,19 @@ export const dataFlag = (folder: string): string =>
  */
 export const remoteFlags: readonly string[] = ["--nodes HOST:PORT", "--secret-file FILE"];
 
+/**
+ * Returns the variables that would override these flags. The reader's shell is unknown, so it may
+ * have any of them. A Windows path gets none, because Windows has no `env` program.
+ */
+export const variablesOverriding = (flags: readonly string[]): readonly string[] =>
+  flags.some((flag) => /^--data (?!"([a-z]:|\\)\\)/i.test(flag)) ? addressVariables : [];
+
+/** Completes a command line, so that it reaches the cluster that `flags` select. */
+export const completeCommand = (line: string, flags: readonly string[]): string =>
+  withoutVariables([line, ...flags].join(" "), variablesOverriding(flags));
+
 export const withFlags = (text: string, flags: readonly string[]): string =>
-  formatReferences(text, { clusterFlags: () => flags });
+  formatReferences(text, { clusterFlags: () => flags, unsetVariables: variablesOverriding(flags) });
 
 export const withDataFlag = (text: string, folder: string): string =>
   withFlags(text, [dataFlag(folder)]);

@@ -7,6 +7,7 @@
  * be reworded freely. If a whole sentence differs between audiences, use `AdviceByAudience`
  * (error.ts) instead.
  */
+import { withoutVariables } from "./command-line.ts";
 
 export type Audience = {
   /**
@@ -18,13 +19,15 @@ export type Audience = {
    * Returns the flags to append to a suggested command so that it connects to the user's cluster.
    */
   readonly clusterFlags?: (command: string) => readonly string[];
+  /** The environment variables that must not send a suggested command to another cluster. */
+  readonly unsetVariables?: readonly string[];
 };
 
 /**
- * Matches a span in backticks. The quoted words of a complete command may contain backticks of their
- * own.
+ * Matches a span in backticks. The quoted words of a complete command may contain further
+ * backticks.
  */
-export const codeSpanPattern = /`rusty-boat (?:'[^']*'|\\.|[^`'\\])*`|`[^`]*`/;
+export const codeSpanPattern = /`(?:env(?: -u \w+)+ )?rusty-boat (?:'[^']*'|\\.|[^`'\\])*`|`[^`]*`/;
 
 /** Matches a name in double quotes. It is the user's text, so it contains no references. */
 export const quotedNamePattern = /"(?:\\.|[^"\\\n])*"/;
@@ -37,15 +40,19 @@ const referencePattern = new RegExp(
 
 /** Matches the commands that connect to a running node. */
 const clusterCommandPattern =
-  /^(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|client-secret)|client \w+)\b.*)$/s;
+  /^(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|transfer|client-secret)|client \w+)\b.*)$/s;
 
-export const formatReferences = (text: string, { formatFlag, clusterFlags }: Audience): string =>
+export const formatReferences = (
+  text: string,
+  { formatFlag, clusterFlags, unsetVariables = [] }: Audience,
+): string =>
   text.replaceAll(referencePattern, (reference, code?: string, flagName?: string) => {
     if (flagName !== undefined) return formatFlag?.(reference, flagName) ?? reference;
     const command = clusterCommandPattern.exec(code?.slice(1, -1) ?? "")?.[1];
-    if (command === undefined || /--(data|nodes)\b/.test(command)) return reference;
-    const flags = clusterFlags?.(command) ?? [];
-    return flags.length === 0 ? reference : `\`rusty-boat ${command} ${flags.join(" ")}\``;
+    if (command === undefined) return reference;
+    const flags = /--(data|nodes)\b/.test(command) ? [] : (clusterFlags?.(command) ?? []);
+    const line = withoutVariables(["rusty-boat", command, ...flags].join(" "), unsetVariables);
+    return line === `rusty-boat ${command}` ? reference : `\`${line}\``;
   });
 
 /** Splits a message into its text and its spans in backticks, which are at the odd indexes. */

@@ -3,8 +3,8 @@
  * of command-line flags.
  */
 
-import { formatCommand, formatOptions } from "../base/command-line.ts";
-import { dataFlag, withDataFlag } from "../base/data-flag.ts";
+import { formatCommand, formatOptions, withoutVariables } from "../base/command-line.ts";
+import { dataFlag, variablesOverriding, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
 import { formatReferences } from "../base/references.ts";
 import { BoatError } from "../index.ts";
@@ -68,10 +68,11 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   }
   if (command.startsWith("cluster restart ")) return [`${purpose}: call \`open\` again`];
   const needsFolder = command.startsWith("cluster ") && !("data" in options);
-  const line = formatCommand(command, {
+  const plain = formatCommand(command, {
     args: [...dataFiles.map((file) => `${folder}/${file}`), ...args],
     flags: [...formatOptions(options), ...(needsFolder ? [dataFlag(folder)] : [])],
   });
+  const line = withoutVariables(plain, variablesOverriding([dataFlag(folder)]));
   return [purpose === undefined ? line : `${withOptionNames(purpose)}: ${line}`];
 }
 

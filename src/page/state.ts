@@ -1,5 +1,7 @@
 /** Global state of the web UI: the cluster, the displayed time and the current selection. */
+
 import { computed, effect, signal } from "@preact/signals";
+import { completeCommand } from "../base/data-flag.ts";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
 import { type Leadership, leaderships } from "./model/leaderships.ts";
@@ -35,7 +37,7 @@ export function currentSource(): ClusterSource {
 
 export const clusterFlags = (): readonly string[] => source.value?.clusterFlags ?? [];
 
-export const commandLine = (command: string): string => [command, ...clusterFlags()].join(" ");
+export const commandLine = (command: string): string => completeCommand(command, clusterFlags());
 
 export const viewTime = computed((): number => {
   revision.value;

@@ -1,5 +1,6 @@
 /** Warns if an environment variable sends a command to another cluster than its `--data` names. */
 import { resolve } from "node:path";
+import { formatUnsetting } from "../../base/command-line.ts";
 import { dataFlag } from "../../base/data-flag.ts";
 import { parseDuration } from "../../base/duration.ts";
 import { OperatorError } from "../../base/error.ts";
@@ -9,7 +10,7 @@ import { Patience } from "../../connection/patience.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findSecretFile } from "../../platform/secret-file.ts";
 import type { CommandContext } from "../command.ts";
-import { addressVariablesIn, formatUnsetting, resolveTarget, targetArgs } from "./target.ts";
+import { addressVariablesIn, resolveTarget, targetArgs } from "./target.ts";
 
 /** How long the check waits for a node's response, unless `--timeout` is shorter. */
 const wait = { firstAttemptMs: 300, msMax: 5000 } as const;

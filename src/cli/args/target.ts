@@ -4,6 +4,7 @@
  */
 
 import { join, resolve } from "node:path";
+import { addressVariables } from "../../base/command-line.ts";
 import type { Suggestion } from "../../base/error.ts";
 import type { ClientMachine, ClientTarget } from "../../connection/client.ts";
 import {
@@ -97,12 +98,7 @@ type Variables = Readonly<Record<string, string | undefined>>;
 
 /** Returns the variables that are set and take precedence over `--data`, strongest first. */
 export const addressVariablesIn = (variables: Variables): readonly string[] =>
-  ["RUSTY_BOAT_NODES", "RUSTY_BOAT_URL"].filter(
-    (name) => readVariable(variables, name) !== undefined,
-  );
-
-/** Returns the words to put before a command so that it runs without these variables. */
-export const formatUnsetting = (names: readonly string[]): string => ["env", ...names].join(" -u ");
+  addressVariables.filter((name) => readVariable(variables, name) !== undefined);
 
 /** The default timeout of `status` is meant for a node's response, and is too short for DNS. */
 const defaultLookupMsMin = 5000;

@@ -21,6 +21,7 @@ import { warnIfOnlyOnLoopback } from "../../node/surroundings.ts";
 import { isPipedInput } from "../../platform/input-file.ts";
 import { hostToReach } from "../../platform/local-hosts.ts";
 import { isInContainer } from "../../platform/resources.ts";
+import { addressVariablesIn } from "../args/target.ts";
 import { withClusterFlags } from "../output/format-error.ts";
 import { formatSnapshot } from "../output/node-snapshot.ts";
 import type { Colors } from "../output/output.ts";
@@ -86,10 +87,11 @@ export function withCompleteCommands(log: Logger, config: NodeConfig): Logger {
   const nodes = formatAddress({ ...listen, host: hostToReach(listen.host) });
   const secret = secretFile && (isPipedInput(secretFile) ? "FILE" : resolve(secretFile));
   const flags = isSupervised ? { data } : { data, nodes, "secret-file": secret ?? undefined };
+  const variables = addressVariablesIn(process.env);
   return {
     print: log.print,
-    info: (message) => log.info(withClusterFlags(message, flags)),
-    warn: (message) => log.warn(withClusterFlags(message, flags)),
+    info: (message) => log.info(withClusterFlags(message, flags, variables)),
+    warn: (message) => log.warn(withClusterFlags(message, flags, variables)),
   };
 }
 

@@ -6,10 +6,12 @@ import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
 import {
   type Advice,
+  connectingCommandPattern,
   formatAdvice,
   formatCommand,
   formatOptions,
   joinOptions,
+  withoutVariables,
 } from "../../base/command-line.ts";
 import {
   appliedState,
@@ -24,7 +26,7 @@ import { hideKeys } from "../../base/safe-message.ts";
 import { release } from "../../node/release.ts";
 import { isPipedInput } from "../../platform/input-file.ts";
 import { findSecretFile } from "../../platform/secret-file.ts";
-import { formatUnsetting, type TargetFlags, targetFlagNames } from "../args/target.ts";
+import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { escapeControl, shellQuote } from "./format-values.ts";
 import { unlimited, wrapLine, wrapText } from "./layout.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
@@ -153,17 +155,17 @@ function formatSuggestion(
   target: TargetFlags,
   { addressVariables = [], acceptsNodes }: Overrides,
 ): string {
-  if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
-  if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
+  const ignored = acceptsNodes === true ? [] : addressVariables;
+  if (typeof suggestion === "string") return withClusterFlags(suggestion, target, ignored);
+  if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target, ignored);
   const { purpose, command, args = [], dataFiles = [], options = {} } = suggestion;
   const inherited = "data" in options ? [] : clusterFlags(command, target, options);
   const flags = [...inherited, ...formatOptions(options)];
   const words = [...dataFiles.map((name) => join(target.data, name)), ...args];
-  const meansFolder = "data" in options || (acceptsNodes !== true && !flags.includes("--nodes"));
-  const isRedirected =
-    addressVariables.length > 0 && meansFolder && flagsInheritedBy(command).includes("nodes");
-  const prefix = isRedirected ? `${formatUnsetting(addressVariables)} ` : "";
-  const line = prefix + formatCommand(command, { args: words, flags });
+  const line = withoutVariables(
+    formatCommand(command, { args: words, flags }),
+    "data" in options ? addressVariables : ignored,
+  );
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
@@ -171,8 +173,15 @@ function formatSuggestion(
  * Finds the commands that are enclosed in backticks in `text`, and adds the cluster selection flags
  * to each one.
  */
-export const withClusterFlags = (text: string, target: TargetFlags): string =>
-  formatReferences(text, { clusterFlags: (command) => clusterFlags(command, target) });
+export const withClusterFlags = (
+  text: string,
+  target: TargetFlags,
+  unsetVariables: readonly string[] = [],
+): string =>
+  formatReferences(text, {
+    clusterFlags: (command) => clusterFlags(command, target),
+    unsetVariables,
+  });
 
 /** Formats advice for a terminal, and adds the cluster selection flags to its commands. */
 export const formatAdviceFor = (advice: Advice, target: TargetFlags): string =>
@@ -185,10 +194,7 @@ export const formatAdviceFor = (advice: Advice, target: TargetFlags): string =>
 const inheritedFlags = [
   [/^cluster (backup|restore)( |$)/, ["data", ...targetFlagNames, "backup-key-file"]],
   [/^cluster client-secret\b/, ["data", "secret-file"]],
-  [
-    /^client\b|^cluster (status|doctor|show|key|upgrade|rotate-secret|remove|promote|transfer|gateway|etcd)\b/,
-    ["data", ...targetFlagNames],
-  ],
+  [connectingCommandPattern, ["data", ...targetFlagNames]],
   [/^cluster\b/, ["data"]],
 ] as const;
 
@@ -201,9 +207,6 @@ const strongerKeys = [
 type InheritedFlag = (typeof inheritedFlags)[number][1][number];
 type FailedFlags = TargetFlags & { readonly [Name in "backup-key-file" | "listen"]?: unknown };
 
-const flagsInheritedBy = (command: string): readonly InheritedFlag[] =>
-  inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
-
 /**
  * Returns the flags that a suggested command needs to select the same cluster as the failed
  * command, except those that it already has in `options`.
@@ -213,7 +216,8 @@ function clusterFlags(
   target: FailedFlags,
   options: object = {},
 ): readonly string[] {
-  return flagsInheritedBy(command).flatMap((name) => {
+  const names = inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];
+  return names.flatMap((name) => {
     const value = name in options ? null : inheritedValue(name, command, target);
     return value === null ? [] : [`--${name}`, shellQuote(value)];
   });

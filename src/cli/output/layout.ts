@@ -35,7 +35,7 @@ export function wrapWords(words: readonly string[], columns: number): string[] {
  * that the user can copy and paste the command without line breaks. So does a quoted name.
  */
 const wordPattern = new RegExp(
-  `(?:${codeSpanPattern.source}|${quotedNamePattern.source})\\S*|rusty-boat (?:client|cluster|inspect|node)\\b.*|\\S+`,
+  `(?:${codeSpanPattern.source}|${quotedNamePattern.source})\\S*|(?:env(?: -u \\w+)+ )?rusty-boat (?:client|cluster|inspect|node)\\b.*|\\S+`,
   "g",
 );
 

@@ -2,6 +2,7 @@
 
 import { formatBytes } from "../../base/byte-size.ts";
 import { type Advice, formatAdvice } from "../../base/command-line.ts";
+import { withFlags } from "../../base/data-flag.ts";
 import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
 import { ifSupported } from "../../connection/features.ts";
 import { storeLimits } from "../../store/operations/limits.ts";
@@ -161,7 +162,8 @@ export async function explainFullStore(
 ): Promise<void> {
   if (!isFullError(error)) return;
   const advice = await describeFillingQueue(calls, keys);
-  error.message += toSafeMessage(formatAdvice(advice, calls.clusterFlags));
+  const text = formatAdvice(advice, calls.clusterFlags);
+  error.message += toSafeMessage(withFlags(text, calls.clusterFlags?.() ?? []));
 }
 
 /**

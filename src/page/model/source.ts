@@ -2,7 +2,7 @@
  * The interface between the web UI and the displayed cluster. That cluster is either a real cluster
  * behind the gateway or a simulation.
  */
-import { shellQuote } from "../../base/data-flag.ts";
+import { completeCommand, shellQuote } from "../../base/data-flag.ts";
 import { formatDuration } from "../../base/duration.ts";
 import type { ReadOperation, Reply } from "../../store/operations/command.ts";
 import type { Recording } from "./recording.ts";
@@ -51,7 +51,7 @@ export type Note = { readonly at: number; readonly text: string; readonly node: 
 
 export const noteOf = (at: number, control: Control, flags: readonly string[] = []): Note => ({
   at,
-  text: [commandFor(control), ...flags].join(" "),
+  text: completeCommand(commandFor(control), flags),
   node: "node" in control ? control.node : null,
 });
 

@@ -384,7 +384,11 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await show("#view=locks");
     const command = await page.locator("code", { hasText: "client put session/1" }).textContent();
     expect(command).toContain(" --data ");
-    await runProgram("sh", ["-c", command!.replace("rusty-boat", '"$0"'), executable]);
+    await runProgram("sh", [
+      "-c",
+      `RUSTY_BOAT_NODES=invalid ${command!.replace("rusty-boat", '"$0"')}`,
+      executable,
+    ]);
     expect(await textOf("session/1")).toBe("on");
   });
 

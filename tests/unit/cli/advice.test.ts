@@ -72,6 +72,8 @@ test.each([
   [{ command: "cluster restore", options: { data: "new" } }, true, true],
   [{ command: "cluster status" }, false, true],
   [{ command: "cluster status" }, true, false],
+  ["run `cluster doctor` first", false, true],
+  ["run `cluster doctor --nodes HOST:PORT` first", false, false],
   [{ command: "cluster up" }, false, false],
 ])(
   "%j after a command that accepts --nodes (%p) unsets variables: %p",

@@ -82,7 +82,7 @@ test("rewriting a message's flags and commands leaves the names in it alone", ()
     const message = (command: string) =>
       `queue ${JSON.stringify(name)} is full. Run \`${command}\``;
     expect(withDataFlag(withOptionNames(message("cluster doctor")), "state")).toBe(
-      message("rusty-boat cluster doctor --data state"),
+      message("env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster doctor --data state"),
     );
   }
 });
