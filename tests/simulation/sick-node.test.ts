@@ -169,6 +169,18 @@ describe("a slow link", () => {
     expect(stepDowns(sick)).toBe(0);
   });
 
+  test("a bulk load that waits for slow followers causes no election", () => {
+    const sick = new SickCluster();
+    for (const follower of sick.followers) sick.bandwidth(follower, 100);
+    let writes = [];
+    for (let round = 0; round < 120; round++) {
+      writes = writes.filter(({ result }) => result === null);
+      while (writes.length < 7) writes.push(sick.client.submit(put(4000), { timeoutMs: 60_000 }));
+      sick.cluster.clock.advance(100);
+    }
+    expect(stepDowns(sick)).toBe(0);
+  });
+
   test("a single large write may take as long as the links need", () => {
     const sick = new SickCluster();
     for (const follower of sick.followers) sick.bandwidth(follower, 200);

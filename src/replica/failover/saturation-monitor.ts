@@ -7,7 +7,14 @@
  * so a follower that is slow to sync or apply them does not look like a slow link.
  */
 import { assert } from "../../base/assert.ts";
-import { addMs, distantPast, indexAfter, type Millis, type NodeId } from "../../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  indexAfter,
+  indexBefore,
+  type Millis,
+  type NodeId,
+} from "../../base/ids.ts";
 import type { Route } from "../../protocol/stream/status.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
 import type { step } from "../../raft/raft.ts";
@@ -17,8 +24,14 @@ import type { Applier } from "../applier.ts";
 
 const limits = {
   sampleMs: 100,
-  /** Replication is behind if a write has waited this long. */
-  lagMs: 2000,
+  /**
+   * Replication is behind if a write has waited this long. Unless the link is also lossy, calls
+   * succeed until the lag reaches their default timeout, and an election could make them fail.
+   */
+  lagMs: { lossy: 2000, lossless: 5000 },
+  /** The link is lossy if this many of the recent writes were lost or repeated. */
+  lossesMin: 6,
+  recent: { entriesMax: 512, ms: 10_000 },
   /**
    * A link is saturated if its oldest undelivered message is this old. A cluster with long round
    * trips has a longer election timeout, which raises the limit.
@@ -39,7 +52,7 @@ assert(limits.backoffResetMs > limits.backoffMs.max, "a lasting overload keeps i
 type SaturationMonitorOptions = {
   readonly state: RaftState;
   readonly step: typeof step;
-  readonly applier: Pick<Applier, "applied">;
+  readonly applier: Pick<Applier, "applied" | "machine">;
   readonly streamTo: (peer: NodeId) => Pick<Route, "pendingSince" | "cancelUnsent">;
   /** Returns true if writes have been waiting to be proposed since `time` or longer. */
   readonly hasQueuedWritesSince: (time: Millis) => boolean;
@@ -69,21 +82,54 @@ export class SaturationMonitor {
       this.#badSamples = 0;
       return;
     }
-    const isBad = !isApplying && this.#isBehind(role) && this.#waitsForNetwork();
+    // A single large write delays no other write, and an election would only make it start over.
+    const hasBacklog = state.log.lastIndex - state.commitIndex >= 2;
+    const isBad = !isApplying && hasBacklog && this.#waitsForNetwork() && this.#isBehind(role);
     this.#badSamples = Math.max(0, this.#badSamples + (isBad ? 1 : -1));
     if (this.#badSamples >= limits.badSamplesMax) this.#stepDown(role);
   }
 
   /** Returns true if writes wait for seconds before they are proposed, committed or delivered. */
-  #isBehind({ clusterTime, followers }: Leader): boolean {
-    const { log, commitIndex, now } = this.#options.state;
-    // A single large write delays no other write, and an election would only make it start over.
-    if (log.lastIndex - commitIndex < 2) return false;
-    if (clusterTime - log.entryAt(indexAfter(commitIndex)).time >= limits.lagMs) return true;
+  #isBehind(role: Leader): boolean {
+    const { lossy, lossless } = limits.lagMs;
+    if (this.#hasLag(role, lossless)) return true;
     // Streams do not share a link evenly. One can keep up while the link drops replies to clients.
-    for (const [id, { mode }] of followers)
-      if (mode === "replicating" && this.#deliveryMs(id) >= limits.lagMs) return true;
-    return this.#options.hasQueuedWritesSince(addMs(now, -limits.lagMs));
+    const isStarved = [...role.followers].some(
+      ([id, { mode }]) => mode === "replicating" && this.#deliveryMs(id) >= lossy,
+    );
+    return (isStarved || this.#hasLag(role, lossy)) && this.#countLosses(role) >= limits.lossesMin;
+  }
+
+  #hasLag({ clusterTime }: Leader, ms: number): boolean {
+    const { log, commitIndex, now } = this.#options.state;
+    if (clusterTime - log.entryAt(indexAfter(commitIndex)).time >= ms) return true;
+    return this.#options.hasQueuedWritesSince(addMs(now, -ms));
+  }
+
+  /**
+   * Estimates the recent losses between this leader and its clients. A session numbers its writes,
+   * so a lost request leaves a gap in the log, and a lost reply causes a duplicate.
+   */
+  #countLosses({ clusterTime }: Leader): number {
+    const { state, applier } = this.#options;
+    const { log } = state;
+    const bySession = new Map<number, number[]>();
+    const end = Math.max(log.base.index, log.lastIndex - limits.recent.entriesMax);
+    for (let index = log.lastIndex; index > end; index = indexBefore(index)) {
+      const { kind, body, term, time } = log.entryAt(index);
+      if (term !== state.term || clusterTime - time > limits.recent.ms) break;
+      const id = kind === "command" ? (applier.machine.requestIdOf?.(body) ?? null) : null;
+      if (id === null) continue;
+      if (!bySession.has(id.session)) bySession.set(id.session, []);
+      bySession.get(id.session)!.push(id.sequence);
+    }
+    let losses = 0;
+    for (const sequences of bySession.values()) {
+      sequences.sort((a, b) => a - b);
+      for (let at = 1; at < sequences.length; at++)
+        if (sequences[at] !== sequences[at - 1]! + 1) losses += 1;
+    }
+    return losses;
   }
 
   /** Returns true if every quorum needs a saturated link, and the others could elect a leader. */

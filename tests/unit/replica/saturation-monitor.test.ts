@@ -9,6 +9,9 @@ const healthy = {
   uncommittedMs: 0,
   queuedMs: 0,
   unapplied: 0,
+  /** The sequence numbers of the log's 12 writes, and the changes to the first entry. */
+  sequences: [1, 3, 2, 5, 4, 7, 6, 9, 8, 11, 10, 12],
+  firstEntry: {},
   mode: "replicating",
   electionMsMin: defaultRaftTiming.electionMsMin,
 };
@@ -21,9 +24,23 @@ function stepDownsOf(conditionsAt, seconds = 10): number[] {
     now: 0,
     commitIndex: 10,
     membership: { current: { voters: [1, 2, 3], outgoing: [] } },
-    log: { lastIndex: 12, entryAt: () => ({ time: -conditions.uncommittedMs }) },
+    term: 2,
+    log: {
+      base: { index: 0 },
+      lastIndex: 12,
+      entryAt: (index) => ({
+        kind: "command",
+        term: 2,
+        time: -conditions.uncommittedMs,
+        body: conditions.sequences[index - 1],
+        ...(index === 1 && conditions.firstEntry),
+      }),
+    },
   };
-  const applier = { applied: 10 };
+  const applier = {
+    applied: 10,
+    machine: { requestIdOf: (sequence) => ({ session: 1, sequence }) },
+  };
   const monitor = new SaturationMonitor({
     state,
     applier,
@@ -46,12 +63,16 @@ function stepDownsOf(conditionsAt, seconds = 10): number[] {
   return times;
 }
 
-const saturated = { deliveryMs: [500, 500], uncommittedMs: 3000 };
+const saturated = { deliveryMs: [500, 500], uncommittedMs: 5000 };
+/** Three requests and three replies were lost. */
+const lossy = { deliveryMs: [500, 500], sequences: [1, 3, 5, 7, 7, 8, 8, 9, 9, 10, 11, 12] };
+const starved = { ...lossy, deliveryMs: [500, 3000] };
 
 test.each([
   ["commits wait for the links", saturated],
-  ["queued writes wait for the links", { deliveryMs: [500, 500], queuedMs: 3000 }],
-  ["one stream is delayed, and the other starved", { deliveryMs: [500, 3000] }],
+  ["queued writes wait for the links", { deliveryMs: [500, 500], queuedMs: 5000 }],
+  ["one stream is starved on a lossy link", starved],
+  ["commits wait less long for a lossy link", { ...lossy, uncommittedMs: 2000 }],
 ])("the leader steps down if %s", (_, conditions) => {
   expect(stepDownsOf(() => conditions)).toEqual([2]);
 });
@@ -59,12 +80,16 @@ test.each([
 test.each([
   [
     "the links are slow, but keep up",
-    { deliveryMs: [900, 900], uncommittedMs: 900, queuedMs: 900 },
+    { deliveryMs: [900, 900], uncommittedMs: 4900, queuedMs: 4900 },
   ],
   ["it queues a busy client's writes", { deliveryMs: [100, 100], queuedMs: 60_000 }],
   ["the followers hold back delivered entries", { uncommittedMs: 9000, queuedMs: 9000 }],
   ["it is behind with applying", { ...saturated, unapplied: 1 }],
-  ["only a snapshot is far behind", { deliveryMs: [500, 3000], mode: "snapshot" }],
+  ["only a snapshot is far behind", { ...starved, mode: "snapshot" }],
+  ["one stream is starved, but clients lose nothing", { deliveryMs: [500, 9000] }],
+  ["a lossy link keeps up", { ...lossy, uncommittedMs: 1900 }],
+  ["an election has caused a loss", { ...starved, firstEntry: { term: 1 } }],
+  ["a loss was long ago", { ...starved, firstEntry: { time: -11_000 } }],
   ["its election timeout allows for long round trips", { ...saturated, electionMsMin: 3000 }],
 ])("the leader stays if %s", (_, conditions) => {
   expect(stepDownsOf(() => conditions)).toEqual([]);
