@@ -119,7 +119,7 @@ export class SaturationMonitor {
       const { kind, body, term, time } = log.entryAt(index);
       if (term !== state.term || clusterTime - time > limits.recent.ms) break;
       const id = kind === "command" ? (applier.machine.requestIdOf?.(body) ?? null) : null;
-      if (id === null) continue;
+      if (id === null || id.session === null) continue;
       if (!bySession.has(id.session)) bySession.set(id.session, []);
       bySession.get(id.session)!.push(id.sequence);
     }
