@@ -10,8 +10,10 @@ import { nodeDefaults } from "../../../src/node/config.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
+import { FileDisk } from "../../../src/platform/disk.ts";
 import { Applier } from "../../../src/replica/applier.ts";
 import { SnapshotWriter } from "../../../src/replica/snapshots/writer.ts";
+import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { temporaryFolder } from "../../support/harness/real-cluster.ts";
@@ -138,7 +140,8 @@ test("a truncated closed segment is noticed, and so is an incomplete copy of the
 
   const data = join(folder, "rescued");
   const file = join(data, "node1.rescued");
-  truncateSync(file, statSync(file).size - 8);
+  // A copy that ends between two records looks intact, and is only shorter than its recorded size.
+  recordLocation(new FileDisk(data, () => {}), 1, { segment: 2, bytes: statSync(file).size + 8 });
   const { stdout, stderr } = await runArgv(rootCommand, [
     "cluster",
     "recover",
@@ -146,5 +149,5 @@ test("a truncated closed segment is noticed, and so is an incomplete copy of the
     "--data",
     data,
   ]);
-  expect(stdout + stderr).toMatch(/end of the log is lost|not usable/);
+  expect(stdout + stderr).toContain("end of the log is lost");
 });
