@@ -171,11 +171,11 @@ describe("a slow link", () => {
 
   test("a bulk load that waits for slow followers causes no election", () => {
     const sick = new SickCluster();
-    for (const follower of sick.followers) sick.bandwidth(follower, 100);
+    for (const follower of sick.followers) sick.bandwidth(follower, 500);
     let writes = [];
     for (let round = 0; round < 120; round++) {
       writes = writes.filter(({ result }) => result === null);
-      while (writes.length < 7) writes.push(sick.client.submit(put(4000), { timeoutMs: 60_000 }));
+      while (writes.length < 9) writes.push(sick.client.submit(put(20_000), { timeoutMs: 60_000 }));
       sick.cluster.clock.advance(100);
     }
     expect(stepDowns(sick)).toBe(0);
