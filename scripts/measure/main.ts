@@ -18,6 +18,7 @@ await runSubcommand({
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
     "backup-age": "the CPU time, requests and memory of a backup after a week and after years",
+    "backup-memory": "the memory of a backup under heavy writes, with and without temporary space",
     "named-keys": "puts with 1,000 named keys, in turns with role keys alone",
     locks: "how fast a contended lock changes hands",
     transact: "transactions on one key, with one caller and with many",

@@ -4,9 +4,13 @@ export type Bucket = Disposable & {
   readonly counts: { list: number; other: number };
 };
 
-export function startBucket(objects: Map<string, Uint8Array>): Bucket {
+export function startBucket(
+  objects: Map<string, Uint8Array>,
+  uploadBytesPerSecond: number = Number.POSITIVE_INFINITY,
+): Bucket {
   const names = [...objects.keys()].sort();
   const counts = { list: 0, other: 0 };
+  const uploads = new Map<string, Uint8Array[]>();
 
   function indexAfter(name: string): number {
     let low = 0;
@@ -30,6 +34,21 @@ export function startBucket(objects: Map<string, Uint8Array>): Bucket {
     return `<ListBucketResult>${next}${items.join("")}</ListBucketResult>`;
   }
 
+  async function upload(name: string, query: URLSearchParams, body: Uint8Array): Promise<Response> {
+    await Bun.sleep((1000 * body.length) / uploadBytesPerSecond);
+    if (query.has("uploads")) {
+      uploads.set(name, []);
+      return new Response("<UploadId>1</UploadId>");
+    }
+    if (query.has("partNumber")) {
+      uploads.get(name)![Number(query.get("partNumber")) - 1] = body;
+      return new Response(null, { headers: { etag: '"1"' } });
+    }
+    if (!objects.has(name)) names.splice(indexAfter(name), 0, name);
+    objects.set(name, Buffer.concat(uploads.get(name) ?? [body]));
+    return new Response(uploads.delete(name) ? "<CompleteMultipartUploadResult/>" : null);
+  }
+
   const server = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
@@ -38,12 +57,8 @@ export function startBucket(objects: Map<string, Uint8Array>): Bucket {
       const name = pathname.split("/")[2] ?? "";
       counts[name === "" ? "list" : "other"] += 1;
       if (name === "") return new Response(list(searchParams));
-      if (request.method === "PUT") {
-        const body = await request.bytes();
-        if (!objects.has(name)) names.splice(indexAfter(name), 0, name);
-        objects.set(name, body);
-        return new Response();
-      }
+      if (request.method === "PUT" || request.method === "POST")
+        return upload(name, searchParams, await request.bytes());
       const object = objects.get(name);
       if (object === undefined) return new Response("<Code>NoSuchKey</Code>", { status: 404 });
       if (request.method === "GET") return new Response(new Uint8Array(object));
