@@ -17,13 +17,13 @@ import { markdownTable, number } from "./table.ts";
 
 const { flags } = parseCommandLine({
   name: "measure neighbors",
-  description: `Runs bursts of bulk work, each in a process of its own, while a bystander holds a lock and starts a small call every
+  description: `Runs bursts of bulk work, each in a separate process, while a bystander holds a lock and starts a small call every
 10 ms. Exit code 1: with this build, a call failed, the lock was lost or the leader changed.`,
   flags: {
     items: integer("keys or jobs in each burst", { default: 100_000, min: 1000 }),
     connections: integer("connections of the busy application", { default: 1 }),
     nodes: integer("nodes", { default: 3 }),
-    against: text("FILE", "another executable, whose nodes run each task in turns with ours"),
+    against: text("FILE", "another executable, whose runs are interleaved with ours"),
     "base-port": integer("first port of the clusters", { default: 17_700 }),
   },
 });

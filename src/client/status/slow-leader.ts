@@ -23,7 +23,7 @@ export type SlowLeader = {
   readonly fasterNode: number | null;
 };
 
-/** Compares the nodes' latest messages with those of an `earlier` poll. */
+/** Compares the nodes' latest messages with an `earlier` poll. */
 export function findSlowLeader(
   messages: readonly FeedMessage[],
   earlier: readonly FeedMessage[],

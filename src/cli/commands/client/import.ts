@@ -52,7 +52,7 @@ export const importArgs = {
   "require-checksum": flag(
     "Write nothing unless the export's checksum matches (default: warn on a mismatch)",
   ),
-  "skip-leased": flag("Skip keys that have a lease or a Consul session, such as those of locks"),
+  "skip-leased": flag("Skip keys that have a lease or a Consul session, such as lock keys"),
   ...clientArgs,
 } as const;
 
