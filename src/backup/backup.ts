@@ -47,7 +47,7 @@ export type BackupStatus = Encryption & {
   readonly error: OperatorError | null;
 };
 
-type BackupOptions = Pick<
+export type BackupOptions = Pick<
   BackupContext,
   "source" | "keepMs" | "report" | "onWritten" | "onPresence"
 > & {

@@ -18,7 +18,7 @@ import {
 } from "../../connection/cluster-search.ts";
 import { readJournalCluster } from "../../connection/journal-cluster.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
-import { findFolderNode } from "../../embedded/sharing/folder-client.ts";
+import { type FolderNode, findFolderNode } from "../../embedded/sharing/folder-client.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
 import { activeSegmentName } from "../../storage/file-names.ts";
@@ -138,7 +138,7 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
       }),
   });
   const lookupMs = lookupMsOf(args);
-  const embedded = found.isDefaultAddress ? await findFolderNode(dataFolder, args.timeout) : null;
+  const embedded = await findEmbeddedNode(found, dataFolder, args.timeout);
   if (embedded === null) {
     const target = { ...found, keys: keysIn(found.secretFile), timeoutMs: args.timeout, lookupMs };
     return found.gateways.length === 0
@@ -153,6 +153,7 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
     keys: keysIn(secretFile),
     lookupMs,
     isDefaultAddress: false,
+    isLocalCluster: false,
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,
     get source() {
@@ -162,6 +163,23 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
     embeddedLog: join(args.data, activeSegmentName(embedded.id)),
     ...(machine === null ? {} : { machine }),
   };
+}
+
+/**
+ * An application can open a folder that `cluster recover` or `cluster up 1` has created. Its node
+ * then does not listen at the address in `cluster.json`.
+ */
+async function findEmbeddedNode(
+  { isDefaultAddress, isLocalCluster, nodes }: FoundCluster,
+  dataFolder: string,
+  timeoutMs: number | undefined,
+): Promise<FolderNode | null> {
+  if (isDefaultAddress) return findFolderNode(dataFolder, timeoutMs);
+  if (!isLocalCluster || nodes.length !== 1) return null;
+  const embedded = await findFolderNode(dataFolder, timeoutMs);
+  if (embedded?.isServing !== true) return null;
+  const isListed = embedded.nodes.some(({ address }) => address.port === nodes[0]!.address.port);
+  return isListed ? null : embedded;
 }
 
 /**

@@ -28,6 +28,8 @@ export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
   readonly source: string;
   /** Whether the latest connection attempt found a node that is still starting. */
   readonly isReplaying: boolean;
+  /** Whether the latest connection attempt reached an application. */
+  readonly isServing: boolean;
 };
 
 /** The state of a data folder, as found by a connection attempt. */
@@ -62,10 +64,15 @@ export async function findFolderNode(
   if (id === undefined) return null;
   const signal = AbortSignal.timeout(timeoutMs);
   const visit: Visit = { state: "free" };
-  const withState = (node: Omit<FolderNode, "source" | "isReplaying">): FolderNode => ({
+  const withState = (
+    node: Omit<FolderNode, "source" | "isReplaying" | "isServing">,
+  ): FolderNode => ({
     ...node,
     get source() {
       return describeFolder(folder, visit.state);
+    },
+    get isServing() {
+      return visit.state === "serving";
     },
     get isReplaying() {
       return visit.state === "replaying";

@@ -1,14 +1,19 @@
-/** Runs the guides' recipes for cron, a larger disk and erasing a value against real nodes. */
+/** Runs the guides' recipes for everyday operation against real nodes. */
+
 import { beforeAll, expect } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { blocksIn } from "../../../scripts/shared/manual.ts";
+import { parseFiles } from "../../../src/backup/catalog.ts";
+import { open } from "../../../src/embedded.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
+  eventually,
   executable,
   jitVariables,
   RealCluster,
+  runExecutable,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
@@ -91,4 +96,36 @@ posixTest("an erased value is in neither the new backup nor the new cluster's fi
   const folders = [old.folder, join(cwd, "clean-backup"), restored.folder];
   expect(folders.map((folder) => hasText(folder, "kept-value"))).toEqual([true, true, true]);
   expect(folders.map((folder) => hasText(folder, "erased-value"))).toEqual([true, false, false]);
+});
+
+posixTest("a backup that is stopped saves the last acknowledged write", async () => {
+  const [data, target] = [temporaryFolder(), temporaryFolder()];
+  await using boat = await open({ data, timeoutMs: 60_000 });
+  const flags = ["--follow", "--backup-interval=1m", `--data=${data}`];
+  await using backup = Bun.spawn([executable, "cluster", "backup", target, ...flags], {
+    env: jitVariables,
+    stderr: "pipe",
+  });
+  let log = "";
+  void (async () => {
+    for await (const chunk of backup.stdout) log += Buffer.from(chunk);
+  })();
+  await eventually("a full copy", async () => log.includes("full copy") || null);
+  const { revision } = await boat.put("order", "paid");
+  backup.kill();
+  expect(await backup.exited).toBe(0);
+  const files = parseFiles(readdirSync(target).map((name) => ({ name, bytes: 0 })));
+  expect(Math.max(...files.map(({ to }) => to)), await backup.stderr.text()).toBe(revision);
+});
+
+posixTest("commands reach an application that has opened a recovered folder", async () => {
+  const [data, out] = [temporaryFolder(), join(temporaryFolder(), "recovered")];
+  const old = await open({ data, timeoutMs: 60_000 });
+  await old.put("order", "paid");
+  await old.dispose();
+  const recover = ["cluster", "recover", "--from=1", `--data=${data}`, `--out=${out}`];
+  expect(await runExecutable(recover)).toMatchObject({ exit: 0 });
+  await using _ = await open({ data: out });
+  const get = await runExecutable(["client", "get", "order", `--data=${out}`, "--timeout=20s"]);
+  expect(get).toMatchObject({ exit: 0, stdout: "paid" });
 });

@@ -3,7 +3,7 @@
  * running and also stores every later change.
  */
 
-import { Backup } from "../../../backup/backup.ts";
+import { Backup, type BackupOptions } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
 import {
   type BackupKey,
@@ -38,7 +38,7 @@ import {
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
-import { Interrupted } from "../../signals.ts";
+import { Interrupted, type SignalName } from "../../signals.ts";
 import { sourceOf } from "../client/backup-source.ts";
 import {
   clientArgs,
@@ -70,11 +70,10 @@ export const decryptionKeyArg = option(
   filePath(),
 );
 
-/**
- * How long `--follow` may keep running after a signal, to finish storing the changes that it has
- * already read.
- */
+/** How long `--follow` may keep running after a signal, to save the last changes. */
 const lastWriteMs = 10_000;
+/** The timeout for reads after a signal. It is short, because the nodes may be stopping too. */
+const lastReadMs = 1000;
 
 const backupArgs = {
   target: argument("A folder, or s3://BUCKET/PREFIX", targetType),
@@ -202,7 +201,9 @@ async function runBackup(
   };
   const source = sourceOf(scope);
   let isFirstStore = true;
+  const options = { target: target.with({ signal: ending.signal }), keepMs: keep ?? null, report };
   const backup = new Backup({
+    ...options,
     source,
     intervalMs,
     onPresence(_, hasFiles) {
@@ -210,9 +211,6 @@ async function runBackup(
         warnOfEmptyTarget(context, source, target).catch(() => undefined);
       isFirstStore = false;
     },
-    target: target.with({ signal: ending.signal }),
-    keepMs: keep ?? null,
-    report,
     onWritten: (bytes, total) => progress(() => `${formatShare(bytes, total)} written`),
   });
   const server = metrics === undefined ? null : serveMetrics(metrics, backup);
@@ -233,9 +231,36 @@ async function runBackup(
     if (!follow) throwIfInterrupted(connection);
     // A signal is the normal way to stop `--follow`, so it is not an error.
     if (!(error instanceof Interrupted)) throw error;
+    await saveLastChanges(scope, backup, { ...options, signal: ending.signal });
   } finally {
     clearInterval(timer);
     await Promise.all([printed, server?.stop(true)]);
+  }
+}
+
+/** Saves the writes that were acknowledged between the last poll and the signal. */
+async function saveLastChanges(
+  { context, connection }: OperationScope,
+  stopped: Backup,
+  { signal, ...options }: Omit<BackupOptions, "source"> & { readonly signal: AbortSignal },
+): Promise<void> {
+  const { lagMs, revision, error } = stopped.status();
+  if (!Number.isFinite(lagMs) || error !== null) return;
+  const interruptedBy = (): SignalName | null =>
+    signal.aborted ? connection.interruptedBy() : null;
+  const source = sourceOf({
+    context,
+    connection: { ...connection, interruptedBy },
+    timeoutMs: lastReadMs,
+  });
+  try {
+    if ((await source.currentRevision()) > revision)
+      await new Backup({ ...options, source }).catchUp(stopped);
+  } catch (failure) {
+    if (!(failure instanceof OperatorError || failure instanceof Interrupted)) throw failure;
+    await context.messages.printLine(
+      `warning: any writes after revision ${revision} may be missing from the backup until it runs again`,
+    );
   }
 }
 

@@ -312,7 +312,7 @@ function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
     ...(nodes.length === 1
       ? [
           `  or: rusty-boat node --id 1 --listen HOST:PORT ${node}`,
-          `  or, in an application: open({ ${open} })`,
+          `  or, in an application: open({ ${open} }), with its other options unchanged`,
         ]
       : [
           `  or, for each node: rusty-boat node --id ID --listen HOST:PORT --peers ${peers} ${node}`,
