@@ -101,7 +101,7 @@ posixTest("an erased value is in neither the new backup nor the new cluster's fi
 posixTest("a backup that is stopped saves the last acknowledged write", async () => {
   const [data, target] = [temporaryFolder(), temporaryFolder()];
   await using boat = await open({ data, timeoutMs: 60_000 });
-  const flags = ["--follow", "--backup-interval=1m", `--data=${data}`];
+  const flags = ["--follow", "--backup-interval=1m", "--timeout=60s", `--data=${data}`];
   await using backup = Bun.spawn([executable, "cluster", "backup", target, ...flags], {
     env: jitVariables,
     stderr: "pipe",

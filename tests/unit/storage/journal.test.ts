@@ -81,6 +81,14 @@ describe("group commit", () => {
     },
   );
 
+  test("does not mistake a snapshot's sync for its own", () => {
+    const { journal } = createJournal();
+    journal.recordState({ term: term(1), votedFor: me });
+    const { operationId } = journal.flush(none).at(-1);
+    expect(journal.isOwnSync(operationId)).toBe(true);
+    expect(journal.isOwnSync(journal.nextOperationId())).toBe(false);
+  });
+
   test("defers records that are added during a sync to the next batch", () => {
     const { disk, journal } = createJournal();
     journal.recordState({ term: term(1), votedFor: me });

@@ -73,7 +73,7 @@ export const decryptionKeyArg = option(
 /** How long `--follow` may keep running after a signal, to save the last changes. */
 const lastWriteMs = 10_000;
 /** The timeout for reads after a signal. It is short, because the nodes may be stopping too. */
-const lastReadMs = 1000;
+const lastReadMsOf = (timeoutMs: number): number => Math.min(timeoutMs / 5, lastWriteMs / 2);
 
 const backupArgs = {
   target: argument("A folder, or s3://BUCKET/PREFIX", targetType),
@@ -240,7 +240,7 @@ async function runBackup(
 
 /** Saves the writes that were acknowledged between the last poll and the signal. */
 async function saveLastChanges(
-  { context, connection }: OperationScope,
+  { context, connection, timeoutMs }: OperationScope,
   stopped: Backup,
   { signal, ...options }: Omit<BackupOptions, "source"> & { readonly signal: AbortSignal },
 ): Promise<void> {
@@ -251,7 +251,7 @@ async function saveLastChanges(
   const source = sourceOf({
     context,
     connection: { ...connection, interruptedBy },
-    timeoutMs: lastReadMs,
+    timeoutMs: lastReadMsOf(timeoutMs),
   });
   try {
     if ((await source.currentRevision()) > revision)
