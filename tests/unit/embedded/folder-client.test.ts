@@ -12,6 +12,7 @@ const machine = expect.objectContaining({ openSocket: expect.any(Function) });
 const served = {
   cluster: 7,
   isReplaying: false,
+  isServing: true,
   source: "the application that has /no/folder open",
 };
 const unserved = (why) => ({
@@ -21,6 +22,7 @@ const unserved = (why) => ({
   secretFile: "key",
   machine,
   isReplaying: false,
+  isServing: false,
   source: `/no/folder, ${why}`,
 });
 
