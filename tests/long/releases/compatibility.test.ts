@@ -64,6 +64,8 @@ const releases = isUpdate
 const released = new Map<ReleaseName, Promise<readonly LineResult[]>>();
 let results: readonly LineResult[];
 let metrics = "";
+/** A soak run executes the command lines of every release, one after another. */
+const setupTimeoutMs = 600_000 + (isSoak ? 180_000 * releases.length : 0);
 
 beforeAll(async () => {
   await buildExecutable();
@@ -81,7 +83,7 @@ beforeAll(async () => {
       metrics = await (await fetch(`http://127.0.0.1:${basePort - 1}/metrics`)).text();
     },
   });
-});
+}, setupTimeoutMs);
 
 test("every command line produces the expected exit code and output", () => {
   expect(unexpectedResults(results)).toEqual([]);

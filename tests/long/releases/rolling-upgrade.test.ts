@@ -28,6 +28,10 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
   /** Waits longer than by default, because a silent node counts as holding back the level. */
   const status = async () =>
     JSON.parse((await run(executable, "cluster", "status", "--json", "--timeout=10s")).stdout);
+  const leaderField = async (name: string): Promise<number | null> => {
+    const { stdout } = await run(executable, "cluster", "show", "leader");
+    return Number(stdout.match(`\\(${name} (\\d+)\\)`)?.[1]) || null;
+  };
   let released: Release;
   let oldLibrary: { connect: typeof connect };
 
@@ -124,7 +128,14 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
           // The old executable must read the snapshots that the new one writes and sends.
           await countOn(220);
           await stop(2);
-          await countOn(440);
+          const commit = await eventually("the leader reports its commit index", () =>
+            leaderField("commit"),
+          );
+          // A node that lacks only a small part of the state would be served from the journal.
+          await countOn(Math.max(440, counts.length));
+          // The leader keeps the log for node 2 until that node has been silent for a while.
+          const isCompacted = async () => (await leaderField("first")) > commit + 1 || null;
+          await eventually("the leader drops the entries that node 2 lacks", isCompacted, 60_000);
           await restart(2, released.executable);
           expect(await logOf(2).text()).toContain("snapshot");
           expect(await status()).toMatchObject({ level: 1, possibleLevel: 1, heldBackBy: [2] });
