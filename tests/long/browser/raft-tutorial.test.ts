@@ -124,7 +124,9 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     await button(page, "Kill it").click();
     await see(".command", `rusty-boat cluster kill ${leader}`);
     await headline(page, new RegExp(`is the leader, but node ${leader} does not respond`));
-    const election = page.locator('.cluster-events li[data-kind="election"]').first();
+    // The headline can change before the list has the new election.
+    const hasText = `without a message from node ${leader}`;
+    const election = page.locator('.cluster-events li[data-kind="election"]', { hasText }).first();
     expect(await election.textContent()).toMatch(/campaigned after ([\d.]+ ms|[0-4](\.\d+)? s)/);
   });
 
