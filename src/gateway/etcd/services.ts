@@ -492,6 +492,7 @@ const services: Readonly<
     Unlock: [
       "lock/unlock",
       command(m.unlockRequest, async ({ store }, { key }) => {
+        store.own.lockHolders.release(key);
         const { header } = await deleteRange(store, m.deleteRangeRequest.create({ key }));
         return header ?? undefined;
       }),

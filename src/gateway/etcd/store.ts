@@ -41,6 +41,7 @@ import {
   UnknownOutcomeError,
 } from "./errors.ts";
 import { RangeResources } from "./keys/range-buffers.ts";
+import { KnownHolders } from "./leases/known-holders.ts";
 import { toEtcdLease } from "./leases/lease-ids.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches, SharedReads } from "./request-batches.ts";
@@ -174,8 +175,8 @@ export class EtcdStore {
   /** Number of `sendSnapshot` calls in progress. This field is used only on the `own` instance. */
   snapshotCalls = 0;
   ranges: RangeResources;
-  /** The latest holder of each lock (leases/locks.ts). Used only on the `own` instance. */
-  readonly lockHolders = new Map<string, string>();
+  /** This field is used only on the `own` instance. */
+  readonly lockHolders = new KnownHolders();
   readonly lockReads = new SharedReads();
   readonly connection: Connection;
   readonly renewals = new LeaseRenewals(

@@ -44,12 +44,14 @@ const tracked = (Base) =>
     static [Symbol.hasInstance] = (value) => value instanceof Base;
   };
 
+const countEntries = () =>
+  collections.reduce((sum, reference) => sum + (reference.deref()?.size ?? 0), 0);
+
 async function countLive(): Promise<number> {
   // A WeakRef keeps its target alive until the next event loop iteration.
   await new Promise(setImmediate);
   Bun.gc(true);
-  let count = 0;
-  for (const reference of collections) count += reference.deref()?.size ?? 0;
+  let count = countEntries();
   for (const [type, objects] of Object.entries(heapStats().objectTypeCounts))
     if (!ignoredTypes.test(type)) count += objects;
   return count;
@@ -62,14 +64,18 @@ async function countLive(): Promise<number> {
  * A leak adds at least one object or entry per round in every window, whereas warm-up and bounded
  * caches eventually stop growing. The heap has therefore leveled off once two consecutive windows
  * add less than half of what a leak would. A shrinking heap does not count as level, because
- * garbage from an earlier test file could hide a leak.
+ * garbage from an earlier test file could hide a leak. That garbage can also offset a leak exactly,
+ * so the entries of this file's collections are checked separately as well.
  */
 async function levelsOff(round: (number: number) => unknown, windowsMax = 30) {
   const counts = [];
+  const entries = [];
   for (let window = 0; window < windowsMax; window++) {
     for (let at = 0; at < roundsPerWindow; at++) await round(window * roundsPerWindow + at);
     counts.push(await countLive());
-    if (window >= 2 && Math.abs(counts[window] - counts[window - 2]) < roundsPerWindow) return true;
+    entries.push(countEntries());
+    if (window < 2 || entries[window] - entries[window - 2] >= roundsPerWindow) continue;
+    if (Math.abs(counts[window] - counts[window - 2]) < roundsPerWindow) return true;
   }
   return `live objects after each ${roundsPerWindow} rounds: ${counts.join(", ")}`;
 }
@@ -118,6 +124,16 @@ describe("the leak check itself", () => {
   test("detects a race against a promise that never settles", async () => {
     const never = new Promise(() => {});
     expect(await levelsOff(() => Promise.race([Promise.resolve(), never]), 4)).toBeString();
+  });
+
+  test("detects a growing set while other objects are freed at the same rate", async () => {
+    const numbers = new Set();
+    const garbage = Array.from({ length: 4 * roundsPerWindow }, () => ({}));
+    const round = (number) => {
+      numbers.add(number);
+      garbage.pop();
+    };
+    expect(await levelsOff(round, 4)).toBeString();
   });
 
   test("detects a set that grows by one number per round", async () => {

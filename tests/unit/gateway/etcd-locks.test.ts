@@ -2,6 +2,7 @@
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { etcdError } from "../../../src/gateway/etcd/errors.ts";
+import { KnownHolders } from "../../../src/gateway/etcd/leases/known-holders.ts";
 import {
   acquire,
   observeLeader,
@@ -63,6 +64,29 @@ test("a leader that campaigns again with the same lease keeps its key", async ()
   await campaign("job");
   await proclaim(store, key!, encodeUtf8("second"));
   expect((await campaign("job", key!.lease)).key).toEqual(key!);
+});
+
+test("the gateway forgets a leader when it resigns, but not when its predecessor resigns again", async () => {
+  const { store, campaign } = await startElections();
+  const isKnown = ({ key }) => store.lockHolders.has({ ...key, storeId: store.nodes.store?.id });
+  const first = await campaign("jobs/mail");
+  await resign(store, first.key);
+  expect(isKnown(first)).toBe(false);
+  const second = await campaign("jobs/mail");
+  await resign(store, first.key);
+  expect(isKnown(second)).toBe(true);
+});
+
+test("known holders match exactly, and the oldest are forgotten at the memory limit", () => {
+  const known = new KnownHolders();
+  const holders = [..."abc"].map((letter) => {
+    const name = letter.repeat(900_000);
+    return { name, key: `${name}/1`, rev: 5, storeId: 7 };
+  });
+  for (const at of [0, 1, 0, 0, 2]) known.add(holders[at]);
+  expect(holders.map((holder) => known.has(holder))).toEqual([true, false, true]);
+  for (const change of [{ key: "a/2" }, { rev: 6 }, { storeId: 8 }])
+    expect(known.has({ ...holders[0], ...change })).toBe(false);
 });
 
 test("a lock does not wait for other locks whose names start with its name", async () => {
