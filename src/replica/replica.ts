@@ -1207,6 +1207,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (synced === null) return;
     const { durable, last, durationMs } = synced;
     this.#recorder.sync.add(durationMs);
+    this.clientService.admission.window.syncMs = durationMs;
     this.#step(this.state, this.#now, { kind: "durable", last });
     this.snapshots.onDurable(durable);
   }

@@ -57,6 +57,16 @@ describe("queued writes", () => {
     expect(replica.clientService.admission.writeCount).toBe(0);
   });
 
+  test.each([1, 3])(
+    "share a few syncs if the disks of %d servers suddenly become slow",
+    (servers) => {
+      const { cluster, burst, resultOf } = busyCluster({ servers });
+      const startedAt = cluster.clock.now();
+      resultOf(burst(60, 400).at(-1));
+      expect(cluster.clock.now() - startedAt).toBeLessThan(5 * 400);
+    },
+  );
+
   test("are seen by their client's later read, but delay neither its probe nor another client", () => {
     const { burst, send, other, resultOf, replica } = busyCluster();
     const last = burst(40).at(-1);
@@ -203,7 +213,8 @@ describe("large writes that have to wait", () => {
     const { cluster, burst, send, replica, resultOf } = busyCluster({ pendingBytesMax: 500_000 });
     const clients = Array.from({ length: 16 }, () => cluster.client());
     clients.map((client) => send(putOperation("first", emptyBytes), client)).map(resultOf);
-    burst(6, 150);
+    // Only queued writes can be put back in order, and slower syncs would stretch the window.
+    burst(9, 100);
     const puts = clients.map((client) => [1, 2, 3].map(() => send(large, client)));
     for (const own of puts) {
       const indexes = own.map((put) => resultOf(put).index);

@@ -157,11 +157,11 @@ describe("the log's window", () => {
     const window = new LogWindow(state);
     let now = 0;
     let entries = [];
-    const fill = (workUs) => {
+    const fill = (workUs, bytes = 0) => {
       const before = entries.length;
       while (window.hasSpaceFor(workUs)) {
         const index = state.commitIndex + entries.length + 1;
-        entries.push({ term: state.term, windowUs: window.add(index, workUs, now) });
+        entries.push({ term: state.term, bytes, windowUs: window.add(index, workUs, now, bytes) });
       }
       return entries.length - before;
     };
@@ -197,11 +197,29 @@ describe("the log's window", () => {
   test("grows if commits become slow while small writes keep overlapping", () => {
     const { state, window, fill } = createWindow();
     for (let index = 1; index <= 5; index++) {
-      window.add(index, 10, 50 * index);
+      window.add(index, 10, 50 * index, 0);
       state.commitIndex = index;
       window.advance(50 * index + (index === 1 ? 0 : 50));
     }
     expect(fill(10_000)).toBe(19);
+  });
+
+  test.each([
+    ["is stretched if it waits for a slow disk", { syncMs: 400, waitedMs: 300 }, 90],
+    ["is stretched only up to 4 MiB", { syncMs: 400, waitedMs: 300, bytes: 512 << 10 }, 4],
+    ["is not stretched if it waits for the network", { syncMs: 50, waitedMs: 300 }, 0],
+    ["is not stretched if the followers commit quickly", { syncMs: 400, waitedMs: 50 }, 0],
+  ])("%s", (_, { syncMs, waitedMs, bytes }, added) => {
+    const { window, fill, commit } = createWindow();
+    window.syncMs = syncMs;
+    for (const startedAt of [0, 1000]) {
+      window.advance(startedAt);
+      expect(fill(10_000, bytes)).toBe(4);
+      window.advance(startedAt + waitedMs);
+      expect(fill(10_000, bytes)).toBe(added);
+      expect(window.hasSpaceFor(workLimits.smallUs)).toBe(true);
+      commit(0);
+    }
   });
 
   test("does not count the entries of an earlier term", () => {
