@@ -222,6 +222,19 @@ describe("the log's window", () => {
     }
   });
 
+  test("is stretched by the time since it filled up in this term", () => {
+    const { state, window, fill } = createWindow();
+    window.syncMs = 1000;
+    fill(10_000);
+    state.term += 1;
+    window.advance(100);
+    for (const [at, now] of [100, 100, 100, 500].entries()) window.add(at + 1, 10_000, now, 0);
+    // A small write still fits, and does not restart the wait.
+    window.add(5, 10, 750, 0);
+    window.advance(800);
+    expect(fill(10_000)).toBe(90);
+  });
+
   test("does not count the entries of an earlier term", () => {
     const { state, window, fill } = createWindow();
     fill(1e6);
