@@ -76,6 +76,7 @@ import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
 import { HeldAppends } from "./admission/held-appends.ts";
 import { requestLimits } from "./admission/limits.ts";
+import { turnScaleFor } from "./admission/turn-budget.ts";
 import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { PaceMonitor } from "./catch-up/pace-monitor.ts";
@@ -954,7 +955,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "datagram":
         return this.#isStopping ? undefined : this.#onDatagram(input.datagram);
       case "synced":
-        if (input.outcome.kind === "durable") return this.#onSynced(input.operationId);
+        if (input.outcome.kind === "durable") return this.#onSynced(input);
         this.#failure = diskFailedError(input.outcome.error);
         return;
       case "read-done":
@@ -1197,9 +1198,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#step(this.state, this.#now, { kind: "transfer-leadership", target: transferee });
   }
 
-  #onSynced(operationId: number): void {
-    if (this.#journal.isOwnSync(operationId)) this.#onDurable(operationId);
-    else this.snapshots.onSynced(operationId);
+  #onSynced({ operationId, blockedMs }: SyncCompleted): void {
+    if (!this.#journal.isOwnSync(operationId)) return this.snapshots.onSynced(operationId);
+    const scale = blockedMs === undefined ? 1 : turnScaleFor(blockedMs);
+    this.applier.budget.scale = scale;
+    this.clientService.readBudget.scale = scale;
+    this.#onDurable(operationId);
   }
 
   #onDurable(operationId: number): void {

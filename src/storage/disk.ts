@@ -90,6 +90,8 @@ export type SyncCompleted = {
   readonly kind: "synced";
   readonly operationId: number;
   readonly outcome: SyncOutcome;
+  /** How long the sync blocked an embedded node's thread. Other nodes avoid slow blocking syncs. */
+  readonly blockedMs?: number;
 };
 
 /**

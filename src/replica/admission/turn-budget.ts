@@ -5,7 +5,19 @@
  */
 import { workLimits } from "./limits.ts";
 
+/** Even a turn that uses up both of its scaled budgets is shorter than the election timeout. */
+const scaling = { blockedMsPerStep: 3, max: 16 } as const;
+
+/**
+ * Returns the factor for a turn's limits while each fsync blocks the thread for `blockedMs`. Under
+ * load, every turn ends with an fsync, so short turns would spend most of the time waiting.
+ */
+export const turnScaleFor = (blockedMs: number): number =>
+  Math.min(1 + Math.floor(blockedMs / scaling.blockedMsPerStep), scaling.max);
+
 export class TurnBudget {
+  /** The result of `turnScaleFor`. */
+  scale = 1;
   #maxUs: number = workLimits.turnUs;
   #spentUs = 0;
   /**
@@ -21,8 +33,9 @@ export class TurnBudget {
 
   /** Returns true if a task may start in this turn. Otherwise the caller must request a new turn. */
   admit(estimatedUs: number): boolean {
-    if (this.#spentUs >= this.#maxUs) return false;
-    if (this.#spentUs + estimatedUs <= this.#maxUs || this.#largeTask === "due") return true;
+    const maxUs = this.scale * this.#maxUs;
+    if (this.#spentUs >= maxUs) return false;
+    if (this.#spentUs + estimatedUs <= maxUs || this.#largeTask === "due") return true;
     this.#largeTask = "postponed";
     return false;
   }

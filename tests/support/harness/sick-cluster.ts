@@ -77,6 +77,11 @@ export class SickCluster {
       if (syncCount++ < blockingCount) block();
       return waitMs + ms;
     };
+    const finishSync = server.disk.finishSync.bind(server.disk);
+    server.disk.finishSync = (operationId) => ({
+      ...finishSync(operationId),
+      ...(syncCount > 0 && syncCount <= blockingCount && { blockedMs: ms }),
+    });
   }
 
   /** Like an embedded node, which moves repeatedly slow syncs to the thread pool. */

@@ -114,7 +114,12 @@ test.each([
   using fileSyncs = spyOn(fs, "fdatasync");
   using folderSyncs = spyOn(fs, "fsync");
   let onSynced: (kind: string) => void;
-  const disk = new FileDisk(folder, ({ outcome }) => onSynced(outcome.kind), policy);
+  const wasBlocked = [];
+  const report = ({ outcome, blockedMs }) => {
+    wasBlocked.push(blockedMs >= 0);
+    onSynced(outcome.kind);
+  };
+  const disk = new FileDisk(folder, report, policy);
   const sync = (start, hasThread) =>
     new Promise((resolve) => {
       onSynced = resolve;
@@ -131,6 +136,7 @@ test.each([
     queued.pop()?.();
     await sync(() => disk.startSync("file", 3), true);
     expect(fileSyncs).toHaveBeenCalledTimes(isOccupied ? 1 : 2);
+    expect(wasBlocked).toEqual([isOccupied, false, false]);
   } finally {
     disk.close();
     fs.rmSync(folder, { recursive: true });

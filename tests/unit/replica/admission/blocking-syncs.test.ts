@@ -1,0 +1,46 @@
+/** Tests that a burst shares its syncs if each of them blocks the server, as in an embedded node. */
+import { expect, test } from "bun:test";
+import { turnScaleFor } from "../../../../src/replica/admission/turn-budget.ts";
+import { putOperation } from "../../../../src/store/operations/command.ts";
+import { SickCluster } from "../../../support/harness/sick-cluster.ts";
+
+const put = putOperation("key", new Uint8Array(1));
+
+function blockedCluster(servers, syncMs) {
+  // Each put takes about as long as an ordinary turn.
+  const sick = new SickCluster({ servers, settings: { workScale: 700 } });
+  for (const server of sick.cluster.servers.values()) sick.blockingSyncs(server, syncMs);
+  return sick;
+}
+
+test.each([
+  [1, 20],
+  [1, 90],
+  [3, 50],
+])("a burst shares the syncs of %d servers that block for %d ms", (servers, syncMs) => {
+  const { cluster, client } = blockedCluster(servers, syncMs);
+  const startedAt = cluster.clock.now();
+  const puts = Array.from({ length: 200 }, () => client.submit(put, { timeoutMs: 60_000 }));
+  expect(cluster.runUntil(() => puts.every(({ result }) => result?.index > 0), 60_000)).toBe(true);
+  expect((cluster.clock.now() - startedAt) / syncMs).toBeLessThan(puts.length / 3);
+});
+
+test("turns are longer only while syncs block", () => {
+  const sick = blockedCluster(1, 30);
+  const { applier, clientService } = sick.leader.replica;
+  const admitsLargeTask = () => {
+    sick.request(put);
+    return [applier.budget, clientService.readBudget].map((budget) => {
+      budget.beginTurn();
+      budget.beginTurn();
+      return budget.admit(100_000);
+    });
+  };
+  expect(admitsLargeTask()).toEqual([true, true]);
+  sick.blockingSyncs(sick.leader, 1);
+  expect(admitsLargeTask()).toEqual([false, false]);
+});
+
+test("a fast disk does not lengthen turns, and a stalled one only up to a limit", () => {
+  expect([0, 2, 20, 5000].map(turnScaleFor)).toEqual([1, 1, 7, 16]);
+});
