@@ -1200,7 +1200,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #onSynced({ operationId, blockedMs }: SyncCompleted): void {
     if (!this.#journal.isOwnSync(operationId)) return this.snapshots.onSynced(operationId);
-    const scale = blockedMs === undefined ? 1 : turnScaleFor(blockedMs);
+    const scale =
+      blockedMs === undefined ? 1 : turnScaleFor(blockedMs, this.#otherMembers().length === 0);
     this.applier.budget.scale = scale;
     this.clientService.readBudget.scale = scale;
     this.#onDurable(operationId);

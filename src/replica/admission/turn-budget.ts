@@ -5,15 +5,17 @@
  */
 import { workLimits } from "./limits.ts";
 
-/** Even a turn that uses up both of its scaled budgets is shorter than the election timeout. */
-const scaling = { blockedMsPerStep: 3, max: 16 } as const;
+/** In a cluster, longer turns would delay heartbeats enough to cause elections. */
+const scaling = { blockedMsPerStep: 3, clusterMax: 10, aloneMax: 32 } as const;
 
 /**
  * Returns the factor for a turn's limits while each fsync blocks the thread for `blockedMs`. Under
  * load, every turn ends with an fsync, so short turns would spend most of the time waiting.
  */
-export const turnScaleFor = (blockedMs: number): number =>
-  Math.min(1 + Math.floor(blockedMs / scaling.blockedMsPerStep), scaling.max);
+export function turnScaleFor(blockedMs: number, isAlone: boolean): number {
+  const scale = 1 + Math.floor(blockedMs / scaling.blockedMsPerStep);
+  return Math.min(scale, isAlone ? scaling.aloneMax : scaling.clusterMax);
+}
 
 export class TurnBudget {
   /** The result of `turnScaleFor`. */

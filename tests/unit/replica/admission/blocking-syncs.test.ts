@@ -1,13 +1,12 @@
 /** Tests that a burst shares its syncs if each of them blocks the server, as in an embedded node. */
 import { expect, test } from "bun:test";
-import { turnScaleFor } from "../../../../src/replica/admission/turn-budget.ts";
 import { putOperation } from "../../../../src/store/operations/command.ts";
 import { SickCluster } from "../../../support/harness/sick-cluster.ts";
 
 const put = putOperation("key", new Uint8Array(1));
 
 function blockedCluster(servers, syncMs) {
-  // Each put takes about as long as an ordinary turn.
+  // Only two or three puts fit in an ordinary turn.
   const sick = new SickCluster({ servers, settings: { workScale: 700 } });
   for (const server of sick.cluster.servers.values()) sick.blockingSyncs(server, syncMs);
   return sick;
@@ -41,6 +40,13 @@ test("turns are longer only while syncs block", () => {
   expect(admitsLargeTask()).toEqual([false, false]);
 });
 
-test("a fast disk does not lengthen turns, and a stalled one only up to a limit", () => {
-  expect([0, 2, 20, 5000].map(turnScaleFor)).toEqual([1, 1, 7, 16]);
+test.each([
+  [1, 2, 1],
+  [1, 20, 7],
+  [1, 150, 32],
+  [3, 150, 10],
+])("with %d servers and syncs of %d ms, a turn is %d times as long", (servers, syncMs, scale) => {
+  const sick = blockedCluster(servers, syncMs);
+  sick.request(put);
+  expect(sick.leader.replica.applier.budget.scale).toBe(scale);
 });
