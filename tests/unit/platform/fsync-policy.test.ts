@@ -137,6 +137,7 @@ test.each([
     await sync(() => disk.startSync("file", 3), true);
     expect(fileSyncs).toHaveBeenCalledTimes(isOccupied ? 1 : 2);
     expect(wasBlocked).toEqual([isOccupied, false, false]);
+    expect(policy.record).toHaveBeenCalledTimes(2);
   } finally {
     disk.close();
     fs.rmSync(folder, { recursive: true });
