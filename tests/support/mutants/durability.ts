@@ -58,8 +58,8 @@ export const durabilityMutants: readonly Mutant[] = [
     name: "failed-fsync-ignored",
     why: "The kernel has dropped the data, and the server continues as if it were durable (P13; I12).",
     file: "replica/replica.ts",
-    before: `if (input.outcome.kind === "durable") return this.#onSynced(input.operationId);`,
-    after: `this.#onSynced(input.operationId);
+    before: `if (input.outcome.kind === "durable") return this.#onSynced(input);`,
+    after: `this.#onSynced(input);
         if (input.outcome.kind === "durable") return;
         this.counters.add("failed-syncs");
         if (this.counters.get("failed-syncs") > 0) return;`,
