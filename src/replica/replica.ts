@@ -1316,12 +1316,15 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { clientService, applier, state } = this;
     if (readsFailed.length > 0) clientService.failReads(readsFailed);
     if (readsReady.length > 0) clientService.onReadsConfirmed(readsReady);
-    if (!isDeferred && !applier.applyCommitted(state, clientService)) {
+    const appliedBefore = applier.applied;
+    const shouldApply = !isDeferred && appliedBefore < state.commitIndex;
+    if (shouldApply && !applier.applyCommitted(state, clientService)) {
       const at = { index: indexAfter(applier.applied), level: applier.level };
       this.#failure = unknownCommandError(this.#settings.me, at);
     }
     const { applied, machine } = applier;
     const isBehind = applied < state.commitIndex;
+    if (isBehind && applied > appliedBefore) this.snapshots.onBurst(this.#now);
     if (!isDeferred && (isBehind || this.#deferredTurns > 0)) this.#heldAppends.measure();
     this.#deferredTurns = isBehind ? this.#deferredTurns + 1 : 0;
     if (!applier.isLoading)

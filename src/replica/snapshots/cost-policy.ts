@@ -6,6 +6,7 @@
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
  */
+import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
 import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
@@ -53,8 +54,17 @@ export const defaultCostRule: CostRule = {
  */
 const smallStateBytesMax = 64 << 20;
 
+/**
+ * A burst of writes is applied in many turns (admission/turn-budget.ts). Snapshots between those
+ * turns would be outdated at once, and could take a third of the burst's time. `replayUsMin` is
+ * therefore multiplied until the server has kept up for `quietMs`.
+ */
+const bursts = { replayMinFactor: 8, quietMs: 250 } as const;
+
 export class CostPolicy {
   readonly rule: CostRule;
+  /** When to call `endBurst`, or `noDeadline` outside a burst. */
+  burstEndsAt: Millis = noDeadline;
   /** The value of `MachineCosts.appliedUs` when the most recent snapshot was started. */
   #appliedUsAtSnapshot = 0;
   /** Estimated cost of the most recent snapshot. */
@@ -77,10 +87,19 @@ export class CostPolicy {
     this.#appliedUsAtSnapshot = 0;
   }
 
+  extendBurst(now: Millis): void {
+    this.burstEndsAt = addMs(now, bursts.quietMs);
+  }
+
+  endBurst(): void {
+    this.burstEndsAt = noDeadline;
+  }
+
   isDue(costs: MachineCosts): boolean {
     const { replayUsMin, replayFactor } = this.rule;
+    const minFactor = this.burstEndsAt === noDeadline ? 1 : bursts.replayMinFactor;
     const replayUs = costs.appliedUs - this.#appliedUsAtSnapshot;
-    return replayUs >= replayUsMin && replayUs >= replayFactor * costs.snapshotUs();
+    return replayUs >= minFactor * replayUsMin && replayUs >= replayFactor * costs.snapshotUs();
   }
 
   isCheapAtStop(costs: MachineCosts): boolean {

@@ -1,5 +1,5 @@
 /** Decides when a server takes a snapshot, and why. manager.ts then takes it. */
-import { entryCount, type LogIndex, type Millis, noIndex } from "../../base/ids.ts";
+import { entryCount, type LogIndex, type Millis, noDeadline, noIndex } from "../../base/ids.ts";
 import type { SnapshotId } from "../../raft/types.ts";
 import type { Journal } from "../../storage/journal.ts";
 import type { Applier } from "../applier.ts";
@@ -102,11 +102,16 @@ export class SnapshotPolicy {
     return costs !== undefined && this.#cost?.isDueAtStop(costs) === true;
   }
 
+  onBurst(now: Millis): void {
+    this.#cost?.extendBurst(now);
+  }
+
   /**
-   * Reports the state's size. Requests a snapshot and returns true if the state has shrunk enough.
-   * Must be called again at `deadline`.
+   * Reports the time and the state's size. Requests a snapshot and returns true if the state has
+   * shrunk enough. Must be called again at `deadline`.
    */
   observeSize(now: Millis, stateBytes: number): boolean {
+    if (this.#cost !== null && now >= this.#cost.burstEndsAt) this.#cost.endBurst();
     this.#shrinkDetector.observe(now, stateBytes);
     if (now < this.#shrinkDetector.dueAt) return false;
     this.#shrinkDetector.reset(stateBytes);
@@ -115,7 +120,7 @@ export class SnapshotPolicy {
   }
 
   get deadline(): Millis {
-    return this.#shrinkDetector.dueAt;
+    return Math.min(this.#shrinkDetector.dueAt, this.#cost?.burstEndsAt ?? noDeadline) as Millis;
   }
 
   /** The growth of the journal since the most recent snapshot was started. */

@@ -77,6 +77,27 @@ class World {
   }
 }
 
+test.each([
+  ["at once cause a snapshot for every 800 ms of replay, and one at their end", 100, 2],
+  ["in sequence cause a snapshot for every 100 ms of replay", 1, 10],
+])("large writes %s", (_, width, snapshots) => {
+  const world = new World(3);
+  const success = Array.from({ length: 1000 }, (_, at) =>
+    putOperation(`k${at}`, new Uint8Array(1)),
+  );
+  const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+  for (let sent = 0; sent < 100; sent += width) {
+    const requests = Array.from({ length: width }, () => world.client.submit(txn));
+    world.until(() => requests.every(({ result }) => result?.kind === "committed"));
+    world.cluster.clock.advance(50);
+  }
+  world.cluster.clock.advance(1000);
+  for (const server of world.cluster.servers.values()) {
+    expect(countOf(server, "snapshots-taken")).toBe(snapshots);
+    expect(snapshotIndexOf(server)).toBe(replicaOf(server).applied);
+  }
+});
+
 test("a small store takes a snapshot long before its log is large, and resets the replay cost after each one", () => {
   const world = new World(1);
   world.work(95);

@@ -51,6 +51,18 @@ test("a state that has shrunk gets a snapshot after a delay", () => {
   ]);
 });
 
+test("a burst postpones a snapshot until its deadline, unless replaying would take too long", () => {
+  const policies = [799_999, 800_000].map((appliedUs) => server({ appliedUs }));
+  const reasonsAt = (now) =>
+    policies.map((policy) => {
+      policy.observeSize(now, 2000);
+      return policy.reason(active);
+    });
+  for (const policy of policies) policy.onBurst(1000);
+  expect([reasonsAt(1249), policies[0].deadline]).toEqual([[null, "cost"], 1250]);
+  expect([reasonsAt(1250), policies[0].deadline]).toEqual([["cost", "cost"], Infinity]);
+});
+
 test("only the default of --snapshot-every selects the adaptive mode", () => {
   const modes = [499_999, 500_000, 500_001].map((snapshotEntries) =>
     snapshotModeOf({ snapshotEntries }),
