@@ -529,6 +529,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters: this.counters,
       pendingBytesMax: this.#pendingBytesMax,
       slowdown: () => this.snapshots.backlog.slowdown,
+      deliveryMs: () => this.#saturation.quorumDeliveryMs(),
     });
   }
 
@@ -1212,7 +1213,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (synced === null) return;
     const { durable, last, durationMs } = synced;
     this.#recorder.sync.add(durationMs);
-    this.clientService.admission.window.syncMs = durationMs;
+    this.clientService.admission.window.stretch.onSynced(durationMs);
     this.#step(this.state, this.#now, { kind: "durable", last });
     this.snapshots.onDurable(durable);
   }
@@ -1234,6 +1235,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
+    if (this.#isFlooded) this.clientService.admission.window.onFlooded();
     const kind =
       this.persister.isStalled(now) && !this.persister.waitsOutStalls ? "disk-stalled" : "tick";
     // A flooded leader cannot judge its disk or its quorum, because it has not read their responses.

@@ -25,6 +25,7 @@ type Options = {
   readonly counters: Counters;
   readonly pendingBytesMax: number;
   readonly slowdown: () => Backlog["slowdown"];
+  readonly deliveryMs: () => number;
 };
 
 export class Admission {
@@ -38,8 +39,8 @@ export class Admission {
   readonly #counters: Counters;
   readonly #slowdown: Options["slowdown"];
 
-  constructor({ state, counters, pendingBytesMax, slowdown }: Options) {
-    this.window = new LogWindow(state);
+  constructor({ state, counters, pendingBytesMax, slowdown, deliveryMs }: Options) {
+    this.window = new LogWindow(state, deliveryMs);
     this.heldBack = new HeldBackMonitor({
       state,
       counters,

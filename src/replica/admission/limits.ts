@@ -26,6 +26,11 @@ export const workLimits = {
   smallUs: 1000,
   /** The work that may be proposed but not applied, if entries commit without delay. */
   windowUs: 40_000,
+  /**
+   * The window grows by three times the commit latency, because an entry can wait for two syncs, and
+   * a server can be faster than the estimates assume.
+   */
+  windowUsPerLatencyMs: 3000,
   /** A follower holds back appends once a committed entry has waited behind this much work. */
   followerLagUs: 200_000,
 } as const;
@@ -34,6 +39,11 @@ export const workLimits = {
 export const decodingLimits = {
   /** A larger command is not decoded while it waits in the queue. */
   eagerBytesMax: slowedWrites.smallBytesMax,
+  /**
+   * The decoded form of such a command is not charged to the memory for writes. Behind this much
+   * work in the log, which takes about 4 MiB, it is dropped and decoded again later.
+   */
+  keptUsMax: 200_000,
   /** The size of the commands that one turn may take from the queue. */
   turnBytesMax: 1 << 20,
 } as const;

@@ -5,25 +5,18 @@
  * The window must also keep the server busy while entries wait for the network and the disks, so it
  * grows with the commit latency. That latency is measured only for an entry that finds the window
  * almost empty. Otherwise it would include the wait behind other entries, and the window would feed
- * its own growth.
- *
- * A disk can also become slow during a burst. The window is then stretched by the time that the
- * leader has waited idly, as far as its own fsyncs explain that wait. Other waits do not count,
- * because on a saturated link a wider window would only delay the other clients.
+ * its own growth. If commits become slow while the window is full, it is stretched instead
+ * (window-stretch.ts).
  */
 import { assert } from "../../base/assert.ts";
 import type { LogIndex, Millis, Term } from "../../base/ids.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { EntryId } from "../../raft/types.ts";
 import { workLimits } from "./limits.ts";
+import { type CommitSample, WindowStretch } from "./window-stretch.ts";
 
 /** The lowest of this many samples counts, so that a single stall does not widen the window. */
 const samplesMax = 4;
-/**
- * The window grows by three times the commit latency, because an entry can wait for two syncs, and
- * a server can be faster than the estimates assume.
- */
-const windowUsPerLatencyMs = 3000;
 
 /** With slow commits, even a trickle of small writes keeps the window from becoming empty. */
 const almostEmptyUs = workLimits.windowUs / 8;
@@ -32,37 +25,43 @@ const almostEmptyUs = workLimits.windowUs / 8;
  * A stretched window holds no more bytes than large values can put into an ordinary one, because
  * more bytes could make the fsyncs slower still.
  */
-const stretch = { ignoredMsMax: 100, bytesMax: 4 << 20 } as const;
+const stretchedBytesMax = 4 << 20;
 
-type WindowEntry = Pick<EntryId, "term"> & { readonly windowUs: number; readonly bytes: number };
+type WindowEntry = Pick<EntryId, "term"> & {
+  readonly windowUs: number;
+  readonly bodyBytes: number;
+};
+
+type TimedEntry = CommitSample & { readonly index: LogIndex; readonly proposedAt: Millis };
 
 type State = Pick<RaftState, "term" | "commitIndex">;
 
 export class LogWindow {
-  /** The duration of the journal's latest fsync. */
-  syncMs = 0;
+  readonly stretch = new WindowStretch();
   readonly #state: State;
+  readonly #deliveryMs: () => number;
   #term: Term;
   #usedUs = 0;
   #usedBytes = 0;
   #baseUs: number = workLimits.windowUs;
   #sizeUs: number = workLimits.windowUs;
+  #stretchedUs: number = workLimits.windowUs;
   /** The entry whose commit latency is being measured. */
-  #timed: { readonly index: LogIndex; readonly proposedAt: Millis } | null = null;
+  #timed: TimedEntry | null = null;
   readonly #latenciesMs = new Float64Array(samplesMax).fill(Number.POSITIVE_INFINITY);
   #nextSample = 0;
-  /** When the window filled up, or null if an entry has left it since. */
-  #fullSince: Millis | null = null;
-  /** The longest time that the window has stayed full since it was last almost empty. */
-  #waitedMs = 0;
+  /** The start of the latest turn, or null if that turn had a backlog of work. */
+  #idleSince: Millis | null = null;
 
-  constructor(state: State) {
+  /** `deliveryMs` returns how long messages have been waiting for delivery to a quorum. */
+  constructor(state: State, deliveryMs: () => number) {
+    this.#deliveryMs = deliveryMs;
     this.#state = state;
     this.#term = state.term;
   }
 
   /** Follows the term and the commit index. Call it before proposing in each turn. */
-  advance(now: Millis): void {
+  advance(now: Millis, applied: LogIndex): void {
     const { term, commitIndex } = this.#state;
     if (term !== this.#term) {
       // The entries of an earlier term may have been truncated, so they may never be applied.
@@ -70,24 +69,43 @@ export class LogWindow {
       this.#usedUs = 0;
       this.#usedBytes = 0;
       this.#timed = null;
-      this.#fullSince = null;
     }
-    if (this.#usedUs <= almostEmptyUs) this.#waitedMs = 0;
-    else if (this.#fullSince !== null)
-      this.#waitedMs = Math.max(this.#waitedMs, now - this.#fullSince);
-    if (this.#timed === null || commitIndex < this.#timed.index) return;
-    this.#latenciesMs[this.#nextSample] = now - this.#timed.proposedAt;
-    this.#nextSample = (this.#nextSample + 1) % samplesMax;
+    const timed = this.#timed;
+    if (timed !== null) {
+      timed.idleMs += now - (this.#idleSince ?? now);
+      if (this.#usedUs >= this.#sizeUs)
+        timed.deliveryMs = Math.max(timed.deliveryMs, this.#deliveryMs());
+      if (commitIndex >= timed.index) this.#measure(timed, now);
+    }
+    this.#idleSince = applied < commitIndex ? null : now;
+    this.#stretchedUs = this.#baseUs + this.stretch.extraUs(now);
+  }
+
+  #measure(timed: TimedEntry, now: Millis): void {
+    const totalMs = now - timed.proposedAt;
     this.#timed = null;
+    this.stretch.onCommitted(totalMs, timed);
+    if (timed.aheadUs > almostEmptyUs) return;
+    this.#latenciesMs[this.#nextSample] = totalMs;
+    this.#nextSample = (this.#nextSample + 1) % samplesMax;
     let latencyMs = Number.POSITIVE_INFINITY;
     for (let at = 0; at < samplesMax; at++) latencyMs = Math.min(latencyMs, this.#latenciesMs[at]!);
-    this.#sizeUs = this.#baseUs + windowUsPerLatencyMs * latencyMs;
+    this.#sizeUs = this.#baseUs + workLimits.windowUsPerLatencyMs * latencyMs;
+  }
+
+  /** Call it after `advance`. Reading a flood of requests must not be mistaken for a slow disk. */
+  onFlooded(): void {
+    this.#idleSince = null;
   }
 
   /** Lifts the limit, so that a server that is stopping completes the writes it has accepted. */
   lift(): void {
     this.#baseUs = Number.POSITIVE_INFINITY;
     this.#sizeUs = Number.POSITIVE_INFINITY;
+  }
+
+  get usedUs(): number {
+    return this.#usedUs;
   }
 
   get isLifted(): boolean {
@@ -98,31 +116,26 @@ export class LogWindow {
   hasSpaceFor(workUs: number): boolean {
     const share = workUs <= workLimits.smallUs ? 1.5 : 1;
     if (this.#usedUs < share * this.#sizeUs) return true;
-    const latencyMs = Math.min(this.syncMs, this.#waitedMs);
-    if (latencyMs <= stretch.ignoredMsMax || this.#usedBytes >= share * stretch.bytesMax)
-      return false;
-    return this.#usedUs < share * (this.#baseUs + windowUsPerLatencyMs * latencyMs);
+    return this.#usedUs < share * this.#stretchedUs && this.#usedBytes < share * stretchedBytesMax;
   }
 
   /**
    * Adds an entry, and returns the amount to pass to `remove`. An entry takes at most a third of the
    * window. While it is applied, a second one can then be acknowledged and a third one sent.
    */
-  add(index: LogIndex, workUs: number, now: Millis, bytes: number): number {
-    const isTimed = this.#usedUs === 0 || (this.#timed === null && this.#usedUs <= almostEmptyUs);
-    if (isTimed) this.#timed = { index, proposedAt: now };
-    const windowUs = Math.ceil(Math.min(workUs, this.#sizeUs / 3));
+  add(index: LogIndex, workUs: number, now: Millis, bodyBytes: number): number {
+    if (this.#usedUs === 0 || this.#timed === null)
+      this.#timed = { index, proposedAt: now, aheadUs: this.#usedUs, idleMs: 0, deliveryMs: 0 };
+    const windowUs = Math.ceil(Math.min(workUs, Math.max(this.#sizeUs, this.#stretchedUs) / 3));
     this.#usedUs += windowUs;
-    this.#usedBytes += bytes;
-    if (this.#usedUs >= this.#sizeUs) this.#fullSince ??= now;
+    this.#usedBytes += bodyBytes;
     return windowUs;
   }
 
-  remove({ term, windowUs, bytes }: WindowEntry): void {
+  remove({ term, windowUs, bodyBytes }: WindowEntry): void {
     if (term !== this.#term) return;
     this.#usedUs -= windowUs;
-    this.#usedBytes -= bytes;
-    this.#fullSince = null;
+    this.#usedBytes -= bodyBytes;
     assert(this.#usedUs >= 0 && this.#usedBytes >= 0, "an entry leaves the window only once");
   }
 }

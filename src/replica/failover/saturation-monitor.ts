@@ -16,7 +16,7 @@ import {
   type NodeId,
 } from "../../base/ids.ts";
 import type { Route } from "../../protocol/stream/status.ts";
-import { tallyVotes } from "../../raft/quorum.ts";
+import { quorumValue, tallyVotes } from "../../raft/quorum.ts";
 import type { step } from "../../raft/raft.ts";
 import { isResponsive } from "../../raft/replication.ts";
 import type { Leader, RaftState } from "../../raft/state.ts";
@@ -137,11 +137,18 @@ export class SaturationMonitor {
     const { state } = this.#options;
     const { msMin, electionShare } = limits.delivery;
     const saturatedMs = Math.max(msMin, electionShare * state.settings.timing.electionMsMin);
-    const isQuorum = (isIncluded: (id: NodeId) => boolean): boolean =>
-      tallyVotes(state.membership.current, isIncluded) === "won";
-    const isUnhindered = (id: NodeId): boolean =>
-      id === state.settings.me || (isResponsive(state, id) && this.#deliveryMs(id) < saturatedMs);
-    return !isQuorum(isUnhindered) && isQuorum((id) => isResponsive(state, id));
+    if (this.quorumDeliveryMs() < saturatedMs) return false;
+    return tallyVotes(state.membership.current, (id) => isResponsive(state, id)) === "won";
+  }
+
+  /** Returns how long messages have been waiting for delivery to the fastest responsive quorum. */
+  quorumDeliveryMs(): number {
+    const { state, streamTo } = this.#options;
+    const pendingSince = quorumValue(state.membership.current, (id) => {
+      if (id === state.settings.me) return state.now;
+      return isResponsive(state, id) ? streamTo(id).pendingSince : distantPast;
+    });
+    return Math.max(0, state.now - pendingSince);
   }
 
   #deliveryMs(follower: NodeId): number {

@@ -51,6 +51,8 @@ export function drawGreedyPlan(seed: number) {
     /** Further multiplies the time on the followers. */
     followerSlowness: pick(random, [1, 1, 1.5]),
     hasOldClients: random.below(4) === 0,
+    /** Unless it is 0, every sync takes this long once the greedy calls have begun. */
+    syncMs: pick(random, [0, 0, 50]),
   };
 }
 
@@ -96,7 +98,7 @@ export class GreedyScenario {
   /** Returns the time that the greedy calls have taken. */
   run(): number {
     const { cluster } = this;
-    const { load, connections, delayMs, misestimate, followerSlowness } = this.#plan;
+    const { load, connections, delayMs, syncMs, misestimate, followerSlowness } = this.#plan;
     cluster.start();
     const bystander = cluster.client();
     const greedy = Array.from({ length: connections }, () => cluster.client());
@@ -104,8 +106,9 @@ export class GreedyScenario {
     for (let call = 0; call < fills; call++) this.#call(bystander, fill(call));
     for (const client of greedy) this.#call(client, putOperation("opens a session", emptyBytes));
     this.#awaitCalls();
-    // A small call may wait for a few greedy calls, and for those that are on the network.
-    const quickMs = (400 + 20 * delayMs) * Math.max(1, misestimate * followerSlowness);
+    // A small call may wait for a few greedy calls, and for those that are being committed.
+    const quickMs =
+      (400 + 20 * delayMs + 10 * syncMs) * Math.max(1, misestimate * followerSlowness);
     this.#holdLock(bystander, "bystander", 5000);
     // A renewal has a third of the TTL, and the greedy client may first register a session for it.
     const greedyTtlMs = Math.max(5000, 3 * 2 * quickMs);
@@ -152,7 +155,8 @@ export class GreedyScenario {
   }
 
   #letWorkTakeTime(server: SimServer): void {
-    const { misestimate, followerSlowness } = this.#plan;
+    const { misestimate, followerSlowness, syncMs } = this.#plan;
+    if (syncMs > 0) server.nextSyncMs = () => syncMs;
     const replica = must(server.replica, "the server is running");
     const { keys } = storeOf(replica);
     let changes = keys.changesEnd;

@@ -60,7 +60,7 @@ describe("queued writes", () => {
   test.each([1, 3])(
     "share a few syncs if the disks of %d servers suddenly become slow",
     (servers) => {
-      const { cluster, burst, resultOf } = busyCluster({ servers });
+      const { cluster, burst, resultOf } = busyCluster({ servers, workScale: 1000 });
       const startedAt = cluster.clock.now();
       resultOf(burst(60, 400).at(-1));
       expect(cluster.clock.now() - startedAt).toBeLessThan(5 * 400);
@@ -161,6 +161,18 @@ describe("large writes that have to wait", () => {
     const [put, ...after] = [send(large), ...burst(9, 100)];
     expect(resultOf(put).index).toBeWithin(resultOf(before).index, resultOf(after[0]).index);
     expect(validate.mock.calls.flat().filter(isLarge)).toHaveLength(1);
+  });
+
+  test("do not stay decoded deep in a stretched window", () => {
+    const { burst, send, replica, resultOf } = busyCluster({ workScale: 200 });
+    const success = [large];
+    const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+    burst(80, 400);
+    using apply = spyOn(replica.machine, "apply");
+    resultOf(Array.from({ length: 30 }, () => send(txn)).at(-1));
+    const calls = apply.mock.calls.filter(([command]) => isLarge(command));
+    expect(calls).toHaveLength(30);
+    expect(calls.filter(([, , decoded]) => decoded !== null).length).toBeWithin(1, 10);
   });
 
   test("are overtaken by their client's renewal, even if there are only two", () => {
@@ -301,7 +313,12 @@ test.each([
 });
 
 describe("where work takes time", () => {
-  const plan = { ...drawGreedyPlan(1), servers: 3, misestimate: 1, followerSlowness: 1 };
+  const plan = { ...drawGreedyPlan(1), servers: 3, misestimate: 1, followerSlowness: 1, syncMs: 0 };
+
+  test("a burst harms no other client, and keeps its pace if all syncs suddenly take 90 ms", () => {
+    const slowed = { ...plan, load: "transactions", connections: 1, delayMs: 1, syncMs: 90 };
+    expect(new GreedyScenario(slowed).run()).toBeLessThan(1.25 * greedyWorkMs);
+  });
 
   test.each(greedyLoads)(
     "a burst of %s harms no other client, and gets the whole server despite a delay of 50 ms",

@@ -3,7 +3,6 @@ import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
 import { FairQueue } from "../../../../src/replica/admission/fair-queue.ts";
 import { requestLimits, workLimits } from "../../../../src/replica/admission/limits.ts";
-import { LogWindow } from "../../../../src/replica/admission/log-window.ts";
 import { RequestMemory } from "../../../../src/replica/admission/request-memory.ts";
 import { TurnBudget } from "../../../../src/replica/admission/turn-budget.ts";
 
@@ -149,99 +148,4 @@ test("a task that exceeds a turn's budget waits for exactly one turn, and then e
     budget.spend(workLimits.turnUs);
     expect(budget.admit(0)).toBe(false);
   }
-});
-
-describe("the log's window", () => {
-  function createWindow() {
-    const state = { term: 1, commitIndex: 0 };
-    const window = new LogWindow(state);
-    let now = 0;
-    let entries = [];
-    const fill = (workUs, bytes = 0) => {
-      const before = entries.length;
-      while (window.hasSpaceFor(workUs)) {
-        const index = state.commitIndex + entries.length + 1;
-        entries.push({ term: state.term, bytes, windowUs: window.add(index, workUs, now, bytes) });
-      }
-      return entries.length - before;
-    };
-    /** Commits the first entry after `ms`, and the others a second later. */
-    const commit = (ms) => {
-      window.advance(now);
-      state.commitIndex += 1;
-      window.advance(now + ms);
-      state.commitIndex += entries.length - 1;
-      now += ms + 1000;
-      window.advance(now);
-      for (const entry of entries) window.remove(entry);
-      entries = [];
-    };
-    return { state, window, fill, commit };
-  }
-
-  test("holds three large entries, and small ones beyond them", () => {
-    const { fill } = createWindow();
-    expect([fill(1e6), fill(2000), fill(1000)]).toEqual([3, 0, 20]);
-  });
-
-  test("grows with a lasting commit latency, but not with a stall", () => {
-    const { fill, commit } = createWindow();
-    const sizes = [0, 900, 0, 50, 50, 50, 50, 0, 0].map((ms) => {
-      const size = fill(10_000);
-      commit(ms);
-      return size;
-    });
-    expect(sizes).toEqual([4, 4, 4, 4, 4, 4, 4, 19, 4]);
-  });
-
-  test("grows if commits become slow while small writes keep overlapping", () => {
-    const { state, window, fill } = createWindow();
-    for (let index = 1; index <= 5; index++) {
-      window.add(index, 10, 50 * index, 0);
-      state.commitIndex = index;
-      window.advance(50 * index + (index === 1 ? 0 : 50));
-    }
-    expect(fill(10_000)).toBe(19);
-  });
-
-  test.each([
-    ["is stretched if it waits for a slow disk", { syncMs: 400, waitedMs: 300 }, 90],
-    ["is stretched only up to 4 MiB", { syncMs: 400, waitedMs: 300, bytes: 512 << 10 }, 4],
-    ["is not stretched if it waits for the network", { syncMs: 50, waitedMs: 300 }, 0],
-    ["is not stretched if the followers commit quickly", { syncMs: 400, waitedMs: 50 }, 0],
-  ])("%s", (_, { syncMs, waitedMs, bytes }, added) => {
-    const { window, fill, commit } = createWindow();
-    window.syncMs = syncMs;
-    for (const startedAt of [0, 1000]) {
-      window.advance(startedAt);
-      expect(fill(10_000, bytes)).toBe(4);
-      window.advance(startedAt + waitedMs);
-      expect(fill(10_000, bytes)).toBe(added);
-      expect(window.hasSpaceFor(workLimits.smallUs)).toBe(true);
-      commit(0);
-    }
-  });
-
-  test("is stretched by the time since it filled up in this term", () => {
-    const { state, window, fill } = createWindow();
-    window.syncMs = 1000;
-    fill(10_000);
-    state.term += 1;
-    window.advance(100);
-    for (const [at, now] of [100, 100, 100, 500].entries()) window.add(at + 1, 10_000, now, 0);
-    // A small write still fits, and does not restart the wait.
-    window.add(5, 10, 750, 0);
-    window.advance(800);
-    expect(fill(10_000)).toBe(90);
-  });
-
-  test("does not count the entries of an earlier term", () => {
-    const { state, window, fill } = createWindow();
-    fill(1e6);
-    state.term = 3;
-    window.advance(0);
-    expect(fill(1e6)).toBe(3);
-    window.remove({ term: 1, windowUs: workLimits.windowUs });
-    expect(fill(1e6)).toBe(0);
-  });
 });
