@@ -67,6 +67,18 @@ describe("queued writes", () => {
     },
   );
 
+  test("do not rush into the log if a flood has only made a sync seem slow", () => {
+    const { cluster, leader, replica, burst, resultOf } = busyCluster({ workScale: 2000 });
+    const [first] = burst(60, 10);
+    leader.push({ kind: "flooded" });
+    cluster.clock.advance(1);
+    leader.pause();
+    cluster.clock.advance(400);
+    leader.resume();
+    resultOf(first);
+    expect(replica.clientService.writes.pending.count).toBeLessThan(10);
+  });
+
   test("are seen by their client's later read, but delay neither its probe nor another client", () => {
     const { burst, send, other, resultOf, replica } = busyCluster();
     const last = burst(40).at(-1);
