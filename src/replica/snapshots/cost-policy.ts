@@ -56,15 +56,18 @@ const smallStateBytesMax = 64 << 20;
 
 /**
  * A burst of writes is applied in many turns (admission/turn-budget.ts). Snapshots between those
- * turns would be outdated at once, and could take a third of the burst's time. `replayUsMin` is
- * therefore multiplied until the server has kept up for `quietMs`.
+ * turns would be outdated at once, and could double the burst's time. A snapshot that is due
+ * therefore waits until the server has kept up for `quietMs`. To keep restarts quick, it waits no
+ * longer than `waitMs` or its own estimated duration, whichever is more.
  */
-const bursts = { replayMinFactor: 8, quietMs: 250 } as const;
+const bursts = { quietMs: 250, waitMs: 1500 } as const;
 
 export class CostPolicy {
   readonly rule: CostRule;
-  /** When to call `endBurst`, or `noDeadline` outside a burst. */
-  burstEndsAt: Millis = noDeadline;
+  /** When to call `resume`, or `noDeadline` if no burst is postponing snapshots. */
+  postponedUntil: Millis = noDeadline;
+  /** The limit for `postponedUntil`, or `noDeadline` until a snapshot is due during a burst. */
+  #overdueAt: Millis = noDeadline;
   /** The value of `MachineCosts.appliedUs` when the most recent snapshot was started. */
   #appliedUsAtSnapshot = 0;
   /** Estimated cost of the most recent snapshot. */
@@ -77,6 +80,7 @@ export class CostPolicy {
   onSnapshotStarted(costs: MachineCosts): void {
     this.#appliedUsAtSnapshot = costs.appliedUs;
     this.#snapshotUs = costs.snapshotUs();
+    this.#overdueAt = noDeadline;
   }
 
   /**
@@ -85,21 +89,23 @@ export class CostPolicy {
    */
   onSnapshotInstalled(): void {
     this.#appliedUsAtSnapshot = 0;
+    this.#overdueAt = noDeadline;
   }
 
-  extendBurst(now: Millis): void {
-    this.burstEndsAt = addMs(now, bursts.quietMs);
+  postpone(now: Millis, costs: MachineCosts): void {
+    if (this.#overdueAt === noDeadline && this.isDue(costs))
+      this.#overdueAt = addMs(now, Math.max(bursts.waitMs, Math.ceil(costs.snapshotUs() / 1000)));
+    this.postponedUntil = Math.min(addMs(now, bursts.quietMs), this.#overdueAt) as Millis;
   }
 
-  endBurst(): void {
-    this.burstEndsAt = noDeadline;
+  resume(): void {
+    this.postponedUntil = noDeadline;
   }
 
   isDue(costs: MachineCosts): boolean {
     const { replayUsMin, replayFactor } = this.rule;
-    const minFactor = this.burstEndsAt === noDeadline ? 1 : bursts.replayMinFactor;
     const replayUs = costs.appliedUs - this.#appliedUsAtSnapshot;
-    return replayUs >= minFactor * replayUsMin && replayUs >= replayFactor * costs.snapshotUs();
+    return replayUs >= replayUsMin && replayUs >= replayFactor * costs.snapshotUs();
   }
 
   isCheapAtStop(costs: MachineCosts): boolean {

@@ -67,8 +67,9 @@ export class SnapshotPolicy {
     if (entries <= 0) return null;
     if (this.#requestedIndex > last) return this.#requestReason;
     const { costs } = applier.machine;
-    if (costs !== undefined && this.#cost?.isDue(costs) === true && this.#options.hasDiskRoom())
-      return "cost";
+    const cost = this.#cost;
+    const isDue = costs !== undefined && cost?.postponedUntil === noDeadline && cost.isDue(costs);
+    if (isDue && this.#options.hasDiskRoom()) return "cost";
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
     // Do not rewrite a large store after only a few changes (dissertation 5.1.2).
     const activeBytes = active?.bytes ?? 0;
@@ -103,7 +104,8 @@ export class SnapshotPolicy {
   }
 
   onBurst(now: Millis): void {
-    this.#cost?.extendBurst(now);
+    const { costs } = this.#options.applier.machine;
+    if (costs !== undefined) this.#cost?.postpone(now, costs);
   }
 
   /**
@@ -111,7 +113,7 @@ export class SnapshotPolicy {
    * shrunk enough. Must be called again at `deadline`.
    */
   observeSize(now: Millis, stateBytes: number): boolean {
-    if (this.#cost !== null && now >= this.#cost.burstEndsAt) this.#cost.endBurst();
+    if (this.#cost !== null && now >= this.#cost.postponedUntil) this.#cost.resume();
     this.#shrinkDetector.observe(now, stateBytes);
     if (now < this.#shrinkDetector.dueAt) return false;
     this.#shrinkDetector.reset(stateBytes);
@@ -120,7 +122,7 @@ export class SnapshotPolicy {
   }
 
   get deadline(): Millis {
-    return Math.min(this.#shrinkDetector.dueAt, this.#cost?.burstEndsAt ?? noDeadline) as Millis;
+    return Math.min(this.#shrinkDetector.dueAt, this.#cost?.postponedUntil ?? noDeadline) as Millis;
   }
 
   /** The growth of the journal since the most recent snapshot was started. */

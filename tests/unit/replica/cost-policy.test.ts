@@ -78,15 +78,15 @@ class World {
 }
 
 test.each([
-  ["at once cause a snapshot for every 800 ms of replay, and one at their end", 100, 2],
-  ["in sequence cause a snapshot for every 100 ms of replay", 1, 10],
+  ["at once cause a single snapshot at their end", 30, 1],
+  ["in sequence cause a snapshot for every 100 ms of replay", 1, 3],
 ])("large writes %s", (_, width, snapshots) => {
   const world = new World(3);
   const success = Array.from({ length: 1000 }, (_, at) =>
     putOperation(`k${at}`, new Uint8Array(1)),
   );
   const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
-  for (let sent = 0; sent < 100; sent += width) {
+  for (let sent = 0; sent < 30; sent += width) {
     const requests = Array.from({ length: width }, () => world.client.submit(txn));
     world.until(() => requests.every(({ result }) => result?.kind === "committed"));
     world.cluster.clock.advance(50);

@@ -51,16 +51,34 @@ test("a state that has shrunk gets a snapshot after a delay", () => {
   ]);
 });
 
-test("a burst postpones a snapshot until its deadline, unless replaying would take too long", () => {
-  const policies = [799_999, 800_000].map((appliedUs) => server({ appliedUs }));
-  const reasonsAt = (now) =>
-    policies.map((policy) => {
-      policy.observeSize(now, 2000);
-      return policy.reason(active);
+function reasonAt(policy, now) {
+  policy.observeSize(now, 2000);
+  return policy.reason(active);
+}
+
+test("a burst postpones a snapshot until shortly after its end", () => {
+  const policy = server({ appliedUs: 100_000 });
+  policy.onBurst(1000);
+  expect([reasonAt(policy, 1249), policy.deadline]).toEqual([null, 1250]);
+  expect([reasonAt(policy, 1250), policy.deadline]).toEqual(["cost", Infinity]);
+});
+
+test.each([
+  [5, 1500, "onStarted"],
+  [4000, 4000, "onInstalled"],
+])("an endless burst postpones each snapshot of %d ms by %d ms", (snapshotMs, waitMs, reset) => {
+  const costs = { appliedUs: 0, snapshotUs: () => 1000 * snapshotMs };
+  const policy = server({ costs });
+  policy.onBurst(0);
+  for (const dueAt of [100, 10_000]) {
+    costs.appliedUs += 10_000_000;
+    const reasons = [0, waitMs - 1, waitMs].map((ms) => {
+      policy.onBurst(dueAt + ms);
+      return reasonAt(policy, dueAt + ms);
     });
-  for (const policy of policies) policy.onBurst(1000);
-  expect([reasonsAt(1249), policies[0].deadline]).toEqual([[null, "cost"], 1250]);
-  expect([reasonsAt(1250), policies[0].deadline]).toEqual([["cost", "cost"], Infinity]);
+    expect(reasons).toEqual([null, null, "cost"]);
+    policy[reset](2000);
+  }
 });
 
 test("only the default of --snapshot-every selects the adaptive mode", () => {
