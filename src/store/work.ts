@@ -24,6 +24,8 @@ const prices = {
   /** Copying, encrypting and storing one byte of a command or a reply. */
   byte: 0.01,
   change: 10,
+  /** Removing one key of a range or a lease. */
+  removal: 3,
   /** Changing a key of a queue, which also updates the queue's index. */
   queueChange: 40,
   transaction: 30,
@@ -53,8 +55,9 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
     this.#addedUs += prices.request + bytes * prices.byte;
   }
 
-  addChanges(count: number): void {
-    this.#addedUs += count * prices.change;
+  /** `removed` of the `count` changes have removed a key. */
+  addChanges(count: number, removed: number): void {
+    this.#addedUs += Math.max(0, count - removed) * prices.change + removed * prices.removal;
   }
 
   addScannedItem(): void {
@@ -109,7 +112,9 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
         const count = countInRange(keys, operation);
         const { rangeKeysMax } = keys.limits;
         const isRefused = count > rangeKeysMax && !isUnbounded && operation.isUnbounded !== true;
-        return isRefused ? rangeKeysMax * prices.lookup : count * changeUs(operation.prefix);
+        if (isRefused) return rangeKeysMax * prices.lookup;
+        const isQueue = operation.prefix.startsWith(queuesPrefix);
+        return count * (isQueue ? prices.queueChange : prices.removal);
       }
       case "schedule":
         return prices.queueChange;
@@ -122,7 +127,7 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       case "sweep":
         return this.#count(below(operation.prefix), sweepPageLimits.writes) * prices.queueChange;
       case "lease-revoke":
-        return (1 + (leases.byId.get(operation.lease)?.keys.size ?? 0)) * prices.change;
+        return prices.change + (leases.byId.get(operation.lease)?.keys.size ?? 0) * prices.removal;
       case "lease-keys":
         return (leases.byId.get(operation.lease)?.keys.size ?? 0) * prices.lookup;
       case "leases":

@@ -28,6 +28,8 @@ import { accessOf, holdLock } from "./lock-access.ts";
 
 const slowness = 50;
 const changeMs = 0.01 * slowness;
+/** Removing a key of a range is several times faster than writing it. */
+const removalsPerChange = 3;
 const lookupMs = 0.002 * slowness;
 /** The greedy application makes this many calls at once, each of which takes about 40 ms. */
 const calls = 72;
@@ -62,12 +64,10 @@ export function checkGreedyClient(seed: number): void {
   new GreedyScenario(drawGreedyPlan(seed)).run();
 }
 
-const fill = (call: number): Operation => ({
+const fill = (call: number, keys = changedKeys): Operation => ({
   kind: "txn",
   compare: { kind: "and", operands: [] },
-  success: Array.from({ length: changedKeys }, (_, at) =>
-    putOperation(`bulk/${call}/${at}`, emptyBytes),
-  ),
+  success: Array.from({ length: keys }, (_, at) => putOperation(`bulk/${call}/${at}`, emptyBytes)),
   failure: [],
 });
 
@@ -103,7 +103,8 @@ export class GreedyScenario {
     const bystander = cluster.client();
     const greedy = Array.from({ length: connections }, () => cluster.client());
     const fills = load === "range-deletes" ? calls : listedKeys / changedKeys;
-    for (let call = 0; call < fills; call++) this.#call(bystander, fill(call));
+    const keys = load === "range-deletes" ? removalsPerChange * changedKeys : changedKeys;
+    for (let call = 0; call < fills; call++) this.#call(bystander, fill(call, keys));
     for (const client of greedy) this.#call(client, putOperation("opens a session", emptyBytes));
     this.#awaitCalls();
     // A small call may wait for a few greedy calls, and for those that are being committed.
@@ -160,6 +161,7 @@ export class GreedyScenario {
     const replica = must(server.replica, "the server is running");
     const { keys } = storeOf(replica);
     let changes = keys.changesEnd;
+    let { size } = keys;
     let lookups = 0;
     const peek = keys.peek.bind(keys);
     keys.peek = (key) => {
@@ -168,10 +170,13 @@ export class GreedyScenario {
     };
     const afterStep = (): void => {
       const isLeader = replica.state.role.kind === "leader";
-      const nominalMs = Math.max((keys.changesEnd - changes) * changeMs, lookups * lookupMs);
+      const removed = Math.max(0, size - keys.size);
+      const changed = keys.changesEnd - changes - removed + removed / removalsPerChange;
+      const nominalMs = Math.max(changed * changeMs, lookups * lookupMs);
       const workMs = Math.floor(nominalMs * misestimate * (isLeader ? 1 : followerSlowness));
       if (workMs === 0) return;
       changes = keys.changesEnd;
+      size = keys.size;
       lookups = 0;
       this.#busyUntil.set(this.cluster.addressName(server.id), this.cluster.clock.now() + workMs);
       server.pause();

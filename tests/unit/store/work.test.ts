@@ -91,10 +91,29 @@ test("a range that the store will refuse is not charged for deleting its keys", 
   }
   const workOf = (operation) => machine.work.commandUs(request(operation), 0);
   const all = { kind: "delete-range", prefix: "huge/", from: "", to: "" };
+  const listUs = workOf({ ...all, kind: "list", limit: machine.store.keys.limits.rangeKeysMax });
   const partUs = workOf({ ...all, prefix: "huge/0/" });
   for (const operation of [all, txn({ success: [all] })]) {
     expect(apply(request(operation)).kind).toBe("range-too-large");
-    expect(workOf(operation)).toBeWithin(partUs, 3 * partUs);
+    expect(workOf(operation) / listUs).toBeCloseTo(1, 1);
     expect(workOf({ ...operation, isUnbounded: true })).toBeGreaterThan(10 * partUs);
   }
+});
+
+test.each([
+  { kind: "delete-range", prefix: "short/", from: "", to: "" },
+  { kind: "lease-revoke", lease: 9 },
+])("a $kind is much cheaper than writing its keys, as predicted", (operation) => {
+  const spentOn = (command) => {
+    const { spentUs } = machine.work;
+    apply(command);
+    return machine.work.spentUs - spentUs;
+  };
+  apply(request({ kind: "lease-grant", ttlMs: 1000, lease: 9 }));
+  const options = { expiry: { kind: "lease", lease: 9 } };
+  const success = puts.map((_, at) => putOperation(`short/${at}`, emptyBytes, options));
+  const writeUs = spentOn(request(txn({ success })));
+  const predictedUs = machine.work.commandUs(request(operation), 0);
+  expect(predictedUs / writeUs).toBeWithin(0.1, 0.5);
+  expect(spentOn(request(operation)) / predictedUs).toBeWithin(0.9, 2);
 });
