@@ -22,12 +22,15 @@ type Options = {
   readonly pendingBytesMax: number;
 };
 
+/** A commit index, with the applier's progress at the time when that index was reached. */
+type Commit = { readonly index: LogIndex; readonly applied: LogIndex; readonly spentUs: number };
+
 export class HeldAppends {
   readonly #options: Options;
   readonly #appends: AppendRequest[] = [];
   #bytes = 0;
-  /** The commit indexes that have not been applied, each with the total work when it was reached. */
-  readonly #commits: { readonly index: LogIndex; readonly spentUs: number }[] = [];
+  /** The commit indexes that have not been applied. */
+  readonly #commits: Commit[] = [];
   #isBehind = false;
 
   constructor(options: Options) {
@@ -64,10 +67,16 @@ export class HeldAppends {
     // While a snapshot is loading, the backlog limits the entries (snapshots/backlog.ts).
     if (applied >= commitIndex || applier.isLoading || role.kind === "leader") return;
     const { spentUs } = applier;
-    if (commits.at(-1)?.index !== commitIndex) commits.push({ index: commitIndex, spentUs });
+    if (commits.at(-1)?.index !== commitIndex)
+      commits.push({ index: commitIndex, applied, spentUs });
+    const oldest = commits[0]!;
+    const waitedUs = spentUs - oldest.spentUs;
+    // The wait stays long until the whole backlog is gone, and commits should not pause that long.
+    const remainingUs =
+      (waitedUs / Math.max(1, applied - oldest.applied)) * (commitIndex - applied);
     const bytes = Math.min(unappliedBytesMax, pendingBytesMax / 4);
     this.#isBehind =
-      spentUs - commits[0]!.spentUs > workLimits.followerLagUs ||
+      Math.min(waitedUs, remainingUs) > workLimits.followerLagUs ||
       log.compactionPoint(commitIndex, { entries: commitIndex - applied, bytes }) > applied;
   }
 }

@@ -332,6 +332,12 @@ describe("where work takes time", () => {
     expect(new GreedyScenario(slowed).run()).toBeLessThan(1.25 * greedyWorkMs);
   });
 
+  test("slow followers do not pause commits for so long that a lock is lost", () => {
+    const slowed = { delayMs: 25, syncMs: 50, misestimate: 2, followerSlowness: 1.5 };
+    const burst = { seed: 233540393, load: "range-deletes", connections: 4, hasOldClients: true };
+    expect(() => new GreedyScenario({ ...plan, ...slowed, ...burst }).run()).not.toThrow();
+  });
+
   test.each(greedyLoads)(
     "a burst of %s harms no other client, and gets the whole server despite a delay of 50 ms",
     (load) => {
