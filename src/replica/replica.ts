@@ -1334,7 +1334,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (!this.#timerProposer.holdsReads) clientService.queueConfirmedReads(this.#now);
     if (this.#floodedTurns === 0) clientService.answerQueuedReads(this.#now);
     this.#rejection.sendDue();
-    this.#broadcastHash();
+    this.#broadcastHash(applied, machine);
     this.#limitMonitor.advance(this.#now);
     state.log.packApplied(applied);
     if (applier.isSettled) this.#service?.serve(this.#now);
@@ -1352,10 +1352,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    * On the leader, periodically sends the store's hash to the followers so that they can detect if
    * their own stores have diverged.
    */
-  #broadcastHash(): void {
+  #broadcastHash(applied: LogIndex, machine: Machine): void {
     const { role } = this.state;
     if (role.kind !== "leader" || !this.applier.isSettled) return;
-    const { applied, machine } = this.applier;
     const hash = this.#divergenceCheck.nextHash(this.#now, applied, machine.hash);
     if (hash === null) return;
     for (const to of role.followers.keys()) this.#transport.sendStoreHash(to, hash);
