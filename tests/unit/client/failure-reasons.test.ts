@@ -25,7 +25,10 @@ const nodesOf = (all: object[]) =>
 
 test.each([
   [[refused], "0 of 1 node answered and 1 is needed (1 refused)"],
-  [[answered("busy"), notAsked], "1 of 2 nodes answered and 2 are needed (1 busy; 2 not asked)"],
+  [[answered("busy"), notAsked], "1 of 2 nodes answered (1 busy; 2 not asked)"],
+  [[answered("leads"), notAsked, notAsked], "1 of 3 nodes answered (1 leads; 2, 3 not asked)"],
+  [[answered("leads"), refused], "1 of 2 nodes answered and 2 are needed (1 leads; 2 refused)"],
+  [[answered("alive"), notAsked], "1 of 2 nodes answered and 2 are needed (1 alive; 2 not asked)"],
   [
     [answered("alive"), answered("follows"), answered("alive")],
     "3 of 3 nodes answered (1, 3 alive; 2 follows 7)",
