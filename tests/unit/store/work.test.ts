@@ -117,3 +117,13 @@ test.each([
   expect(predictedUs / writeUs).toBeWithin(0.1, 0.5);
   expect(spentOn(request(operation)) / predictedUs).toBeWithin(0.9, 2);
 });
+
+test("removing a queue's keys counts as more work than removing other keys", () => {
+  const [plainUs, queueUs] = ["plain/", queuePrefixOf("removed")].map((prefix) => {
+    apply(request(txn({ success: puts.map((_, at) => putOperation(prefix + at, emptyBytes)) })));
+    const { spentUs } = machine.work;
+    apply(request({ kind: "delete-range", prefix, from: "", to: "" }));
+    return machine.work.spentUs - spentUs;
+  });
+  expect(queueUs).toBeGreaterThan(3 * plainUs);
+});
