@@ -68,9 +68,9 @@ export const durabilityMutants: readonly Mutant[] = [
     name: "write-acknowledged-when-appended",
     why: "A client gets a reply for a write that no quorum has stored (I21, I5).",
     file: "replica/replica.ts",
-    before: "applier.applyCommitted(state, clientService)",
+    before: "shouldApply && !applier.applyCommitted(state, clientService)",
     after:
-      "applier.applyCommitted({ log: state.log, commitIndex: state.log.lastIndex }, clientService)",
+      "!isDeferred && !applier.applyCommitted({ log: state.log, commitIndex: state.log.lastIndex }, clientService)",
   },
   {
     name: "reply-for-another-entry",
