@@ -1326,7 +1326,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     }
     const { applied, machine } = applier;
     const isBehind = applied < state.commitIndex;
-    if (isBehind && applied > appliedBefore) this.snapshots.onBurst(this.#now);
+    if (isBehind && applied > appliedBefore)
+      this.snapshots.onBurst(this.#now, clientService.admission.writeCount);
     if (!isDeferred && (isBehind || this.#deferredTurns > 0)) this.#heldAppends.measure();
     this.#deferredTurns = isBehind ? this.#deferredTurns + 1 : 0;
     if (!applier.isLoading)

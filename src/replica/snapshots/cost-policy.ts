@@ -6,7 +6,7 @@
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
  */
-import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
+import { addMs, type LogIndex, type Millis, noDeadline } from "../../base/ids.ts";
 import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
@@ -58,9 +58,20 @@ const smallStateBytesMax = 64 << 20;
  * A burst of writes is applied in many turns (admission/turn-budget.ts). Snapshots between those
  * turns would be outdated at once, and could double the burst's time. A snapshot that is due
  * therefore waits until the server has kept up for `quietMs`. To keep restarts quick, it waits no
- * longer than `waitMs` or its own estimated duration, whichever is more.
+ * longer than `waitMs` or its own estimated duration, whichever is more. The wait starts over
+ * whenever the burst has deleted `shrunkShare` of the state, because waiting then makes the
+ * snapshot cheaper.
  */
-const bursts = { quietMs: 250, waitMs: 1500 } as const;
+const bursts = { quietMs: 250, waitMs: 1500, shrunkShare: 1 / 8 } as const;
+
+export type BurstProgress = {
+  readonly applied: LogIndex;
+  /**
+   * The number of writes that have yet to be applied, or infinity to rely on the time limits alone.
+   * A due snapshot does not wait for writes that arrive after these.
+   */
+  readonly waitingWrites: number;
+};
 
 export class CostPolicy {
   readonly rule: CostRule;
@@ -68,6 +79,10 @@ export class CostPolicy {
   postponedUntil: Millis = noDeadline;
   /** The limit for `postponedUntil`, or `noDeadline` until a snapshot is due during a burst. */
   #overdueAt: Millis = noDeadline;
+  /** The estimated cost of a snapshot at the time when `#overdueAt` was set. */
+  #postponedUs = 0;
+  /** The index at which the writes that were waiting at that time will have been applied. */
+  #awaitedIndex = Number.POSITIVE_INFINITY;
   /** The value of `MachineCosts.appliedUs` when the most recent snapshot was started. */
   #appliedUsAtSnapshot = 0;
   /** Estimated cost of the most recent snapshot. */
@@ -92,9 +107,15 @@ export class CostPolicy {
     this.#overdueAt = noDeadline;
   }
 
-  postpone(now: Millis, costs: MachineCosts): void {
-    if (this.#overdueAt === noDeadline && this.isDue(costs))
-      this.#overdueAt = addMs(now, Math.max(bursts.waitMs, Math.ceil(costs.snapshotUs() / 1000)));
+  postpone(now: Millis, costs: MachineCosts, { applied, waitingWrites }: BurstProgress): void {
+    const snapshotUs = costs.snapshotUs();
+    const hasShrunk = snapshotUs <= (1 - bursts.shrunkShare) * this.#postponedUs;
+    if ((this.#overdueAt === noDeadline || hasShrunk) && this.isDue(costs)) {
+      this.#overdueAt = addMs(now, Math.max(bursts.waitMs, Math.ceil(snapshotUs / 1000)));
+      this.#postponedUs = snapshotUs;
+      this.#awaitedIndex = applied + waitingWrites;
+    }
+    if (this.#overdueAt !== noDeadline && applied >= this.#awaitedIndex) this.#overdueAt = now;
     this.postponedUntil = Math.min(addMs(now, bursts.quietMs), this.#overdueAt) as Millis;
   }
 

@@ -103,9 +103,10 @@ export class SnapshotPolicy {
     return costs !== undefined && this.#cost?.isDueAtStop(costs) === true;
   }
 
-  onBurst(now: Millis): void {
-    const { costs } = this.#options.applier.machine;
-    if (costs !== undefined) this.#cost?.postpone(now, costs);
+  onBurst(now: Millis, waitingWrites: number = Number.POSITIVE_INFINITY): void {
+    const { applied, machine } = this.#options.applier;
+    const { costs } = machine;
+    if (costs !== undefined) this.#cost?.postpone(now, costs, { applied, waitingWrites });
   }
 
   /**

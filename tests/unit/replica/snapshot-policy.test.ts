@@ -6,10 +6,20 @@ import { SnapshotPolicy } from "../../../src/replica/snapshots/snapshot-policy.t
 
 const active = { last: { index: 10 }, bytes: 500 };
 
-function server({ applied = 11, bytes = 0, appliedUs = 0, hasDiskRoom = true, costs = null }) {
+function server({
+  applied = 11,
+  bytes = 0,
+  appliedUs = 0,
+  hasDiskRoom = true,
+  costs = null,
+  applier = null,
+}) {
   return new SnapshotPolicy({
     settings: { everyEntries: 100, everyBytes: 1000, costRule: defaultCostRule },
-    applier: { applied, machine: { costs: costs ?? { appliedUs, snapshotUs: () => 5000 } } },
+    applier: applier ?? {
+      applied,
+      machine: { costs: costs ?? { appliedUs, snapshotUs: () => 5000 } },
+    },
     journal: { bytesWritten: 0 },
     snapshotBytes: 2000,
     bytesAfterSnapshot: bytes,
@@ -78,6 +88,37 @@ test.each([
     });
     expect(reasons).toEqual([null, null, "cost"]);
     policy[reset](2000);
+  }
+});
+
+test.each([
+  [7001, 1500],
+  [7000, 2500],
+])("if a burst shrinks a snapshot from 8000 to %d µs, it starts at %d ms", (shrunkUs, startMs) => {
+  const costs = { appliedUs: 100_000, snapshotUs: () => 8000 };
+  const policy = server({ costs });
+  policy.onBurst(0);
+  costs.snapshotUs = () => shrunkUs;
+  const reasons = [1000, startMs - 1, startMs].map((now) => {
+    policy.onBurst(now);
+    return reasonAt(policy, now);
+  });
+  expect(reasons).toEqual([null, null, "cost"]);
+});
+
+test("under steady load, each snapshot waits only for the writes that had already arrived", () => {
+  const costs = { appliedUs: 0, snapshotUs: () => 5000 };
+  const applier = { applied: 11, machine: { costs } };
+  const policy = server({ applier });
+  for (const now of [0, 10]) {
+    const reasons = [0, 100_000, 0, 0].map((workUs) => {
+      costs.appliedUs += workUs;
+      applier.applied += 1;
+      policy.onBurst(now, 2);
+      return reasonAt(policy, now);
+    });
+    expect(reasons).toEqual([null, null, null, "cost"]);
+    policy.onStarted(2000);
   }
 });
 
