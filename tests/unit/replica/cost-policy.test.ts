@@ -98,6 +98,24 @@ test.each([
   }
 });
 
+test.each([
+  [60, 1, 1],
+  [4, 3, 6],
+])("a single node with %d busy callers takes %d to %d snapshots", (callers, least, most) => {
+  const world = new World(1);
+  const success = Array.from({ length: 1000 }, (_, at) =>
+    putOperation(`k${at}`, new Uint8Array(1)),
+  );
+  const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+  const requests = [];
+  for (let done = 0; done < 60; done++) {
+    while (requests.length < Math.min(60, done + callers)) requests.push(world.client.submit(txn));
+    world.until(() => requests[done].result?.kind === "committed");
+  }
+  world.cluster.clock.advance(1000);
+  expect(countOf(world.leader, "snapshots-taken")).toBeWithin(least, most + 1);
+});
+
 test("a small store takes a snapshot long before its log is large, and resets the replay cost after each one", () => {
   const world = new World(1);
   world.work(95);
