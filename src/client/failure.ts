@@ -238,7 +238,10 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
           advice: slowdownAdvice(slowdown),
         };
       }
-      return timeout(reason.kind, `the leader is overloaded: ${formatNodeReports(nodes)}`);
+      return timeout(
+        reason.kind,
+        `the leader is overloaded: ${formatNodeReports(nodes, slowCommitMs)}`,
+      );
     case "no-answer": {
       if (reason.blockedMs !== undefined)
         return timeout(reason.kind, explainBlocked(reason.blockedMs));
@@ -252,6 +255,9 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
       return unreachable(reason);
   }
 }
+
+/** A leader that has received a write can be silent for this long just because commits are slow. */
+const slowCommitMs = 2000;
 
 const unreachedLeaderAdvice =
   "if that node is running, allow UDP traffic from here to every node, or connect through a node's HTTPS server (wss://HOST:PORT)";
@@ -354,7 +360,9 @@ function classifyUnknown({
       ? {
           ...timeout(
             "outcome-unknown",
-            blockedMs === undefined ? formatNodeReports(nodes) : explainBlocked(blockedMs),
+            blockedMs === undefined
+              ? formatNodeReports(nodes, slowCommitMs)
+              : explainBlocked(blockedMs),
           ),
           ...reissueAdvice(nodes),
         }

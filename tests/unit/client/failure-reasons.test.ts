@@ -346,3 +346,19 @@ test.each([
   expect(withoutLeader(...all).reason).not.toContain("cannot reach");
   expect(withoutLeader(...all).advice).toBeUndefined();
 });
+
+test.each([
+  [silent(1999), false],
+  [silent(2000), true],
+  [refused, true],
+])(
+  "whether a leader that got the request and is %j counts as unreachable: %p",
+  (leader, isBlamed) => {
+    const nodes = nodesOf([leader, followsFirst, followsFirst]);
+    for (const result of [
+      { kind: "unknown", reason: "deadline", nodes },
+      { kind: "rejected", reason: { kind: "busy" }, nodes },
+    ])
+      expect(classifyResult(result).reason.includes("cannot reach")).toBe(isBlamed);
+  },
+);
