@@ -28,7 +28,11 @@ export function testEtcdClient(findAddress: () => Promise<string>): void {
   test("Hash changes after a put, and returns the same value as HashKV", async () => {
     const before = await client.maintenance.hash();
     const { revision } = (await client.put("hashed").value("yes")).header;
-    const { header, hash } = await client.maintenance.hash();
+    // The hash describes the gateway's own node, and a follower applies the put after the leader.
+    const { header, hash } = await eventually("the node has applied the put", async () => {
+      const after = await client.maintenance.hash();
+      return Number(after.header.revision) >= Number(revision) ? after : null;
+    });
     expect(header.revision).toBe(revision);
     expect(hash).not.toBe(before.hash);
     // The client's own `hashKV` throws a TypeError before it sends a request.
