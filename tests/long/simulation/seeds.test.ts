@@ -176,3 +176,7 @@ test("a leader that is outside the healed majority and cannot commit is cut off,
   // for such a seed.
   expect(Array.from({ length: 500 }, (_, at) => 62 + at).some(isCutOff)).toBe(true);
 });
+
+test("the time checker allows a single server to reuse a term that a power cut has erased", () => {
+  expect(runAndVerify(233601908, { steps: 2000 }).failure).toBeNull();
+});

@@ -37,6 +37,8 @@ export class RealTimeChecker {
   readonly #world: World;
   /** The true time at which each entry was appended, keyed by term and index. */
   readonly #appendedAt = new Map<string, number>();
+  /** The keys in `#appendedAt` that a sole voter has appended, by server and term. */
+  readonly #appendedAlone = new Map<SimServer["id"], Map<number, string[]>>();
   #clock = unsetClock;
   /** The most downtime that may have gone uncounted because the leader did not know the time. */
   #doubtMs = 0;
@@ -62,12 +64,24 @@ export class RealTimeChecker {
   #noteAppended({ id: server, replica }: SimServer): void {
     // A wiped server may have a log of its own.
     if (replica === null || this.#world.downReasons.get(server) === "wiped") return;
-    const { log, role, membership } = replica.state;
-    this.#isTrusting ||= role.kind === "leader" && membership.current.voters.length === 1;
+    const { log, role, membership, term } = replica.state;
+    const leadsAlone = role.kind === "leader" && membership.current.voters.length === 1;
+    this.#isTrusting ||= leadsAlone;
+    const ownTerms = this.#appendedAlone.get(server) ?? new Map<number, string[]>();
+    this.#appendedAlone.set(server, ownTerms);
+    // A sole voter leads before its term is durable. After a power cut, it can therefore use the
+    // same term and indexes for new entries.
+    for (const [ownTerm, ids] of ownTerms) {
+      if (ownTerm <= term) continue;
+      for (const id of ids) this.#appendedAt.delete(id);
+      ownTerms.delete(ownTerm);
+    }
+    if (leadsAlone && !ownTerms.has(term)) ownTerms.set(term, []);
     for (let index = log.lastIndex; index > log.base.index; index = indexBefore(index)) {
       const id = `${log.termAt(index)} ${index}`;
       if (this.#appendedAt.has(id)) break;
       this.#appendedAt.set(id, this.#world.now);
+      if (leadsAlone) ownTerms.get(term)?.push(id);
     }
   }
 
