@@ -61,6 +61,8 @@ type Suite = {
   readonly paths: readonly string[];
   readonly ignoredPaths?: readonly string[];
   readonly environment: Environment;
+  /** Replaces the default timeout of each test. */
+  readonly timeoutMs?: number;
   /** If true, the suite runs at a lower priority than the suites beside it. */
   readonly isBackground?: boolean;
 };
@@ -125,7 +127,8 @@ const longSimulation: Suite = {
   flags: inProcess,
   paths: ["long/simulation/"],
   ignoredPaths: flags.soak ? [] : checkerTests,
-  environment: { ...shortRunEnvironment, TEST_TIMEOUT_MS: `${30 * 60_000}` },
+  environment: shortRunEnvironment,
+  timeoutMs: 30 * 60_000,
   isBackground: true,
 };
 
@@ -167,6 +170,7 @@ function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
     stdio: ["ignore", "inherit", "pipe"],
     env: {
       ...(flags.soak ? { TEST_SOAK: "1" } : environment),
+      ...(suite.timeoutMs === undefined ? {} : { TEST_TIMEOUT_MS: `${suite.timeoutMs}` }),
       ...(tiers.has("sweeps") && [quick, sweeps].includes(suite) ? { TEST_SWEEPS: "1" } : {}),
       ...plainTestEnvironment(),
     },
