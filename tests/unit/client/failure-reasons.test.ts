@@ -362,3 +362,10 @@ test.each([
       expect(classifyResult(result).reason.includes("cannot reach")).toBe(isBlamed);
   },
 );
+
+test("a briefly silent leader that still has a follower is not reported as a missing quorum", () => {
+  const nodes = nodesOf([silent(300), followsFirst, notAsked]);
+  expect(classifyResult({ kind: "unknown", reason: "deadline", nodes }).reason).toBe(
+    "1 of 3 nodes answered (1 silent for 300 ms; 2 follows 1; 3 not asked)",
+  );
+});
