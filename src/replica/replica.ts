@@ -1152,6 +1152,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (!this.#plausibilityCheck.accepts(this.state, message))
       return this.counters.add("dropped-implausible");
     if (!this.#lostCommitCheck.accepts(message)) return;
+    if (message.kind === "heartbeat-response")
+      this.clientService.admission.window.onHeartbeatResponse(message, this.#now);
     // The server must not store or acknowledge entries that require an unsupported feature level.
     // Append requests from earlier terms need no level check, because Raft rejects those requests
     // anyway.

@@ -9,7 +9,9 @@
  * (window-stretch.ts).
  */
 import { assert } from "../../base/assert.ts";
-import type { LogIndex, Millis, Term } from "../../base/ids.ts";
+import type { LogIndex, Millis, NodeId, Term } from "../../base/ids.ts";
+import type { HeartbeatResponse } from "../../raft/message.ts";
+import { tallyVotes } from "../../raft/quorum.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { EntryId } from "../../raft/types.ts";
 import { workLimits } from "./limits.ts";
@@ -32,9 +34,16 @@ type WindowEntry = Pick<EntryId, "term"> & {
   readonly bodyBytes: number;
 };
 
-type TimedEntry = CommitSample & { readonly index: LogIndex; readonly proposedAt: Millis };
+type TimedEntry = CommitSample & {
+  readonly index: LogIndex;
+  readonly proposedAt: Millis;
+  /** The servers that are known to have the entry in their logs. */
+  holders: Set<NodeId> | null;
+  /** When those servers became a quorum. */
+  syncingSince: Millis | null;
+};
 
-type State = Pick<RaftState, "term" | "commitIndex">;
+type State = Pick<RaftState, "term" | "commitIndex" | "membership">;
 
 export class LogWindow {
   readonly stretch = new WindowStretch();
@@ -73,8 +82,11 @@ export class LogWindow {
     const timed = this.#timed;
     if (timed !== null) {
       timed.idleMs += now - (this.#idleSince ?? now);
-      if (this.#usedUs >= this.#sizeUs)
+      timed.syncingMs = now - (timed.syncingSince ?? now);
+      if (this.#usedUs >= this.#sizeUs) {
         timed.deliveryMs = Math.max(timed.deliveryMs, this.#deliveryMs());
+        this.stretch.onWaiting(timed);
+      }
       if (commitIndex >= timed.index) this.#measure(timed, now);
     }
     this.#idleSince = applied < commitIndex ? null : now;
@@ -91,6 +103,19 @@ export class LogWindow {
     let latencyMs = Number.POSITIVE_INFINITY;
     for (let at = 0; at < samplesMax; at++) latencyMs = Math.min(latencyMs, this.#latenciesMs[at]!);
     this.#sizeUs = this.#baseUs + workLimits.windowUsPerLatencyMs * latencyMs;
+  }
+
+  /**
+   * Tells slow disks from overloaded followers. A heartbeat's response covers entries that are not
+   * synced yet, but not those that a follower holds back (held-appends.ts).
+   */
+  onHeartbeatResponse({ from, to, term, matchIndex }: HeartbeatResponse, now: Millis): void {
+    const timed = this.#timed;
+    if (timed === null || term !== this.#term || matchIndex < timed.index) return;
+    const holders = timed.holders ?? new Set([to]);
+    timed.holders = holders.add(from);
+    if (tallyVotes(this.#state.membership.current, (id) => holders.has(id)) === "won")
+      timed.syncingSince ??= now;
   }
 
   /** Call it after `advance`. Reading a flood of requests must not be mistaken for a slow disk. */
@@ -125,7 +150,17 @@ export class LogWindow {
    */
   add(index: LogIndex, workUs: number, now: Millis, bodyBytes: number): number {
     if (this.#usedUs === 0 || this.#timed === null)
-      this.#timed = { index, proposedAt: now, aheadUs: this.#usedUs, idleMs: 0, deliveryMs: 0 };
+      this.#timed = {
+        index,
+        proposedAt: now,
+        aheadUs: this.#usedUs,
+        aheadBytes: this.#usedBytes,
+        idleMs: 0,
+        deliveryMs: 0,
+        syncingMs: 0,
+        holders: null,
+        syncingSince: null,
+      };
     const windowUs = Math.ceil(Math.min(workUs, Math.max(this.#sizeUs, this.#stretchedUs) / 3));
     this.#usedUs += windowUs;
     this.#usedBytes += bodyBytes;

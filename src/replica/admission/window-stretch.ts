@@ -6,7 +6,7 @@
  * in which the leader has nothing to apply. An estimate moves only to stay within those bounds.
  *
  * Overloaded followers also leave the leader idle, and then a wider window would only delay the
- * other clients. If there are any, the latency counts only as far as the leader's fsyncs explain it.
+ * other clients. If there are any, the latency counts only as far as fsyncs explain it.
  */
 import { distantPast, type Millis } from "../../base/ids.ts";
 import { workLimits } from "./limits.ts";
@@ -23,26 +23,44 @@ const alone = {
 /** A wider window must not make the link look saturated (failover/saturation-monitor.ts). */
 const deliveryMsMax = 250;
 
+/** Any usable link delivers this much in that time. If it seems not to, its follower is just busy. */
+const deliverableBytesMin = 32 << 10;
+
 /** On a busy server, an fsync can seem to take this long even if the disk is fast. */
 const quickSyncMsMax = 100;
 
+/** If the followers' disks stall once, the window must not fill with seconds of work. */
+const followerSyncMsMax = 250;
+
 /** What the leader has observed between proposing an entry and committing it. */
 export type CommitSample = {
-  /** The work in the window when the entry was proposed. */
+  /** The work and the bytes in the window when the entry was proposed. */
   readonly aheadUs: number;
+  readonly aheadBytes: number;
   /** How long the leader has had nothing to apply. */
   idleMs: number;
   /** The longest time that messages have waited for delivery to a quorum. */
   deliveryMs: number;
+  /** How long the entry is known to have been in a quorum's logs, waiting for their fsyncs. */
+  syncingMs: number;
 };
+
+/** Returns the extra work that the network could deliver within `deliveryMsMax`. */
+function deliverableUsOf({ aheadUs, aheadBytes, deliveryMs }: CommitSample): number {
+  const { windowUs } = workLimits;
+  const deliveredUsPerMs = Math.max(aheadUs, windowUs) / deliveryMs;
+  const usPerByte = aheadUs < windowUs / 2 ? 0 : aheadUs / Math.max(1, aheadBytes);
+  const deliverableUs = Math.max(deliveredUsPerMs * deliveryMsMax, usPerByte * deliverableBytesMin);
+  return Math.max(0, deliverableUs - windowUs);
+}
 
 export class WindowStretch {
   #latencyMs = 0;
   /** The part of `#latencyMs` that the fsyncs explain. */
   #diskMs = 0;
-  /** The extra work that the network could deliver within `deliveryMsMax`. */
   #deliverableUs = 0;
-  #syncMs = 0;
+  #ownSyncMs = 0;
+  #followerSyncMs = 0;
   #previousIdleMs = 0;
   #lastClient: string | null = null;
   #lastRequestAt: Millis = distantPast;
@@ -57,20 +75,29 @@ export class WindowStretch {
 
   /** `durationMs` is only an upper bound, because a busy server learns late that an fsync is done. */
   onSynced(durationMs: number): void {
-    this.#syncMs = durationMs;
-    this.#diskMs = Math.min(this.#diskMs, durationMs);
+    this.#ownSyncMs = durationMs;
+    this.#diskMs = Math.min(this.#diskMs, Math.max(durationMs, this.#followerSyncMs));
   }
 
-  onCommitted(totalMs: number, { aheadUs, idleMs, deliveryMs }: CommitSample): void {
+  /** Call it while the window is full. A client that is alone need not wait for a slow commit. */
+  onWaiting(sample: CommitSample): void {
+    if (Math.min(sample.idleMs, sample.syncingMs) <= quickSyncMsMax) return;
+    this.#latencyMs = Math.max(this.#latencyMs, sample.idleMs);
+    this.#deliverableUs = deliverableUsOf(sample);
+  }
+
+  onCommitted(totalMs: number, sample: CommitSample): void {
+    const { idleMs, syncingMs } = sample;
+    // An entry waits for the fsync that is in progress, and then for its own.
+    this.#followerSyncMs = Math.min(syncingMs / 2, followerSyncMsMax);
+    const syncMs = Math.max(this.#ownSyncMs, this.#followerSyncMs);
     // A single wait could be a stall, so the previous wait or a slow fsync must confirm it.
-    const slowSyncMs = this.#syncMs > quickSyncMsMax ? this.#syncMs : 0;
+    const slowSyncMs = syncMs > quickSyncMsMax ? syncMs : 0;
     const lowerBoundMs = Math.min(idleMs, Math.max(this.#previousIdleMs, slowSyncMs));
     this.#previousIdleMs = idleMs;
     this.#latencyMs = Math.min(totalMs, Math.max(this.#latencyMs, lowerBoundMs));
-    this.#diskMs = Math.min(totalMs, this.#syncMs, Math.max(this.#diskMs, lowerBoundMs));
-    const { windowUs } = workLimits;
-    const deliveredUsPerMs = Math.max(aheadUs, windowUs) / deliveryMs;
-    this.#deliverableUs = Math.max(0, deliveredUsPerMs * deliveryMsMax - windowUs);
+    this.#diskMs = Math.min(totalMs, syncMs, Math.max(this.#diskMs, lowerBoundMs));
+    this.#deliverableUs = deliverableUsOf(sample);
   }
 
   /** Returns the work that the window should hold beyond `workLimits.windowUs`. */

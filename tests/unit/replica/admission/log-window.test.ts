@@ -6,7 +6,8 @@ import { getOperation, putOperation } from "../../../../src/store/operations/com
 import { SickCluster } from "../../../support/harness/sick-cluster.ts";
 
 function createWindow({ clients = ["a", "b"], deliveryMs = 0 } = {}) {
-  const state = { term: 1, commitIndex: 0 };
+  const membership = { current: { voters: [1, 2, 3, 4, 5], outgoing: [] } };
+  const state = { term: 1, commitIndex: 0, membership };
   const window = new LogWindow(state, () => deliveryMs);
   let now = 0;
   const entries = [];
@@ -18,14 +19,24 @@ function createWindow({ clients = ["a", "b"], deliveryMs = 0 } = {}) {
     }
     return entries.length - before;
   };
+  /** Followers report that they have the oldest uncommitted entry in their logs. */
+  const report = (holders, fields = {}) => {
+    const response = { to: 1, term: 1, matchIndex: state.commitIndex + 1, ...fields };
+    for (const from of holders) window.onHeartbeatResponse({ from, ...response }, now);
+  };
   /** Commits and applies all entries after `ms`. The leader applies older ones for `busyMs`. */
-  const commit = (ms, { busyMs = 0, syncMs = 0, isFlooded = false } = {}) => {
+  const commit = (
+    ms,
+    { busyMs = 0, syncMs = 0, isFlooded = false, holders = [], response } = {},
+  ) => {
     const applied = state.commitIndex;
     for (const client of clients) window.stretch.onRequest(client, now);
     window.advance(now, applied - 1);
     window.advance(now + busyMs, applied);
     if (isFlooded) window.onFlooded();
+    report(holders, response);
     now += ms;
+    report(holders, response);
     window.stretch.onSynced(syncMs);
     state.commitIndex += entries.length;
     window.advance(now, applied);
@@ -38,7 +49,7 @@ function createWindow({ clients = ["a", "b"], deliveryMs = 0 } = {}) {
       commit(ms, options);
       return size;
     });
-  return { state, window, fill, sizes };
+  return { state, window, fill, sizes, report };
 }
 
 test("the window holds three large entries, and small ones beyond them", () => {
@@ -76,6 +87,7 @@ test("the window does not count the entries of an earlier term", () => {
 
 describe("if commits become slow, the window", () => {
   const clients = ["a", "a"];
+  const holders = [2, 3];
   test.each([
     ["is stretched at once for a very slow disk", 300, { syncMs: 400 }, [94, 94]],
     ["is stretched after two waits for a slower disk", 200, { syncMs: 100 }, [4, 34]],
@@ -83,7 +95,12 @@ describe("if commits become slow, the window", () => {
     ["still holds only three huge entries", 300, { syncMs: 400, workUs: 1e6 }, [3, 3]],
     ["is stretched only by the idle time", 300, { syncMs: 400, busyMs: 280 }, [10, 10]],
     ["is not stretched by a flood", 300, { syncMs: 400, isFlooded: true }, [4, 4]],
-    ["is not stretched for slow followers beside another client", 300, {}, [4, 4]],
+    ["is not stretched for overloaded followers beside another client", 300, {}, [4, 4]],
+    ["is stretched for the followers' syncs", 300, { holders }, [49, 49]],
+    ["is stretched for those syncs only up to a limit", 900, { holders }, [79, 79]],
+    ["is not stretched for a minority's syncs", 300, { holders: [2] }, [4, 4]],
+    ["ignores the syncs of another term", 300, { holders, response: { term: 0 } }, [4, 4]],
+    ["ignores the syncs of earlier entries", 300, { holders, response: { matchIndex: 4 } }, [4, 4]],
     ["is stretched for a client that is alone", 100, { clients }, [4, 64]],
     ["is stretched for that client only up to a limit", 900, { clients }, [4, 154]],
     ["holds no more than the link delivers", 300, { syncMs: 400, deliveryMs: 125 }, [8, 8]],
@@ -92,6 +109,36 @@ describe("if commits become slow, the window", () => {
     const { sizes } = createWindow(options);
     const [ordinary] = sizes([0, ms], options);
     expect(sizes([ms, 0, 0], options)).toEqual([...expected, ordinary]);
+  });
+
+  test.each([
+    [101, clients, holders, 61],
+    [100, clients, holders, 0],
+    [101, clients, [2], 0],
+    [101, ["a", "b"], holders, 0],
+  ])(
+    "grows %d ms into a commit with clients %j and holders %j by %d",
+    (ms, senders, ids, added) => {
+      const { sizes, fill, report, window, state } = createWindow({ clients: senders });
+      sizes([0]);
+      fill(10_000);
+      window.advance(0, state.commitIndex);
+      report(ids);
+      window.advance(ms, state.commitIndex);
+      expect(fill(10_000)).toBe(added);
+    },
+  );
+
+  test.each([
+    [20_000, 2048, 280_000],
+    [19_999, 2048, 0],
+    [20_000, 16_384, 0],
+  ])("with late deliveries of %d µs in %d bytes grows by %d µs", (workUs, bytes, extraUs) => {
+    const { stretch } = createWindow().window;
+    const waits = { idleMs: 400, deliveryMs: 300, syncingMs: 400 };
+    stretch.onCommitted(400, { aheadUs: workUs, aheadBytes: bytes, ...waits });
+    stretch.onSynced(0);
+    expect(stretch.extraUs(0)).toBe(extraUs);
   });
 
   test("keeps space for small writes while it is stretched", () => {
@@ -117,7 +164,7 @@ describe("if commits become slow, the window", () => {
   });
 });
 
-describe("a burst of a client that is alone", () => {
+describe("a burst", () => {
   /** Each put is estimated at about 10 ms, so the ordinary window would need 75 commits. */
   function runBurst(slowDown, { valueBytes = 1, workScale = 2000 } = {}) {
     const sick = new SickCluster({ settings: { workScale } });
@@ -151,12 +198,17 @@ describe("a burst of a client that is alone", () => {
     expect(runBurst(saturate, { valueBytes: 4000, workScale: 200 }).pendingMax).toBeLessThan(40);
   });
 
+  const besideReader = (followerSyncMs) => (sick) => {
+    const read = sick.cluster.client().submit(getOperation("key"));
+    sick.cluster.runUntil(() => read.result !== null, 1000);
+    sick.followers.map((server) => sick.slowSyncs(server, followerSyncMs));
+  };
+
+  test("beside a reader meets its timeout if the followers' syncs suddenly take 300 ms", () => {
+    expect(runBurst(besideReader(300)).ms).toBeLessThan(5000);
+  });
+
   test("does not pile up in the log once another client reads", () => {
-    const slowDown = (sick) => {
-      const read = sick.cluster.client().submit(getOperation("key"));
-      sick.cluster.runUntil(() => read.result !== null, 1000);
-      sick.followers.map((server) => sick.slowSyncs(server, 20));
-    };
-    expect(runBurst(slowDown).pendingMax).toBeLessThan(10);
+    expect(runBurst(besideReader(20)).pendingMax).toBeLessThan(10);
   });
 });
