@@ -6,7 +6,7 @@
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
  */
-import { addMs, type LogIndex, type Millis, noDeadline } from "../../base/ids.ts";
+import { addMs, distantPast, type LogIndex, type Millis, noDeadline } from "../../base/ids.ts";
 import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
@@ -64,6 +64,26 @@ const smallStateBytesMax = 64 << 20;
  */
 const bursts = { quietMs: 250, waitMs: 1500, shrunkShare: 1 / 8 } as const;
 
+/**
+ * For the same reason, a snapshot in progress pauses for `bursts.quietMs` whenever a burst has
+ * deleted this much more of the state. The share also limits the number of pauses.
+ */
+const pausingShare = 1 / 128;
+
+/** Whether a snapshot has become due during a burst. */
+type NextSnapshot =
+  | { readonly kind: "not-due" }
+  | {
+      readonly kind: "waiting";
+      readonly overdueAt: Millis;
+      /** The estimated cost of a snapshot when the wait began. */
+      readonly snapshotUs: number;
+      /** The index at which the writes that were waiting at that time will have been applied. */
+      readonly awaitedIndex: number;
+    };
+
+const notDue: NextSnapshot = { kind: "not-due" };
+
 export type BurstProgress = {
   readonly applied: LogIndex;
   /**
@@ -77,16 +97,15 @@ export class CostPolicy {
   readonly rule: CostRule;
   /** When to call `resume`, or `noDeadline` if no burst is postponing snapshots. */
   postponedUntil: Millis = noDeadline;
-  /** The limit for `postponedUntil`, or `noDeadline` until a snapshot is due during a burst. */
-  #overdueAt: Millis = noDeadline;
-  /** The estimated cost of a snapshot at the time when `#overdueAt` was set. */
-  #postponedUs = 0;
-  /** The index at which the writes that were waiting at that time will have been applied. */
-  #awaitedIndex = Number.POSITIVE_INFINITY;
+  /** The snapshot in progress should not be written before this time. */
+  pausedUntil: Millis = distantPast;
+  #next: NextSnapshot = notDue;
   /** The value of `MachineCosts.appliedUs` when the most recent snapshot was started. */
   #appliedUsAtSnapshot = 0;
   /** Estimated cost of the most recent snapshot. */
   #snapshotUs = 0;
+  /** The costs when that snapshot was started or last paused. Its pacing starts over from there. */
+  #paced = { snapshotUs: 0, appliedUs: 0 };
 
   constructor(rule: CostRule) {
     this.rule = rule;
@@ -95,7 +114,9 @@ export class CostPolicy {
   onSnapshotStarted(costs: MachineCosts): void {
     this.#appliedUsAtSnapshot = costs.appliedUs;
     this.#snapshotUs = costs.snapshotUs();
-    this.#overdueAt = noDeadline;
+    this.#paced = { snapshotUs: this.#snapshotUs, appliedUs: costs.appliedUs };
+    this.pausedUntil = distantPast;
+    this.#next = notDue;
   }
 
   /**
@@ -104,19 +125,27 @@ export class CostPolicy {
    */
   onSnapshotInstalled(): void {
     this.#appliedUsAtSnapshot = 0;
-    this.#overdueAt = noDeadline;
+    this.#next = notDue;
   }
 
   postpone(now: Millis, costs: MachineCosts, { applied, waitingWrites }: BurstProgress): void {
     const snapshotUs = costs.snapshotUs();
-    const hasShrunk = snapshotUs <= (1 - bursts.shrunkShare) * this.#postponedUs;
-    if ((this.#overdueAt === noDeadline || hasShrunk) && this.isDue(costs)) {
-      this.#overdueAt = addMs(now, Math.max(bursts.waitMs, Math.ceil(snapshotUs / 1000)));
-      this.#postponedUs = snapshotUs;
-      this.#awaitedIndex = applied + waitingWrites;
+    const quietAt = addMs(now, bursts.quietMs);
+    if (snapshotUs < this.#paced.snapshotUs - pausingShare * this.#snapshotUs) {
+      this.pausedUntil = quietAt;
+      this.#paced = { snapshotUs, appliedUs: costs.appliedUs };
     }
-    if (this.#overdueAt !== noDeadline && applied >= this.#awaitedIndex) this.#overdueAt = now;
-    this.postponedUntil = Math.min(addMs(now, bursts.quietMs), this.#overdueAt) as Millis;
+    let next = this.#next;
+    const mayWait =
+      next.kind === "not-due" || snapshotUs <= (1 - bursts.shrunkShare) * next.snapshotUs;
+    if (mayWait && this.isDue(costs)) {
+      const overdueAt = addMs(now, Math.max(bursts.waitMs, Math.ceil(snapshotUs / 1000)));
+      next = { kind: "waiting", overdueAt, snapshotUs, awaitedIndex: applied + waitingWrites };
+    }
+    if (next.kind === "waiting" && applied >= next.awaitedIndex) next = { ...next, overdueAt: now };
+    this.#next = next;
+    this.postponedUntil =
+      next.kind === "waiting" && next.overdueAt < quietAt ? next.overdueAt : quietAt;
   }
 
   resume(): void {
@@ -148,7 +177,7 @@ export class CostPolicy {
    * snapshot.
    */
   dueShare(costs: MachineCosts): number {
-    return (costs.appliedUs - this.#appliedUsAtSnapshot) / this.#snapshotUs;
+    return (costs.appliedUs - this.#paced.appliedUs) / this.#snapshotUs;
   }
 }
 

@@ -1,5 +1,12 @@
 /** Decides when a server takes a snapshot, and why. manager.ts then takes it. */
-import { entryCount, type LogIndex, type Millis, noDeadline, noIndex } from "../../base/ids.ts";
+import {
+  distantPast,
+  entryCount,
+  type LogIndex,
+  type Millis,
+  noDeadline,
+  noIndex,
+} from "../../base/ids.ts";
 import type { SnapshotId } from "../../raft/types.ts";
 import type { Journal } from "../../storage/journal.ts";
 import type { Applier } from "../applier.ts";
@@ -135,6 +142,11 @@ export class SnapshotPolicy {
   get dueShare(): number {
     const { costs } = this.#options.applier.machine;
     return (costs && this.#cost?.dueShare(costs)) ?? 0;
+  }
+
+  /** Until when the snapshot in progress should give way to a burst, unless it is urgent. */
+  get pausedUntil(): Millis {
+    return this.#cost?.pausedUntil ?? distantPast;
   }
 
   onStarted(stateBytes: number): void {

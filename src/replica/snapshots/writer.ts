@@ -5,7 +5,7 @@
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
-import { addMs, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
+import { addMs, distantPast, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
 import type { SectionReader, StateMachine } from "../../machine/state-machine.ts";
 import type { SnapshotMetadata } from "../../raft/types.ts";
 import type { DiskEffect } from "../../storage/disk.ts";
@@ -22,6 +22,7 @@ import {
 export class SnapshotWriter {
   readonly metadata: SnapshotMetadata;
   readonly file: TemporaryFile;
+  pausedUntil: Millis = distantPast;
   readonly #me: NodeId;
   readonly #encoder: SnapshotEncoder;
   readonly #sections: SectionReader;
@@ -63,7 +64,8 @@ export class SnapshotWriter {
   }
 
   nextDeadline(): Millis {
-    return this.file.state === "open" && this.file.canAppend() ? this.#nextSliceAt : noDeadline;
+    if (this.file.state !== "open" || !this.file.canAppend()) return noDeadline;
+    return Math.max(this.#nextSliceAt, this.pausedUntil) as Millis;
   }
 
   /**

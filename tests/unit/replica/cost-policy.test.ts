@@ -116,6 +116,43 @@ test.each([
   expect(countOf(world.leader, "snapshots-taken")).toBeWithin(least, most + 1);
 });
 
+test.each([
+  ["pauses it", () => {}, 0],
+  ["does not pause it if it is requested", (_, snapshots) => snapshots.request(1), 1],
+  [
+    "does not pause it if memory is short",
+    (_, { backlog }) => Object.defineProperty(backlog, "isLarge", { value: true }),
+    1,
+  ],
+  [
+    "does not pause it if the journal grows quickly",
+    (world) => world.client.submit(putOperation("large", new Uint8Array(700_000))),
+    1,
+  ],
+])("a burst of deletes during a snapshot %s", (_, interfere, takenEarly) => {
+  const costRule = { ...defaultCostRule, replayUsMin: 200_000 };
+  const world = new World(1, { costRule, everyBytes: 4 << 20, sliceBytes: 8192, blockBytes: 8192 });
+  const { leader, client, cluster } = world;
+  const deletes = [];
+  while (countOf(leader, "snapshots-by-cost") === 0) {
+    const prefix = `${deletes.length}/`;
+    const success = Array.from({ length: 500 }, (_, at) =>
+      putOperation(prefix + at, new Uint8Array(1)),
+    );
+    world.run({ kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] });
+    deletes.push({ kind: "delete-range", prefix, from: "", to: "" });
+  }
+  const requests = deletes.map((operation) => client.submit(operation));
+  world.until(() => requests.every(({ result }) => result?.kind === "committed"));
+  interfere(world, replicaOf(leader).snapshots);
+  world.run(getOperation("key"));
+  cluster.clock.advance(200);
+  expect(countOf(leader, "snapshots-taken")).toBe(takenEarly);
+  cluster.clock.advance(300);
+  // The deletes have made another snapshot due.
+  expect(countOf(leader, "snapshots-taken")).toBe(2);
+});
+
 test("a small store takes a snapshot long before its log is large, and resets the replay cost after each one", () => {
   const world = new World(1);
   world.work(95);

@@ -106,6 +106,27 @@ test.each([
   expect(reasons).toEqual([null, null, "cost"]);
 });
 
+test("a snapshot in progress pauses each time that a burst has deleted a 128th of the state", () => {
+  const costs = { appliedUs: 0, snapshotUs: () => 12_800 };
+  const policy = server({ costs });
+  policy.onStarted(2000);
+  const steps = [12_700, 12_699, 20_000, 12_599, 12_598].map((snapshotUs, now) => {
+    costs.snapshotUs = () => snapshotUs;
+    costs.appliedUs += 3200;
+    policy.onBurst(now);
+    return [Math.max(0, policy.pausedUntil), policy.dueShare];
+  });
+  expect(steps).toEqual([
+    [0, 0.25],
+    [251, 0],
+    [251, 0.25],
+    [251, 0.5],
+    [254, 0],
+  ]);
+  policy.onStarted(2000);
+  expect(policy.pausedUntil).toBeLessThanOrEqual(0);
+});
+
 test("under steady load, each snapshot waits only for the writes that had already arrived", () => {
   const costs = { appliedUs: 0, snapshotUs: () => 5000 };
   const applier = { applied: 11, machine: { costs } };
