@@ -141,6 +141,14 @@ describe("if commits become slow, the window", () => {
     expect(stretch.extraUs(0)).toBe(extraUs);
   });
 
+  test("does not grow during a commit if the link has become saturated too", () => {
+    const { sizes, window } = createWindow({ clients });
+    sizes([0]);
+    const waits = { idleMs: 500, deliveryMs: 300, syncingMs: 200 };
+    window.stretch.onWaiting({ aheadUs: 40_000, aheadBytes: 1 << 20, ...waits });
+    expect(window.stretch.extraUs(500)).toBe(0);
+  });
+
   test("keeps space for small writes while it is stretched", () => {
     const { sizes, fill } = createWindow();
     sizes([0, 300], { syncMs: 300 });
