@@ -31,6 +31,7 @@ import type { StreamTo } from "../protocol/stream/status.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
+import { drainTiming, startDrain } from "../replica/failover/drain.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
@@ -605,7 +606,11 @@ async function handOver(driver: ReplicaDriver, replica: Replica): Promise<void> 
  * Takes a final snapshot to speed up the next start, if that is cheap. The node keeps serving in
  * the meantime.
  */
-async function takeLastSnapshot(driver: ReplicaDriver, { snapshots }: Replica): Promise<void> {
+async function takeLastSnapshot(driver: ReplicaDriver, replica: Replica): Promise<void> {
+  const isDrained = startDrain(replica);
+  const drainDeadline = systemClock.now() + drainTiming.waitMs;
+  while (!isDrained() && systemClock.now() < drainDeadline) await sleep(drainTiming.pollMs);
+  const { snapshots } = replica;
   if (!snapshots.hasWorkBeforeStop) return;
   driver.push({ kind: "snapshot-before-stop" });
   const deadline = systemClock.now() + lastSnapshotTiming.waitMs;

@@ -23,6 +23,7 @@ import type { StreamTo } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
+import { drainTiming, startDrain } from "../replica/failover/drain.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
@@ -498,8 +499,13 @@ export class SimServer {
       this.push({ kind: "snapshot-before-stop" });
       this.#waitUntil(() => snapshots.isReadyToStop, shutdownTiming.snapshotMs, completeWrites);
     };
+    const drain = (): void => {
+      const isDrained = startDrain(replica);
+      if (isDrained()) return takeSnapshot();
+      this.#waitUntil(isDrained, drainTiming.waitMs, takeSnapshot);
+    };
     this.push({ kind: "hand-over" });
-    this.#waitUntil(() => replica.hasHandedOver, shutdownTiming.transferMs, takeSnapshot);
+    this.#waitUntil(() => replica.hasHandedOver, shutdownTiming.transferMs, drain);
   }
 
   /**

@@ -218,6 +218,36 @@ test.each([
   expect(readFirstHeader(fileSource(server.disk, "node1.log")).record.previous.index).toBe(0);
 });
 
+test.each([
+  ["a burst", 0],
+  ["steady load", 1000],
+])("a single node that stops during %s waits only for the writes that it has", (_, laterWrites) => {
+  const world = new World(1, {}, { syncMs: 10 });
+  const { leader, client, cluster } = world;
+  const success = Array.from({ length: 1000 }, (_, at) =>
+    putOperation(`k${at}`, new Uint8Array(1)),
+  );
+  const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+  const requests = Array.from({ length: 60 }, () => client.submit(txn));
+  const replica = replicaOf(leader);
+  const { admission } = replica.clientService;
+  world.until(() => admission.writeCount > 40);
+  const lastAccepted = replica.applied + admission.writeCount;
+  const stoppedAt = cluster.clock.now();
+  leader.shutDown();
+  world.until(() => {
+    while (requests.length < Math.min(laterWrites, replica.applied + 40))
+      requests.push(client.submit(txn));
+    return replica.counters.get("snapshots-at-stop") > 0 || leader.replica === null;
+  });
+  // The entries that are still being synced do not count as a backlog.
+  expect(replica.applied).toBeWithin(lastAccepted - 10, lastAccepted + 20);
+  expect(cluster.clock.now() - stoppedAt).toBeLessThan(1000);
+  world.until(() => leader.replica === null);
+  world.start(leader);
+  expect(snapshotIndexOf(leader)).toBeGreaterThanOrEqual(lastAccepted - 10);
+});
+
 test("earlier revisions can still be read and watched after a shutdown snapshot", () => {
   const world = new World(1);
   const server = world.leader;
