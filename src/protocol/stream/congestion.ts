@@ -71,6 +71,11 @@ const tuning = {
    * loss, which burst sizing keeps near 5% (burst-size.ts).
    */
   overflow: { fraction: 0.2, packets: 4, rateFactor: 0.7 },
+  /**
+   * A round trip on a very slow path has only a few packets. If the queue is long, fewer losses
+   * therefore indicate an overflow.
+   */
+  slowPath: { bytesPerMsMax: 500, overflowPackets: 2 },
 } as const;
 
 /**
@@ -235,7 +240,9 @@ export class CongestionControl {
   #endRound(now: Millis, { isSenderLimited }: DeliveryMark): void {
     const { startBytes, lostBytes, lostPackets, rate } = this.#round;
     this.#round = { startBytes: this.#deliveredBytes, lostBytes: 0, lostPackets: 0, rate: 0 };
-    const { fraction, packets, rateFactor } = tuning.overflow;
+    const { fraction, rateFactor } = tuning.overflow;
+    const isSlow = this.#isQueueLong && this.#rate <= tuning.slowPath.bytesPerMsMax;
+    const packets = isSlow ? tuning.slowPath.overflowPackets : tuning.overflow.packets;
     const bytes = lostBytes + this.#deliveredBytes - startBytes;
     if (lostPackets >= packets && lostBytes > fraction * bytes) {
       this.#rates.current = Math.max(rate, rateFactor * this.#rate);

@@ -19,6 +19,10 @@ test("a cluster heals under load", () => {
   for (const seed of seeds) checkHealing(seed);
 });
 
+test("writes succeed on slow links whose short queues drop only a few packets at a time", () => {
+  expect(violationOf(233800596)).toBe("");
+});
+
 test.each([
   [
     "a lock request is not withdrawn",
