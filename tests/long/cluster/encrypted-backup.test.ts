@@ -309,6 +309,15 @@ test("in a shared folder, an encrypted backup is not left to a process without t
   };
   await using owner = await open(options);
   await owner.put("color", "red");
+  // The guest would remove an unfinished copy, and the owner would report that error first.
+  await eventually(
+    "the owner's first copy is complete",
+    () => {
+      const names = existsSync(options.backup) ? readdirSync(options.backup) : [];
+      return names.find((name) => name.endsWith(".full")) ?? null;
+    },
+    60_000,
+  );
   await using _guest = await open({ ...options, backupKeyFile: join(folder, "key") });
   const error = await eventually(
     "the owner's backup stops",
