@@ -19,6 +19,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   validate(command: Uint8Array): Proposal<Command> | null;
   /** Returns a command's request ID without decoding the rest, or null if it has none. */
   requestIdOf?(command: Uint8Array): WriteId | null;
+  /** Returns a smaller command with the same reply if this one is already applied, or else itself. */
+  shortenRetry?(command: Uint8Array): Uint8Array;
   /**
    * Applies a committed command and returns the reply. `decoded` comes from `validate` if this
    * server proposed the command. If the command is unknown, the method leaves the state unchanged

@@ -23,6 +23,10 @@ test("writes succeed on slow links whose short queues drop only a few packets at
   expect(violationOf(233800596)).toBe("");
 });
 
+test("retries of applied writes do not keep a follower from catching up", () => {
+  expect(() => checkHealing(233800596, { seed: 233800689, valueBytes: 7238 })).not.toThrow();
+});
+
 test.each([
   [
     "a lock request is not withdrawn",

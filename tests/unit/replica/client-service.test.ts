@@ -168,6 +168,48 @@ describe("writes", () => {
     expect(outcomes(replica.receive(accepted(two, 3)))).toEqual([[2, "replied"]]);
   });
 
+  describe("that are large", () => {
+    const valueBytes = 2000;
+    const largePut = (sequence, fields = {}) =>
+      writeRequest(sequence, {
+        ...{ kind: "request", session: 2, sequence, acknowledged: 1, ...fields },
+        operation: putOperation(key, new Uint8Array(valueBytes)),
+      });
+
+    function commit(replica, request) {
+      const { log } = replica.replica.state;
+      replica.request(request);
+      replica.finishSyncs();
+      const { reply } = replica.receive(accepted(two, log.lastIndex)).responses.at(-1).outcome;
+      return { reply, hasValue: log.entryAt(log.lastIndex).body.length > valueBytes };
+    }
+
+    test("are replicated only once, and every retry gets the first reply", () => {
+      const replica = leaderWithSession();
+      for (const first of [2, 1].map((at) => ({ at, ...commit(replica, largePut(at)) }))) {
+        expect(first).toMatchObject({ reply: { kind: "written" }, hasValue: true });
+        expect(commit(replica, largePut(first.at))).toEqual({
+          reply: first.reply,
+          hasValue: false,
+        });
+      }
+    });
+
+    test("are not replicated again after their reply has been acknowledged", () => {
+      const replica = leaderWithSession();
+      commit(replica, largePut(1));
+      commit(replica, largePut(2, { acknowledged: 2 }));
+      const reply = { kind: "already-acknowledged" };
+      expect(commit(replica, largePut(1))).toEqual({ reply, hasValue: false });
+    });
+
+    test("take effect if the leader has not applied their session's registration yet", () => {
+      const replica = leaderWithSession();
+      replica.request(writeRequest(9, { kind: "register", nonce: 2 }));
+      expect(commit(replica, largePut(1, { session: 3 })).reply.kind).toBe("written");
+    });
+  });
+
   test("are rejected if they cannot be decoded", () => {
     const replica = leaderWithSession();
     const bad: ClientRequest = { id: 7, body: { kind: "write", command: new Uint8Array([1, 2]) } };

@@ -42,8 +42,8 @@ const limits = {
 /** The TTL outlasts the scenario, so an abandoned lock is free only if it has been withdrawn. */
 const lockOptions = { value: emptyBytes, ttlMs: 3_600_000, requestTimeoutMs: 1000 } as const;
 
-export function checkHealing(seed: number): void {
-  new HealingScenario(drawHealingPlan(seed)).run();
+export function checkHealing(seed: number, changes: Partial<HealingPlan> = {}): void {
+  new HealingScenario({ ...drawHealingPlan(seed), ...changes }).run();
 }
 
 class HealingScenario {
