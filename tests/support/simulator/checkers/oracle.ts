@@ -224,11 +224,15 @@ export class Oracle {
     if (command.session !== id.session || command.sequence !== id.sequence) {
       throw violation("I21", request, `got the reply to ${formatRequestId(command)}`);
     }
-    if (command.operation.kind !== request.operation.kind) {
-      throw violation("I21", request, `is in the log as a ${command.operation.kind}`);
+    const effectIndex = model.effectIndexOf(id) ?? result.index;
+    // A no-op may stand in for a retry, but only after the request itself has taken effect.
+    const isShortened = command.operation.kind === "noop" && effectIndex < result.index;
+    const sent = isShortened ? model.outcomeAt(effectIndex)?.command : command;
+    assert(sent?.kind === "request", "an effect has a request");
+    if (sent.operation.kind !== request.operation.kind) {
+      throw violation("I21", request, `is in the log as a ${sent.operation.kind}`);
     }
     this.#checkReply(request, result, outcome.execute);
-    const effectIndex = model.effectIndexOf(id) ?? result.index;
     if (effectIndex > request.committedAtStart) return;
     throw violation(
       "I18",
