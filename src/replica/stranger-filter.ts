@@ -46,7 +46,9 @@ export class StrangerFilter {
     if (mayBeMember && message.kind === "link-probe" && message.probe.kind === "response")
       this.#accepted.set(peer, incarnation);
     if (!dependsOnLog(message)) return true;
-    transport.sendLinkProbe(peer, linkMonitor.latestProbe);
+    // A notice answers a probe. If the stranger is never accepted, that exchange would never end.
+    const isNotice = message.kind === "level-exchange" && message.message.kind === "not-a-member";
+    if (mayBeMember || !isNotice) transport.sendLinkProbe(peer, linkMonitor.latestProbe);
     return false;
   }
 

@@ -49,6 +49,8 @@ export class RemovalMonitor {
     const { state, transport } = this.#options;
     const { membership, commitIndex } = state;
     if (membership.configurationIndex > commitIndex) return;
+    // A joining server does not know the members yet.
+    if (membership.current.voters.length === 0) return;
     if (!memberIds(membership.current).includes(peer))
       transport.sendLevelMessage(peer, { kind: "not-a-member", index: commitIndex });
   }

@@ -136,6 +136,7 @@ const regressionSeeds = [
     seed: 770000750,
     was: "the checker overlooked that a watch's store had no ID before two wipes",
   },
+  { seed: 234000500, was: "a single server and a joining one traded probes and notices forever" },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

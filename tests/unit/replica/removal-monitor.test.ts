@@ -179,3 +179,20 @@ test.each([1, 3])("the removal of server %i is recognized only once it is commit
   };
   expect([isKnownAt(0), isKnownAt(1)]).toEqual([false, true]);
 });
+
+test("a joining server that knows no members yet tells no one that they were removed", () => {
+  const lone = new LoneReplica({ joining: true });
+  lone.handle(fromNode(3, "link-probe", linkProbeSchema.encode({ kind: "request", sequence: 1 })));
+  expect(lone.last.datagrams.map(({ kind }) => kind)).toEqual(["link-probe"]);
+});
+
+test.each([
+  ["a member probes a stranger again after its removal notice", 3, true],
+  ["a server that has always been alone does not trade probes and notices forever", 1, false],
+])("%s", (_, peers, probes) => {
+  const lone = new LoneReplica({ peers });
+  const notice = levelMessageSchema.encode({ kind: "not-a-member", index: 5 });
+  lone.handle(fromNode(7, "level-exchange", notice));
+  expect(lone.last.datagrams.some(({ kind }) => kind === "link-probe")).toBe(probes);
+  expect(statusOf(lone).role).not.toBe("removed");
+});
