@@ -4,7 +4,7 @@
  * restarts from whatever survived on its disk.
  */
 
-import type { Address } from "../base/address.ts";
+import { type Address, addressesEqual } from "../base/address.ts";
 import { assert, must } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
@@ -547,6 +547,13 @@ export class SimServer {
     change(this.localClock);
     this.#resetStreamAlarm();
     if (this.#running !== null) this.push({ kind: "tick" });
+  }
+
+  /** Discards the datagrams from `sender` that the server has not read yet. */
+  dropUnread(sender: Address): void {
+    this.#inbox = this.#inbox.filter(
+      (input) => input.kind !== "encrypted-datagram" || !addressesEqual(input.from, sender),
+    );
   }
 
   #onDatagram(from: Address, bytes: Uint8Array): void {

@@ -64,6 +64,8 @@ export class MembershipChanger {
 
   stop(): void {
     this.#change = null;
+    // A paused leader would otherwise change the voters after the healed majority has been chosen.
+    for (const server of this.#world.servers) server.dropUnread(address);
   }
 
   inject(random: Random): void {
