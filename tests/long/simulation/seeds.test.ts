@@ -137,6 +137,7 @@ const regressionSeeds = [
     was: "the checker overlooked that a watch's store had no ID before two wipes",
   },
   { seed: 234000500, was: "a single server and a joining one traded probes and notices forever" },
+  { seed: 234101660, was: "all the servers that a client knew stayed down after the healing" },
   { seed: 234101226, was: "a paused leader read a promotion after the healed majority was chosen" },
 ];
 

@@ -303,7 +303,10 @@ export class LivenessChecker {
     for (let tries = 0; tries < 10; tries++) {
       const count = minSize + random.below(candidates.length - minSize + 1);
       const core = sample(random, candidates, count);
-      if (this.#hasQuorum(core)) return core;
+      // A client finds the core only if one of the servers that it knows is running.
+      const running = candidates.filter((server) => server.isRunning || core.includes(server));
+      const isReachable = this.#workload.canReach(this.#world.addressNames(running));
+      if (isReachable && this.#hasQuorum(core)) return core;
     }
     return candidates;
   }
