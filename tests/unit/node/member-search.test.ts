@@ -9,12 +9,14 @@ import { findStartError } from "../../../src/cli/commands/inspect/verify.ts";
 import { findBootstrappingMembers } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { MemberSearch, statusOfFounder } from "../../../src/client/stores/member-search.ts";
+import { realMachine } from "../../../src/connection/client.ts";
 import { toNodeConfig } from "../../../src/embedded/config.ts";
 import { connect } from "../../../src/index.ts";
 import { derivedClusterId } from "../../../src/node/config.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { createMemberSearch } from "../../../src/node/search-driver.ts";
 import { startNode } from "../../../src/node/start-node.ts";
+import { systemRandom } from "../../../src/platform/system.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -256,13 +258,16 @@ test("a client with a named key uses the store that knows the key", async () => 
     await using boat = await connect({ nodes: ids.map(hostPort), secret, timeoutMs: 10_000 });
     return await boat.increment("app/n").catch(({ code }) => code);
   };
-  const warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
-  const outcomes = [];
-  for (let count = 0; count < 6; count++) outcomes.push(await increment([1, 2]));
-  outcomes.push(await increment([1]), await increment([1, 3]));
+  // A client normally begins at a random address. Here, it begins at the first of two.
+  const random = systemRandom();
+  using _ = spyOn(realMachine, "random").mockReturnValue({
+    below: (count) => (count === 2 ? 0 : random.below(count)),
+  });
+  using warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
+  const outcomes = [await increment([1, 2])];
   const texts = warnings.mock.calls.map(([text]) => text);
-  warnings.mockRestore();
+  for (const ids of [[2, 1], [1], [1, 3], [3, 1]]) outcomes.push(await increment(ids));
   await Promise.all(nodes.map((node) => node.stop()));
-  expect(outcomes).toEqual([1, 2, 3, 4, 5, 6, "not-permitted", "not-permitted"]);
+  expect(outcomes).toEqual([1, 2, "not-permitted", "not-permitted", "not-permitted"]);
   expect(texts).toContainEqual(expect.stringContaining("a store that does not know its key"));
 });
