@@ -225,7 +225,7 @@ export class Oracle {
       throw violation("I21", request, `got the reply to ${formatRequestId(command)}`);
     }
     const effectIndex = model.effectIndexOf(id) ?? result.index;
-    // A no-op may stand in for a retry, but only after the request itself has taken effect.
+    // A no-op may replace a retry, but only after the request itself has taken effect.
     const isShortened = command.operation.kind === "noop" && effectIndex < result.index;
     const sent = isShortened ? model.outcomeAt(effectIndex)?.command : command;
     assert(sent?.kind === "request", "an effect has a request");
