@@ -67,6 +67,8 @@ type RunningCheck = {
   nodes: readonly Node[] | null;
   readonly askedAt: Map<Node, Millis>;
   readonly reports: Map<Node, StoreReport | null>;
+  /** True if another cluster that the client could have begun with does not know its named key. */
+  isKeyUnknownElsewhere: boolean;
 };
 
 type SplitCheckOptions = {
@@ -155,6 +157,8 @@ export class SplitCheck {
     const check = this.#running;
     if (check === null) return false;
     if (!check.reports.has(node)) check.reports.set(node, null);
+    if (check.isFirst && mayChooseCluster && node.isGiven && node.otherCluster !== null)
+      check.isKeyUnknownElsewhere = true;
     return check.reason === "unknown-key" && (pending === undefined || this.#canWait(pending, now));
   }
 
@@ -244,6 +248,7 @@ export class SplitCheck {
       heardAt: now,
       askedAt: new Map(),
       reports: new Map(),
+      isKeyUnknownElsewhere: false,
     };
     this.needsTurn = true;
     this.#ask(this.#running, now);
@@ -305,7 +310,8 @@ export class SplitCheck {
     if (conflict && action === "wait")
       this.split = { explanation: explainConflict(conflict), advice: adviseOnConflict(conflict) };
     else if (store && conflict) this.#warn(conflict, store);
-    else if (store && action === "move") this.onWarning(formatUnknownKeyWarning(store));
+    else if (store && (action === "move" || check.isKeyUnknownElsewhere))
+      this.onWarning(formatUnknownKeyWarning(store));
     onEnded(choice, store ? nodesOf(store) : []);
   }
 

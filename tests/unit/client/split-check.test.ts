@@ -47,7 +47,7 @@ test.each([180, 300])("a client finds the split over a round trip of %d ms", (ro
 });
 
 /** Returns a check of three nodes, of which the first member list omits the last two. */
-function bareCheck() {
+function bareCheck(options = {}) {
   const all = [false, true, true].map((isFormer, at) => ({
     address: { host: "127.0.0.1", port: 7101 + at },
     isFormer,
@@ -59,6 +59,7 @@ function bareCheck() {
     transport: { sendNodeQuery() {}, requestMembers() {}, isSameNode: Object.is, cluster: 1 },
     current: () => ({ id: 1 }),
     onEnded() {},
+    ...options,
   });
   return { all, check, read: { spec: { kind: "read" }, deadline: 60_000 } };
 }
@@ -73,6 +74,27 @@ test("the check waits half as long again as the first request took, for a distan
     return check.holds(read, now);
   });
   expect(holds).toEqual([true, false]);
+});
+
+test.each([
+  ["belongs to another cluster", {}, 1],
+  ["belongs to the client's cluster, and may only be lagging", { otherCluster: null }, 0],
+  ["is not among the given addresses", { isGiven: false }, 0],
+  ["is outside the cluster that was selected by ID", { mayChooseCluster: false }, 0],
+  ["is found by a client that is already at work", { isFirst: false }, 0],
+])("the warnings if a node that does not know the named key %s", (_, given, count) => {
+  const { otherCluster = 2, isGiven = true, mayChooseCluster = true, isFirst = true } = given;
+  const text = textOf(new GrownCluster(), 1);
+  const current = () => parseNodeStatus(text).identity;
+  const { all, check, read } = bareCheck({ mayChooseCluster, current });
+  const warnings = [];
+  check.onWarning = (warning) => warnings.push(warning);
+  if (!isFirst) check.delaysSwitch(read, 0);
+  check.onMemberList(all[0], { addresses: [{ id: 1 }], revision: 1 }, 0);
+  check.onStatus(all[0], { text, cluster: 1 }, 1);
+  check.onUnknownKey(Object.assign(all[1], { otherCluster, isGiven }), undefined, 1);
+  check.advance(1000);
+  expect(warnings).toHaveLength(count);
 });
 
 test("a client does not switch stores after the check has ended with a split", () => {

@@ -264,10 +264,10 @@ test("a client with a named key uses the store that knows the key", async () => 
     below: (count) => (count === 2 ? 0 : random.below(count)),
   });
   using warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
-  const outcomes = [await increment([1, 2])];
-  const texts = warnings.mock.calls.map(([text]) => text);
-  for (const ids of [[2, 1], [1], [1, 3], [3, 1]]) outcomes.push(await increment(ids));
+  const outcomes = [];
+  for (const ids of [[1, 2], [2, 1], [1], [1, 3], [3, 1]]) outcomes.push(await increment(ids));
   await Promise.all(nodes.map((node) => node.stop()));
   expect(outcomes).toEqual([1, 2, "not-permitted", "not-permitted", "not-permitted"]);
-  expect(texts).toContainEqual(expect.stringContaining("a store that does not know its key"));
+  const warning = expect.stringContaining("a store that does not know its key");
+  expect(warnings.mock.calls.map(([text]) => text)).toEqual([warning, warning]);
 });
