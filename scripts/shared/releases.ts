@@ -23,6 +23,7 @@ export const releaseNames = [
   "f4ce60a5",
   "b07268c6",
   "d64cebbd",
+  "8238368c",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -36,6 +37,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   f4ce60a5: "f4ce60a5cf5b7feb7f9bd6587a697f879b5eb864",
   b07268c6: "b07268c63e2112fbf3dc38f0a23da00664eba3a3",
   d64cebbd: "d64cebbdcb08170784dfb44dae46b3f1774fcd98",
+  "8238368c": "8238368cf380c1f1dab8593afe8a16aa927c4ada",
 };
 
 export type Release = {
