@@ -136,6 +136,9 @@ export function step<Job extends JobFacts>(
 ): WorkerEffect<Job>[] {
   const current: Step<Job> = { state, now, effects: [] };
   onEvent(current, event);
+  // The deadline is checked after every event, because no timer can fire between handlers that
+  // only compute. Otherwise, all prefetched jobs would block the event loop in one piece.
+  if (prefetchDeadline(state) <= now) returnPrefetched(current);
   startJobs(current);
   if (state.phase === "stopping" && state.take === null && state.jobs.size === 0) {
     state.phase = "stopped";
@@ -175,7 +178,6 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
       obey(current, event);
       break;
     case "timer":
-      if (prefetchDeadline(state) <= now) returnPrefetched(current);
       break;
     case "store-replaced":
       // The worker's jobs were claimed in a store that has since been replaced, so abandon all of

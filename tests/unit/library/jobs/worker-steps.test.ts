@@ -72,6 +72,7 @@ class Driver {
   #onRun(job: Job): void {
     expect(this.undecided.shift()).toBe(job);
     expect(this.barred.has(job)).toBe(false);
+    if (!job.runsAlone) expect(this.now - job.arrivedAt).toBeLessThan(100);
     this.running.add(job);
   }
 
@@ -138,6 +139,13 @@ class Driver {
     this.send({ kind: "handled", job, waitsForSpace });
   }
 
+  /** Lets a handler block the event loop and then return, so no timer fires in between. */
+  compute(pick: number, ms: number): void {
+    if (this.running.size === 0) return;
+    this.now += ms;
+    this.handle(pick, false);
+  }
+
   end(pick: number): void {
     const sets = [this.returning, this.committing, this.running, this.waitingForSpace];
     const jobs = sets.flatMap((set) => [...set]);
@@ -200,6 +208,7 @@ const actions = fc.oneof(
   action(2, "fail"),
   action(30, "handle", fc.nat(), fc.constant(false)),
   action(3, "handle", fc.nat(), fc.constant(true)),
+  action(5, "compute", fc.nat(), fc.constantFrom(2, 60, 300)),
   action(40, "end", fc.nat()),
   action(15, "wait", fc.constantFrom(1, 5, 5, 99)),
   action(6, "cancel", fc.integer({ min: -3, max: 1 }), fc.boolean()),
@@ -247,6 +256,16 @@ test("a prefetched job is released after 100 ms, along with the jobs from any re
   driver.wait(1);
   driver.reply([0]);
   expect(driver.returning.size).toBe(2);
+});
+
+test.each([
+  [99, "running"],
+  [100, "returning"],
+])("after a handler blocks the event loop for %d ms, the prefetched job is %s", (ms, state) => {
+  const driver = withPrefetchedJob();
+  const [job] = driver.undecided;
+  driver.compute(0, ms);
+  expect([...driver[state]]).toEqual([job]);
 });
 
 test("a pause releases prefetched jobs, unless they were claimed after the pause", () => {

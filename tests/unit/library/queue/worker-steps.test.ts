@@ -28,7 +28,7 @@ test.each([
  * Returns the resulting effects as strings.
  */
 function take(state, expiries: number[], fields = {}) {
-  step(state, { kind: "take-sent" }, 100);
+  step(state, { kind: "take-sent" }, 50);
   const jobs = expiries.map((count, at) => ({
     id: "abc"[at],
     expiries: count,
@@ -42,7 +42,7 @@ function take(state, expiries: number[], fields = {}) {
     unsentCount: 0,
     ...fields,
   };
-  return step(state, taken, 112).map((effect) => `${effect.kind} ${effect.job.id}`);
+  return step(state, taken, 62).map((effect) => `${effect.kind} ${effect.job.id}`);
 }
 
 test.each([
