@@ -31,12 +31,13 @@ import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { ExpiredReads } from "./expired-reads.ts";
+import { ExpiryTimes, type OwnExpiry } from "./expiry-times.ts";
 import type { Host } from "./host.ts";
 import { PendingReads, tooLargeError } from "./pending-reads.ts";
 import { isInexact, ReadSet, rangeOfKey } from "./read-set.ts";
 
 type Write =
-  | { readonly put: string; readonly value: Uint8Array }
+  | ({ readonly put: string; readonly value: Uint8Array } & OwnExpiry)
   | { readonly delete: string }
   | { readonly increment: string; readonly by: number; readonly ttlMs?: number };
 
@@ -93,6 +94,7 @@ export class Tx {
   /** The total size of the keys and values in all writes. */
   #bytes = 0;
   readonly #pending = new PendingReads();
+  #expiryTimes: ExpiryTimes | undefined;
 
   /** @internal */
   constructor(host: Host, context: TxContext) {
@@ -110,7 +112,8 @@ export class Tx {
 
   /**
    * Reads a key. Returns its entry, or null if the key does not exist. If this transaction has
-   * written the key, the entry's `revision` is 0.
+   * written the key, the entry's `revision` is 0. A `ttlMs` only starts at the commit, so its
+   * `expiresAt` is an estimate.
    */
   get(key: string): Promise<Entry | null> {
     const refusal = this.#pending.add({ call: "get", keys: [key] });
@@ -126,12 +129,13 @@ export class Tx {
     try {
       this.#checkRuns("get");
       checkedKey(key, { call: "tx.get", name: "key" });
-      if (write !== undefined && !("increment" in write)) return afterWrite(write, null);
+      if (write !== undefined && !("increment" in write))
+        return await this.#afterWrite(write, null);
       const [first] = await this.#read(rangeOfKey(key), 1);
       const entry = first?.key === key ? first : null;
       this.reads.keys.set(key, entry?.revision ?? 0);
       if (this.#stepCount > 0) this.#checkComparisons("tx.get");
-      return write === undefined ? entry : afterWrite(write, entry);
+      return write === undefined ? entry : await this.#afterWrite(write, entry);
     } finally {
       this.#pending.remove({ call: "get", keys: [key] });
     }
@@ -168,7 +172,7 @@ export class Tx {
     if (written.size === 0) return stored.slice(0, limit);
     const entries = new Map<string, Entry | null>(stored.map((entry) => [entry.key, entry]));
     for (const [key, write] of written)
-      entries.set(key, afterWrite(write, entries.get(key) ?? null));
+      entries.set(key, await this.#afterWrite(write, entries.get(key) ?? null));
     const sorted = [...entries.values()].flatMap((entry) =>
       entry === null ? [] : { entry, bytes: encodeKey(entry.key) },
     );
@@ -297,7 +301,7 @@ export class Tx {
     for (const write of this.#writes.values()) {
       if (!("increment" in write)) continue;
       const stored = await this.#host.boat.get(write.increment, options());
-      afterWrite(write, stored);
+      sumOf(write.increment, stored?.bytes ?? null, write.by);
     }
     throw error;
   }
@@ -325,6 +329,19 @@ export class Tx {
     for (const key of keys)
       if (which === "all" || this.#writes.has(key)) names.push(latchKinds.key + prefix + key);
     return names;
+  }
+
+  /** Returns the entry that a read should see once the buffered write is applied to `stored`. */
+  async #afterWrite(write: Write, stored: Entry | null): Promise<Entry | null> {
+    if ("delete" in write) return null;
+    const [key, value] =
+      "put" in write
+        ? [write.put, write.value.slice()]
+        : [write.increment, sumOf(write.increment, stored?.bytes ?? null, write.by)];
+    this.#expiryTimes ??= new ExpiryTimes(this.#host, this.#context.options);
+    const keepsExpiry = "increment" in write && stored !== null;
+    const expiresAt = keepsExpiry ? stored.expiresAt : await this.#expiryTimes.get(write);
+    return entryOf({ key: encodeKey(key), revision: 0, value, expiresAt });
   }
 
   #write(key: string, write: Write, call: string): void {
@@ -398,16 +415,6 @@ export class Tx {
       `tx.${call}`,
     );
   }
-}
-
-/** Returns the entry that a read should see once the buffered write is applied to `stored`. */
-function afterWrite(write: Write, stored: Entry | null): Entry | null {
-  if ("delete" in write) return null;
-  const [key, value] =
-    "put" in write
-      ? [write.put, write.value.slice()]
-      : [write.increment, sumOf(write.increment, stored?.bytes ?? null, write.by)];
-  return entryOf({ key: encodeKey(key), revision: 0, value });
 }
 
 function sumOf(key: string, value: Uint8Array | null, by: number): Uint8Array {
