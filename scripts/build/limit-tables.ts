@@ -269,6 +269,7 @@ const tables: Readonly<Record<string, string>> = {
       "A rate limit, `{ jobs, windowMs }`, shared by the workers that use the same `windowMs`.",
     ],
     ["`keepFailedMs`", "Forever", "How long to keep failed jobs."],
+    ["`keepFailedCount`", "No limit", "How many failed jobs to [keep](#what-is-kept)."],
     ["`ttlMs`", duration(worker.ttlMs), "The duration of a job's lease, which the worker renews."],
     [
       "`prefetch`",

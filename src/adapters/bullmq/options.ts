@@ -145,7 +145,7 @@ export function translateOptions(
       `\`removeOnComplete\` by count (${completed.count}) has no equivalent. Completed jobs are kept for ${idText}`,
     isEndless && `A schedule cannot keep its completed jobs forever. They are kept for ${idText}`,
     failed.count !== undefined &&
-      `\`removeOnFail\` by count (${failed.count}) has no equivalent. Failed jobs are kept for ${failedText}`,
+      `\`removeOnFail\` by count (${failed.count}) is not moved, so pass \`keepFailedCount: ${failed.count}\` to \`work\`. Otherwise, failed jobs are kept for ${failedText}`,
     Boolean(options["lifo"]) &&
       "Jobs with `lifo` keep their order, but go to the end of the queue if they are retried",
   ].filter((note) => note !== false);

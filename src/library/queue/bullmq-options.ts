@@ -1,19 +1,28 @@
-/** Maps BullMQ's options to ours, so that the error for an unknown option can name the right one. */
+/**
+ * Maps BullMQ's options to ours, so that the error for an unknown option can name the right one. If
+ * the same value would mean something else here, the advice also says how to convert it.
+ */
 import type { Replacements } from "../arguments.ts";
 
 const debouncing = "`id`, or the debouncing example in the jobs guide";
+const backoff =
+  "the `backoffMs` or `backoffFor` option of `work`: `backoffMs: delay` for an exponential backoff, and `backoffMs: () => delay` for a fixed one or a plain number";
+const removeOnComplete =
+  "the `keepIdMs` option of `add`, which is a duration: 0 for `true`, and `age * 1000` for an age. A count has no equivalent";
+const removeOnFail =
+  "the `keepFailedCount` option of `work` for a count, `keepFailedMs: 0` for `true`, and `keepFailedMs: age * 1000` for an age";
 
 /** @internal For the options of `add`, `addMany`, `tx.add` and `repeat`, and for `defaults`. */
 export const bullmqJobOptions: Replacements = {
   jobId: "`id`",
   delay: "`delayMs`",
-  backoff: "the `backoffMs` or `backoffFor` option of `work`",
-  removeOnComplete: "`keepIdMs`, where 0 means true",
-  removeOnFail: "`keepFailedMs`, where 0 means true",
+  backoff,
+  removeOnComplete,
+  removeOnFail,
   deduplication: debouncing,
   debounce: debouncing,
   repeat: "`queue.repeat`",
-  pattern: "the `cron` option of `repeat`",
+  pattern: "the `cron` option of `repeat`, which is in UTC unless you pass `timeZone`",
   every: "the `everyMs` option of `repeat`",
   tz: "the `timeZone` option of `repeat`",
   opts: "the options themselves, next to `data`",
@@ -21,11 +30,11 @@ export const bullmqJobOptions: Replacements = {
 
 /** @internal For the options of `work`. */
 export const bullmqWorkerOptions: Replacements = {
-  backoff: "`backoffMs` or `backoffFor`",
-  settings: "`backoffFor` for a backoff strategy",
-  limiter: "`limit`",
+  backoff,
+  settings: "`backoffFor: (job, error) => delay` for a backoff strategy",
+  limiter: "`limit: { jobs: max, windowMs: duration }`",
   lockDuration: "`ttlMs`",
-  maxStalledCount: "`maxCrashes`",
-  removeOnComplete: "the `keepIdMs` option of `add`",
-  removeOnFail: "`keepFailedMs`",
+  maxStalledCount: "`maxCrashes: maxStalledCount + 1`",
+  removeOnComplete,
+  removeOnFail,
 };

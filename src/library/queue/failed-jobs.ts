@@ -129,6 +129,10 @@ export function failedSteps(keys: QueueKeys, record: JobRecord, ageMs: number): 
   ];
 }
 
+/** @internal Returns when a job failed. A job that failed in a full store has no `end`. */
+export const failureTimeOf = (record: JobRecord): number =>
+  record.end?.finishedAt ?? record.failedAt ?? record.addedAt ?? 0;
+
 type Action = "retry" | "delete";
 
 type Resolution = {
@@ -186,8 +190,7 @@ export async function* resolveFailedOneByOne(
       : (await boat.readTime(options)).unixMs - olderThanMs;
   const isSelected = (entry: Entry): boolean => {
     const { record } = failedJob(keys, entry);
-    const since = record.end?.finishedAt ?? record.failedAt ?? record.addedAt ?? 0;
-    return (group === undefined || record.group === group) && since <= until;
+    return (group === undefined || record.group === group) && failureTimeOf(record) <= until;
   };
   // The loop terminates even if a retried job fails again. The job's new key sorts before `from`,
   // so the loop does not list the job a second time.

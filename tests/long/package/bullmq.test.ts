@@ -151,7 +151,9 @@ describe.skipIf(isSkipped).each(versions)(
         'Without `removeOnComplete`, completed jobs are now kept for five minutes at most. Affected: 8 ("large", "a", "b").',
         containing('case "b": return 500 * 2 ** (job.attempt - 1);'),
         containing("by count (9) has no equivalent. Completed jobs are kept for 60000 ms"),
-        containing("by count (5) has no equivalent. Failed jobs are kept for the worker's"),
+        containing(
+          "`keepFailedCount: 5` to `work`. Otherwise, failed jobs are kept for the worker's",
+        ),
       ]);
       expect((await queue.get(later.id)).times).toEqual({ addedAt: later.timestamp, runAt: dueAt });
       expect(await queue.get(urgent.id)).toMatchObject({

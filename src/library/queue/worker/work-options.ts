@@ -94,6 +94,12 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly keepFailedMs?: number;
   /**
+   * The number of failed jobs to keep in the queue. Every few seconds, the worker discards the
+   * oldest ones beyond this number, even if their `keepFailedMs` has not passed. If workers use
+   * different values, the lowest one applies. Default: no limit.
+   */
+  readonly keepFailedCount?: number;
+  /**
    * The duration of a job's lease in milliseconds. The worker renews the lease automatically. If
    * this process dies, the job is requeued once the lease expires. Default: 10000.
    */
@@ -137,6 +143,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "abortGraceMs",
   "limit",
   "keepFailedMs",
+  "keepFailedCount",
   "ttlMs",
   "prefetch",
   "onError",
@@ -161,6 +168,7 @@ export function checkWorkOptions(options: WorkOptions): {
     abortGraceMs = 30_000,
     limit,
     keepFailedMs,
+    keepFailedCount = Number.POSITIVE_INFINITY,
     ttlMs = 10_000,
     prefetch = 500,
     onError,
@@ -178,6 +186,13 @@ export function checkWorkOptions(options: WorkOptions): {
     checkFields(limit, ["jobs", "windowMs"], call, "`limit`");
     checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
   }
+  checkValue(
+    keepFailedCount,
+    keepFailedCount === Number.POSITIVE_INFINITY ||
+      (Number.isInteger(keepFailedCount) && keepFailedCount >= 0),
+    "`keepFailedCount` must be an integer of at least 0",
+    call,
+  );
   if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
   for (const [name, listener] of Object.entries({ backoffFor, onError, onCompleted })) {
     const isValid = listener === undefined || typeof listener === "function";
@@ -201,6 +216,7 @@ export function checkWorkOptions(options: WorkOptions): {
         windowMs: checkTtl(limit.windowMs ?? 0, { call, name: "limit.windowMs" })!,
       },
       keepFailedMs: checkKeepFailed(keepFailedMs, call),
+      keepFailedCount,
       ttlMs: checkTtl(ttlMs, { call, name: "ttlMs" })!,
       prefetch: ahead,
       onError,

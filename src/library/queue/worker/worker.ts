@@ -19,6 +19,7 @@ import { Retries } from "../../recipes/retries.ts";
 import { isFullError, type QueueKeys, type Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
+import { limitFailedJobs } from "./failed-limit.ts";
 import { FullStore } from "./full-store.ts";
 import { IdleCheck } from "./idle-check.ts";
 import { Isolation } from "./isolation.ts";
@@ -202,6 +203,11 @@ export class Worker {
     this.#taking = this.#takeJobs();
     void this.#upkeep.run();
     void this.#scheduler.run();
+    void limitFailedJobs(host, this.#keys, {
+      jobsMax: this.#settings.keepFailedCount,
+      signal: this.#stopping.signal,
+      onError: this.#runner.reports.onError,
+    });
     const stopFollowingTime = host.onTimeSkipped(() => this.#onTimeSkipped());
     // Keep watching for the queue's signals until the worker has fully stopped, because its jobs
     // can still be canceled during shutdown.

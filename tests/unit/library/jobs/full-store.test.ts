@@ -99,6 +99,20 @@ describe("in a store whose jobs have used up their reserve", () => {
 
   const longIds = times(3, (at) => ({ id: `${at}`.repeat(300), attempts: 1 }));
 
+  test("`keepFailedCount` keeps the jobs that failed last", async () => {
+    const ids = ["c", "e", "a", "d", "b"];
+    const queue = await startFull(
+      7,
+      ids.map((id, at) => ({ id, attempts: 1, delayMs: 60_000 - at * 1000 })),
+    );
+    await queue.work(throws, { ...options, keepFailedCount: 2 });
+    await t.cluster.advance("65s");
+    expect(await queue.failed()).toMatchObject([
+      { id: "c", error: "" },
+      { id: "e", error: "" },
+    ]);
+  });
+
   test("jobs fail with their finish time, and snoozes are counted", async () => {
     const queue = await startFull(7, longIds);
     const snoozes = [];

@@ -136,8 +136,22 @@ test.each([
   ["`delay` is unknown; use `delayMs`", (queue) => queue.addMany([{ data: 0, delay: 1 }])],
   ["`backoffFor` option", (queue) => t.boat.transact((tx) => tx.add(queue, 0, { backoff: 1 }))],
   ["use the `cron` option", (queue) => queue.repeat("s", 0, { pattern: "* * * * *" })],
-  ["use `keepIdMs`", async () => t.boat.queue("q", { defaults: { removeOnComplete: true } })],
-  ["work: `limiter` is unknown; use `limit`", (queue) => queue.work(fail, { limiter: {} })],
+  [
+    "use the `keepIdMs` option",
+    async () => t.boat.queue("q", { defaults: { removeOnComplete: true } }),
+  ],
+  [
+    "work: `limiter` is unknown; use `limit: { jobs: max",
+    (queue) => queue.work(fail, { limiter: {} }),
+  ],
+  [
+    "`keepFailedCount` option of `work` for a count",
+    (queue) => queue.add(0, { removeOnFail: 500 }),
+  ],
+  ["`keepFailedMs: age * 1000`", (queue) => queue.work(fail, { removeOnFail: { age: 600 } })],
+  ["A count has no equivalent", (queue) => queue.work(fail, { removeOnComplete: { count: 500 } })],
+  ["`maxCrashes: maxStalledCount + 1`", (queue) => queue.work(fail, { maxStalledCount: 1 })],
+  ["`backoffMs: () => delay` for a fixed one", (queue) => queue.work(fail, { backoff: 500 })],
   ["`toString` is unknown; the options must be", (queue) => queue.add(0, { toString: 1 })],
 ])("the error for a BullMQ option names ours: %s", async (text, call) => {
   expect((await errorOf(call(t.boat.queue("q")))).message).toContain(text);

@@ -29,7 +29,7 @@ const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
 const ofJob = `id, name, delayMs, runAt, ${rules}`;
 const ofWorker =
-  "concurrency, attempts, backoffMs, backoffFor, maxCrashes, isolateAfterCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
+  "concurrency, attempts, backoffMs, backoffFor, maxCrashes, isolateAfterCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, keepFailedCount, ttlMs, prefetch, onError, onCompleted";
 const ttlRule = "must be a duration in milliseconds from 100ms to 2500000h, not 99";
 const work = (options) => q.work(() => undefined, options);
 const inTx = (use) => boat.transact(use);
@@ -328,6 +328,7 @@ test("worker options have the expected defaults, and setting `limit` disables pr
     isolateAfterCrashes: 2,
     runTimeoutMs: Number.POSITIVE_INFINITY,
     abortGraceMs: 30_000,
+    keepFailedCount: Number.POSITIVE_INFINITY,
     ttlMs: 10_000,
     prefetch: 500,
   };

@@ -1,0 +1,135 @@
+/**
+ * Enforces a worker's `keepFailedCount` by discarding the queue's oldest failed jobs. The worker
+ * polls the count, because failed jobs also come from other workers, `failedWith` and imports.
+ */
+import { parseTimedName } from "../../../store/operations/queues/queue-keys.ts";
+import type { CallOptions } from "../../calls.ts";
+import { atOneRevision } from "../../reads.ts";
+import { type Host, sleep } from "../../recipes/host.ts";
+import { Retries } from "../../recipes/retries.ts";
+import { failureTimeOf, resolveFailedJob } from "../failed-jobs.ts";
+import { failureKey } from "../job-list.ts";
+import { failedJob } from "../job-lookup.ts";
+import { presentRevision, type QueueKeys } from "../jobs.ts";
+import { untilAnswered } from "./completions.ts";
+
+const intervalMs = 2000;
+/** A larger backlog takes several rounds. */
+const roundJobsMax = 100_000;
+const concurrentJobsMax = 250;
+
+type FailedLimitOptions = {
+  readonly jobsMax: number;
+  readonly signal: AbortSignal;
+  readonly onError: (error: unknown) => void;
+};
+
+type Store = {
+  readonly root: Host["root"];
+  readonly keys: QueueKeys;
+  readonly limits: CallOptions;
+};
+
+/** The queue at the revision `at`. */
+type Snapshot = Store & { readonly at: number };
+
+type Failure = {
+  readonly id: string;
+  readonly time: number;
+  /** The job's key in the time index under `failure/`. Null if the job failed in a full store. */
+  readonly indexKey: string | null;
+};
+
+/** @internal Runs until `signal` is aborted. */
+export async function limitFailedJobs(
+  host: Host,
+  keys: QueueKeys,
+  { jobsMax, signal, onError }: FailedLimitOptions,
+): Promise<void> {
+  if (jobsMax === Number.POSITIVE_INFINITY) return;
+  const retries = new Retries(host.clock);
+  const limits = { ...untilAnswered, signal };
+  while (!signal.aborted) {
+    let delayMs = intervalMs;
+    try {
+      const store = { root: host.inOneStore({}).root, keys, limits };
+      await atOneRevision({}, () => discardExcess(store, jobsMax));
+      retries.onSuccess();
+    } catch (error) {
+      if (signal.aborted) return;
+      onError(error);
+      delayMs += retries.onFailure();
+    }
+    await sleep(host, delayMs, { signal });
+  }
+}
+
+/**
+ * Counts and chooses the jobs at a single revision. Workers that do this concurrently therefore
+ * choose the same jobs, and together never discard too many.
+ */
+async function discardExcess(store: Store, jobsMax: number): Promise<void> {
+  const { root, keys, limits } = store;
+  const at = await presentRevision(root, keys, limits);
+  const total = await root.count({ prefix: keys.failed }, { ...limits, at });
+  const excess = Math.min(total - jobsMax, roundJobsMax);
+  if (excess <= 0) return;
+  const snapshot = { ...store, at };
+  const areAllIndexed = total === (await root.count({ prefix: keys.failure }, { ...limits, at }));
+  const oldest = areAllIndexed
+    ? await readIndex(snapshot, excess)
+    : (await readAllFailures(snapshot)).slice(0, excess);
+  await mapInParts(oldest, (failure) => discard(snapshot, failure));
+}
+
+/** Returns the failures in the time index, oldest first. */
+async function readIndex({ root, keys, limits, at }: Snapshot, limit: number): Promise<Failure[]> {
+  const index = await root.list({ prefix: keys.failure }, { ...limits, at, limit, keysOnly: true });
+  return index.map(({ key }) => {
+    const { name: id, at: time } = parseTimedName(keys.failure, key);
+    return { id, time, indexKey: key };
+  });
+}
+
+/** Returns all failures, oldest first. Reads a job's record only if the index lacks the job. */
+async function readAllFailures(snapshot: Snapshot): Promise<Failure[]> {
+  const { root, keys, limits, at } = snapshot;
+  const indexed = await readIndex(snapshot, Number.POSITIVE_INFINITY);
+  const indexedIds = new Set(indexed.map(({ id }) => id));
+  const all = await root.list({ prefix: keys.failed }, { ...limits, at, keysOnly: true });
+  const otherIds = all
+    .map(({ key }) => key.slice(keys.failed.length))
+    .filter((id) => !indexedIds.has(id));
+  const others = await mapInParts(otherIds, async (id): Promise<Failure> => {
+    const entry = await root.get(keys.failed + id, limits);
+    // A job that is already gone sorts first, so that no other job is discarded in its place.
+    const time = entry === null ? 0 : failureTimeOf(failedJob(keys, entry).record);
+    return { id, time, indexKey: null };
+  });
+  return [...indexed, ...others].sort((a, b) => a.time - b.time);
+}
+
+/** Discards a job, unless it has been retried since the snapshot. */
+async function discard(
+  { root, keys, limits, at }: Snapshot,
+  { id, indexKey }: Failure,
+): Promise<void> {
+  const entry = await root.get(keys.failed + id, limits);
+  const currentKey = entry && failureKey(keys, failedJob(keys, entry).record);
+  // A client at feature level 2 leaves the index key behind when it retries or discards a job.
+  // Unless we delete that key, it is chosen again every time.
+  if (indexKey !== null && indexKey !== currentKey)
+    await root.txn({ do: [{ delete: indexKey }] }, limits);
+  else if (entry !== null && entry.revision <= at)
+    await resolveFailedJob(root, keys, { action: "delete", entry }, limits);
+}
+
+async function mapInParts<Item, Result>(
+  items: readonly Item[],
+  call: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let from = 0; from < items.length; from += concurrentJobsMax)
+    results.push(...(await Promise.all(items.slice(from, from + concurrentJobsMax).map(call))));
+  return results;
+}
