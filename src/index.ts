@@ -65,7 +65,7 @@ export type {
 } from "./library/queue/worker/work-options.ts";
 export type { Worker } from "./library/queue/worker/worker.ts";
 export type { Range } from "./library/range.ts";
-export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
+export type { HistoryOptions, ListOptions, PagesOptions, Version } from "./library/reads.ts";
 export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
 export type { RateLimitOptions, RateLimitResult } from "./library/recipes/rate-limit.ts";
@@ -91,7 +91,12 @@ export type {
   TxnTimedStep,
 } from "./library/transaction.ts";
 export type { ChangeBatch, Watch, WatchedChange, WatchOptions } from "./library/watch.ts";
-export type { DeleteOptions, IncrementOptions, PutOptions } from "./library/writes.ts";
+export type {
+  DeleteOptions,
+  ExpireOptions,
+  IncrementOptions,
+  PutOptions,
+} from "./library/writes.ts";
 
 /**
  * Creates a client for a cluster. This does not wait for the cluster to be reachable. Instead, each

@@ -77,6 +77,12 @@ export const examples: Readonly<Record<string, Example>> = {
     const remainingMs = await boat.ttl("session/42");
     assert(remainingMs !== null && remainingMs > 59_000 && remainingMs <= 60_000);
   },
+  "Boat.expire": async (boat) => {
+    await boat.put("cart/42", "2 apples", { ttlMs: 60_000 });
+
+    assert.equal(await boat.expire("cart/42", { ttlMs: 3_600_000 }), true);
+    assert.equal(await boat.expire("cart/43", { ttlMs: 3_600_000 }), false);
+  },
   "Boat.history": async (boat) => {
     await boat.put("plan", "A");
     await boat.delete("plan");

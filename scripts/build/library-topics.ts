@@ -36,8 +36,9 @@ export const topics: readonly Topic[] = [
       "Read, write, list and expire keys. For an introduction, see [the guide](../../guides/keys.md).",
     names: words(`
       Boat.get Boat.put Boat.delete Boat.increment Boat.list Boat.pages Boat.count Boat.ttl
-      Boat.history Boat.compact Boat.namespace Boat.now Entry Value Range Listed ListedKey Version
-      ReadOptions PutOptions DeleteOptions IncrementOptions ListOptions HistoryOptions
+      Boat.expire Boat.history Boat.compact Boat.namespace Boat.now Entry Value Range Listed
+      ListedKey Version ReadOptions PutOptions DeleteOptions ExpireOptions IncrementOptions
+      ListOptions PagesOptions HistoryOptions
     `),
   },
   {

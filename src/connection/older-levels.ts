@@ -67,12 +67,15 @@ async function* readBackwardsAtLevel1<Listed extends ListedReply>(
   do {
     const from = Math.max(start, end - first.limit);
     let page = { ...all, items: all.items.slice(from, end) as readonly KeyVersion[] };
+    // A read at the latest revision can find new keys, which must not displace the listed ones.
+    const listed = new Set(page.items.map(({ key }) => key));
     if (first.includeValues && end > from) {
       const range = { from: all.items[from]!.key, to: all.items[end]?.key ?? first.to };
       const revision = isLatest === true ? noRevision : all.revision;
       page = await joinPages(readPages(read, { ...first, ...range, revision }, { isLatest }));
     }
-    yield { ...page, items: page.items.toReversed().slice(0, end - start), hasMore: from > 0 };
+    const items = page.items.filter(({ key }) => listed.has(key)).reverse();
+    yield { ...page, items, hasMore: from > 0 };
     end = from;
   } while (end > start);
 }

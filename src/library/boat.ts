@@ -43,7 +43,7 @@ import { Queue } from "./queue/queue.ts";
 import { queueNames } from "./queue/queue-admin.ts";
 import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
-import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
+import type { HistoryOptions, ListOptions, PagesOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
 import {
   type CutJob,
@@ -81,7 +81,7 @@ import {
   transact,
 } from "./transaction.ts";
 import { explainUnservedWatch, type Watch, Watches, type WatchOptions } from "./watch.ts";
-import type { DeleteOptions, IncrementOptions, PutOptions } from "./writes.ts";
+import type { DeleteOptions, ExpireOptions, IncrementOptions, PutOptions } from "./writes.ts";
 import * as writes from "./writes.ts";
 
 const defaultTimeoutMs = 5000;
@@ -230,15 +230,15 @@ export class Boat {
   }
 
   /**
-   * Like `list`, but yields pages of at most 1,000 keys, all read at the same revision. It always
-   * yields at least one page, and a page can be empty.
+   * Like `list`, but yields pages of at most 1,000 keys, all read at the same revision unless you
+   * pass `live`. It always yields at least one page, and a page can be empty.
    */
   pages(
     range: Range,
-    options: ListOptions & { readonly keysOnly: true },
+    options: PagesOptions & { readonly keysOnly: true },
   ): AsyncGenerator<Listed<ListedKey>, void>;
-  pages(range?: Range, options?: ListOptions): AsyncGenerator<Listed, void>;
-  pages(range: Range = {}, options: ListOptions = {}): AsyncGenerator<Listed<ListedKey>, void> {
+  pages(range?: Range, options?: PagesOptions): AsyncGenerator<Listed, void>;
+  pages(range: Range = {}, options: PagesOptions = {}): AsyncGenerator<Listed<ListedKey>, void> {
     return reads.pages(this.#requests, range, options);
   }
 
@@ -258,6 +258,15 @@ export class Boat {
    */
   ttl(key: string, options: CallOptions = {}): Promise<number | null> {
     return reads.remainingTtl(this.#requests, key, options);
+  }
+
+  /**
+   * Gives an existing key a new TTL, and returns whether the key exists. The call keeps the value
+   * and never creates a key. Like a `put`, it raises the key's revision, notifies watches, and
+   * replaces the key's previous TTL or lease. Requires feature level 2.
+   */
+  expire(key: string, options: ExpireOptions): Promise<boolean> {
+    return writes.expire(this.#requests, key, options);
   }
 
   /**

@@ -15,7 +15,7 @@ import {
   storeLimits,
 } from "../store/operations/command.ts";
 import { readClock as clockReading } from "../store/operations/queues/timed-steps.ts";
-import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
+import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {
   type CallOptions,
   callOptions,
@@ -46,6 +46,16 @@ export type ListOptions = ReadOptions & {
   readonly keysOnly?: boolean;
 };
 
+/** Options for `pages`. */
+export type PagesOptions = ListOptions & {
+  /**
+   * Reads each page at the current revision, so that compaction cannot break a slow scan. A key
+   * that exists throughout the scan appears exactly once, and any other key at most once. Cannot be
+   * used with `at`.
+   */
+  readonly live?: boolean;
+};
+
 /** Options for `history`. */
 export type HistoryOptions = Omit<ReadOptions, "at"> & {
   /** The maximum number of versions to return. Default: no limit. */
@@ -70,6 +80,7 @@ const listOptions: readonly (keyof ListOptions)[] = [
   "keysOnly",
   ...readOptions,
 ];
+const pagesOptions: readonly (keyof PagesOptions)[] = ["live", ...listOptions];
 
 /**
  * The maximum number of attempts for a paged read. The read has to start over if its revision is
@@ -105,11 +116,18 @@ export async function list(
 export function pages(
   calls: Requests,
   range: Range,
-  options: ListOptions,
+  options: PagesOptions,
 ): AsyncGenerator<Listed<ListedKey>, void> {
   const read = prepareList(calls, range, options, "pages");
   return (async function* () {
-    for await (const page of read()) yield toListed(page);
+    try {
+      for await (const page of read()) yield toListed(page);
+    } catch (error) {
+      if (hasCode(error, "revision-unavailable") && (options.at ?? 0) === 0)
+        (error as Error).message +=
+          ". If the pages need not share one revision, pass `live: true` to `pages`";
+      throw error;
+    }
   })();
 }
 
@@ -117,16 +135,19 @@ export function pages(
 function prepareList(
   calls: Requests,
   range: Range,
-  options: ListOptions,
-  call: string,
+  options: PagesOptions,
+  call: "list" | "pages",
 ): () => AsyncIterable<Page> {
   const keys = encodeRange(range, call);
-  const revision = checkRead(options, listOptions, call);
+  const revision = checkRead(options, call === "pages" ? pagesOptions : listOptions, call);
+  const isLatest = checkFlag(options.live, { call, name: "live" }) === true;
+  checkArgument(!isLatest || revision === 0, "`live` and `at` are mutually exclusive", call);
   const keysMax = checkCount(options.limit, { call, name: "limit" });
   const isReversed = checkFlag(options.reverse, { call, name: "reverse" });
   const includeValues = checkFlag(options.keysOnly, { call, name: "keysOnly" }) !== true;
   const first = { ...listAllKeys, ...keys, includeValues, revision };
-  return () => readPagesInOrder(reader(calls, options, "listed"), first, { keysMax, isReversed });
+  return () =>
+    readPagesInOrder(reader(calls, options, "listed"), first, { keysMax, isReversed, isLatest });
 }
 
 /** @internal */

@@ -61,6 +61,14 @@ export type DeleteOptions = CallOptions & {
   readonly inParts?: boolean;
 };
 
+/** Options for `expire`. Pass either `ttlMs` or `expiresAt`. */
+export type ExpireOptions = CallOptions & {
+  /** Milliseconds from now after which the key expires. */
+  readonly ttlMs?: number;
+  /** When the key expires, as a Date or in Unix milliseconds. Requires feature level 3. */
+  readonly expiresAt?: Date | number;
+};
+
 /** Options for `increment`. */
 export type IncrementOptions = CallOptions & {
   /**
@@ -170,6 +178,28 @@ export function encodeExpiry(
     call,
   );
   return { kind: "lease", lease: lease.id };
+}
+
+/** @internal */
+export async function expire(
+  calls: Requests,
+  key: string,
+  options: ExpireOptions = {},
+): Promise<boolean> {
+  const call = "expire";
+  checkOptions(options, ["ttlMs", "expiresAt", ...callOptions], call);
+  const expiry = encodeExpiry(options, call);
+  checkArgument(expiry !== null, "`ttlMs` or `expiresAt` is required", call);
+  const operation: Operation = {
+    kind: "update",
+    key: checkedKey(key, { call, name: "key" }),
+    value: null,
+    condition: { kind: "always" },
+    expiry,
+  };
+  const { reply } = await calls.send(operation, options);
+  if (reply.kind !== "written" && reply.kind !== "absent") throw replyError(reply);
+  return reply.kind === "written";
 }
 
 /** @internal */

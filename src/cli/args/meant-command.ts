@@ -22,7 +22,8 @@ export const findSubcommand = (word: string, commands: CommandLoaders): string |
  * those names, the CLI suggests our command but does not run it.
  */
 const otherWords: Readonly<Record<string, string>> = {
-  put: "set setex setnx write add create insert update store expire",
+  put: "set setex setnx write add create insert update store",
+  expire: "pexpire expireat touch",
   mput: "mset",
   get: "read cat show fetch mget exists ttl",
   del: "delete rm remove unlink",

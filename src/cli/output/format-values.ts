@@ -200,7 +200,7 @@ export function describeOperation(operation: Operation): string {
   }
 }
 
-function quoteKey(key: string): string {
+export function quoteKey(key: string): string {
   const whole = keyToSexp(key);
   if (whole.kind === "string") {
     const shown = shorten(whole.text, shownCharactersMax);

@@ -301,7 +301,7 @@ type CompletionContext =
   | { readonly kind: "none" };
 
 const commandNames = [...Object.keys(clientCommands), ".help", ".exit"];
-const commandsWithKey = /^(put|get|del|cas|incr|mput|ls|list|history|watch)$/;
+const commandsWithKey = /^(put|get|del|cas|incr|expire|mput|ls|list|history|watch)$/;
 const operations = [
   ...["put", "get", "delete", "cas", "list", "incr", "if", "do", "noop"],
   ...["Set", "Get", "Delete", "Noop"],

@@ -105,6 +105,12 @@ const clientSteps: readonly Step[] = [
   { line: "client put v --stdin", stdin: "value" },
   "client cas c 1 2",
   "client incr c 5",
+  ...only(
+    "unreleased",
+    "client expire t --ttl 1h",
+    "client expire t --expires-at 2040-01-31T17:00Z",
+    fails(1, "client expire missing --ttl 1h"),
+  ),
   "client mput d 1 e 2",
   `client txn '(if (exists "c") (do (get "c") (incr "c") (put "f" "1") (delete "d") (delete "z")) (get "a"))'`,
   "client del e",

@@ -198,3 +198,24 @@ describe("client lease", () => {
     expect(cluster.requests).toHaveLength(0);
   });
 });
+
+describe("expire", () => {
+  test.each([
+    [["--ttl", "5s"], "k keeps its value, expires in 5"],
+    [["--expires-at", "2040-01-31T17:00Z"], "expires at 2040-01-31T17:00:00.000Z"],
+  ])("with %j sets the expiry of an existing key only", async (flags, text) => {
+    const cluster = new FakeCluster();
+    const missing = await client(["expire", "k", ...flags], { cluster });
+    expect(missing).toMatchObject({ exit: 1, stderr: expect.stringContaining('expire "k"') });
+    await client(["put", "k", "v", "--if-absent"], { cluster });
+    expect((await client(["expire", "k", ...flags], { cluster })).stdout).toContain(text);
+    expect(JSON.parse((await client(["get", "k", "--json"], { cluster })).stdout).value).toBe("v");
+  });
+
+  test.each([
+    [[], "missing-argument"],
+    [["--ttl", "5s", "--expires-at", "2040-01-31T17:00Z"], "conflicting-flags"],
+  ])("with %j fails with %s", async (flags, code) => {
+    expect((await client(["expire", "k", ...flags, "--json"])).error).toMatchObject({ code });
+  });
+});

@@ -16,6 +16,7 @@ export const clientTasks = {
     del: async () => (await import("./write-commands.ts")).deleteCommand,
     cas: async () => (await import("./write-commands.ts")).casCommand,
     incr: async () => (await import("./write-commands.ts")).incrCommand,
+    expire: async () => (await import("./write-commands.ts")).expireCommand,
     mput: async () => (await import("./write-commands.ts")).mputCommand,
     txn: async () => (await import("./write-commands.ts")).txnCommand,
     outcome: async () => (await import("./write-commands.ts")).outcomeCommand,

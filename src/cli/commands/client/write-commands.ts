@@ -1,6 +1,7 @@
 /**
- * The `client` commands that write: `put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`. This
- * file also defines `client outcome`, which determines whether an unanswered write was applied.
+ * The `client` commands that write: `put`, `expire`, `del`, `cas`, `incr`, `mput`, `txn` and
+ * `compact`. This file also defines `client outcome`, which determines whether an unanswered write
+ * was applied.
  */
 
 import { concat, emptyBytes } from "../../../base/bytes.ts";
@@ -42,7 +43,7 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command } from "../../command.ts";
-import { pluralize, roundMs } from "../../output/format-values.ts";
+import { pluralize, quoteKey, roundMs } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } from "./context.ts";
 import { replyError } from "./request-errors.ts";
 import { execute, executeExpecting, runOperation } from "./run-operation.ts";
@@ -124,6 +125,42 @@ const missingValueError = (): OperatorError =>
     message: "rusty-boat client put needs VALUE",
     reason: "the value must be given as an argument, with --stdin, or with --file FILE",
     suggestions: [{ command: "client put KEY VALUE" }, { command: "client put KEY --file FILE" }],
+  });
+
+export const expireCommand = command({
+  description: "Replace a key's TTL or lease with a new TTL. Exit 1 if the key does not exist.",
+  args: {
+    key: argument(keyDescription, keyType),
+    ttl: option("Delete the key after this time, like 30s", duration),
+    "expires-at": option("Delete the key at this time, like 2030-01-31T17:00Z", moment),
+    ...writeArgs,
+  },
+  examples: { "rusty-boat client expire color --ttl 30m": "delete the key in 30 minutes" },
+  async run(call) {
+    const { key, ttl, "expires-at": expiresAt } = call.args;
+    const given = pickExclusive(call, ["--ttl", "--expires-at"]);
+    if (given === null) throw missingExpiryError();
+    const operation: Operation = {
+      kind: "update",
+      key,
+      value: null,
+      condition: { kind: "always" },
+      expiry:
+        given === "--ttl" ? { kind: "ttl", ttlMs: ttl! } : { kind: "at", expiresAt: expiresAt! },
+    };
+    return runOperation(call, { name: `expire ${quoteKey(key)}`, operation });
+  },
+});
+
+const missingExpiryError = (): OperatorError =>
+  usageError({
+    code: "missing-argument",
+    message: "rusty-boat client expire needs --ttl or --expires-at",
+    reason: "the command sets a new TTL; to remove a TTL instead, use put with --keep-value",
+    suggestions: [
+      { command: "client expire KEY --ttl 30m" },
+      { command: "client put KEY --keep-value" },
+    ],
   });
 
 export const deleteCommand = command({
