@@ -6,6 +6,24 @@
 export const keyHeader = "rusty-boat-authorization";
 
 /**
+ * The web UI sends this value in both headers, to learn without exposing a key whether
+ * `Authorization` reaches the gateway.
+ */
+export const probeValue = "Bearer probe";
+
+/** Replaces "received" if a proxy has removed or replaced the `Authorization` header of a probe. */
+export const keyHeaderNeeded = "needed";
+
+/** Adds the response headers that depend on how the request has sent its key. */
+export function addKeyHeaders({ headers: sent }: Request, { headers }: Response): void {
+  const isNeeded = sent.get(keyHeader) === probeValue && sent.get("authorization") !== probeValue;
+  if (sent.has(keyHeader)) headers.set(keyHeader, isNeeded ? keyHeaderNeeded : "received");
+  // No cache knows that `keyHeader` is a credential, and nginx's ignores `Authorization` as well.
+  if (authorizationsOf(sent).length > 0 && !headers.has("cache-control"))
+    headers.set("cache-control", "no-store");
+}
+
+/**
  * Returns the header values that may carry a request's key. `Authorization` comes first, because a
  * proxy may use it to replace the visitor's key.
  */

@@ -69,7 +69,7 @@ import {
 import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
-import { authorizationsOf, keyHeader } from "./key-header.ts";
+import { addKeyHeaders, authorizationsOf } from "./key-header.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -229,7 +229,7 @@ export class Gateway {
         // and so not for HEAD.
         if (response?.headers.has("content-type") === false)
           response.headers.set("content-type", "text/plain;charset=utf-8");
-        if (request.headers.has(keyHeader)) response?.headers.set(keyHeader, "received");
+        if (response !== undefined) addKeyHeaders(request, response);
         if (this.#isStopping || server !== this.#servers[0])
           response?.headers.set("connection", "close");
         return response;

@@ -5,13 +5,13 @@
 
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import type { Committed } from "../../connection/connection.ts";
-import { keyHeader } from "../../gateway/key-header.ts";
 import { Calls, type ReadOptions, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
 import type { Operation } from "../../store/operations/command.ts";
 import { canChangeStore } from "../../store/operations/declarations.ts";
 import { operationSchema, replySchema } from "../../store/operations/encoding.ts";
+import { type KeyRequestInit, KeyRequests } from "./key-requests.ts";
 
 const timeoutMs = 10_000;
 
@@ -22,29 +22,11 @@ const timeoutMs = 10_000;
 const urlOf = (route: string): string =>
   `${location.origin}${location.pathname.replace(/\/$/, "")}/${route}`;
 
-/** True once the key has had to be sent in `Authorization`, which every gateway accepts. */
-let needsAuthorization = false;
+const keyRequests = new KeyRequests();
 
-/**
- * Sends a request with the user's key. `keyHeader` is tried first, because `Authorization` would
- * replace the credentials for a proxy's HTTP Basic authentication. The fallback is for proxies that
- * drop unknown headers and for older gateways. A refused request has no effect, so it is safe to
- * repeat.
- */
-export async function fetchWithKey(
-  route: string,
-  { key, ...init }: RequestInit & { readonly key: string },
-): Promise<Response> {
-  const sendIn = (header: string): Promise<Response> =>
-    fetch(urlOf(route), { ...init, headers: { [header]: `Bearer ${key}` } });
-  if (!needsAuthorization) {
-    const first = await sendIn(keyHeader);
-    if (![401, 403].includes(first.status) || first.headers.has(keyHeader)) return first;
-  }
-  const response = await sendIn("authorization");
-  needsAuthorization ||= response.ok;
-  return response;
-}
+/** Sends a request with the user's key. */
+export const fetchWithKey = (route: string, init: KeyRequestInit): Promise<Response> =>
+  keyRequests.send(urlOf(route), init);
 
 /**
  * Body of an HTTP error response. `code` and `applied` describe a failed store request (see

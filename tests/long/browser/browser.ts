@@ -15,10 +15,14 @@ export const lacksChromium = (): boolean => lacks("Chromium on the PATH", execut
 /** Only there to abort a test that hangs. No test depends on the speed of the machine. */
 const timeoutMs = 120_000;
 
+type Credentials = { readonly username: string; readonly password: string };
+
 export class TestBrowser {
   readonly #context: BrowserContext;
   /** Errors that the pages reported, and requested URLs that do not match `allowed`. */
   readonly problems: string[] = [];
+  /** How often the browser has asked for the `credentials` that were passed to `open`. */
+  loginPrompts = 0;
 
   constructor(context: BrowserContext) {
     this.#context = context;
@@ -34,7 +38,10 @@ export class TestBrowser {
     return new TestBrowser(await browser.newContext(options));
   }
 
-  async open(url: string, { width = 1280, allowed = /^(file|data):/ } = {}): Promise<Page> {
+  async open(
+    url: string,
+    { width = 1280, allowed = /^(file|data):/, credentials = null as Credentials | null } = {},
+  ): Promise<Page> {
     const page = await this.#context.newPage();
     await page.setViewportSize({ width, height: 900 });
     page.setDefaultTimeout(timeoutMs);
@@ -45,8 +52,24 @@ export class TestBrowser {
     page.on("request", (request) => {
       if (!allowed.test(request.url())) this.problems.push(request.url());
     });
+    if (credentials !== null) await this.#answerLoginPrompts(page, credentials);
     await page.goto(url);
     return page;
+  }
+
+  /** Playwright's `httpCredentials` would answer any number of prompts without reporting them. */
+  async #answerLoginPrompts(page: Page, credentials: Credentials): Promise<void> {
+    const session = await this.#context.newCDPSession(page);
+    session.on("Fetch.requestPaused", ({ requestId }) => {
+      // The page may have been closed in the meantime.
+      session.send("Fetch.continueRequest", { requestId }).catch(() => {});
+    });
+    session.on("Fetch.authRequired", ({ requestId }) => {
+      this.loginPrompts += 1;
+      const authChallengeResponse = { response: "ProvideCredentials", ...credentials } as const;
+      void session.send("Fetch.continueWithAuth", { requestId, authChallengeResponse });
+    });
+    await session.send("Fetch.enable", { handleAuthRequests: true });
   }
 
   close(): Promise<void> {

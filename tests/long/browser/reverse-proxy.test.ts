@@ -1,6 +1,6 @@
 /**
  * Tests the web UI, the WebSocket and the etcd API behind nginx, both with docs/deploy/nginx.conf
- * and with nginx's default settings.
+ * and with nginx's default settings. Also tests that the web UI's key stays out of Caddy's log.
  */
 import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -30,6 +30,7 @@ const ports = {
 } as const;
 const site = `127.0.0.1:${ports.proxy}`;
 const upstream = `127.0.0.1:${ports.http}`;
+const credentials = { username: "ops", password: "sesame" };
 
 function configuration(folder: string): string {
   const upgrade =
@@ -37,6 +38,8 @@ function configuration(folder: string): string {
   const others = `
     location /default/ { proxy_pass http://${upstream}/; }
     location /filter/ { proxy_pass http://${upstream}/; proxy_set_header Rusty-Boat-Authorization ""; }
+    location /replace/ { proxy_pass http://${upstream}/; proxy_set_header Authorization "Bearer other"; }
+    location /cache/ { proxy_pass http://${upstream}/; proxy_cache all; proxy_cache_valid 200 1h; }
     location /kept { proxy_pass http://${upstream}; ${upgrade} }
     location = /socket { proxy_pass http://${upstream}/client; ${upgrade} }
     location /v3/ { proxy_pass http://127.0.0.1:${ports.etcd}; proxy_set_header Host $host; }`;
@@ -48,7 +51,8 @@ function configuration(folder: string): string {
     (name) => `${name}_temp_path ${folder}/${name};`,
   );
   return `daemon off; master_process off; pid ${folder}/pid; events {}
-    http { access_log off; ${temporary.join(" ")} ${documented} }`;
+    http { access_log off; proxy_cache_path ${folder}/cache keys_zone=all:1m;
+      ${temporary.join(" ")} ${documented} }`;
 }
 
 /** Repeats a call without a key until the node has refused it, because a timeout proves nothing. */
@@ -141,6 +145,14 @@ describe.skipIf(lacksNginx)("behind nginx", () => {
     }
   });
 
+  test("a caching proxy stores no response that needed a key", async () => {
+    for (const name of ["authorization", "rusty-boat-authorization"]) {
+      const headers = { [name]: `Bearer ${secret}` };
+      expect((await ask("/cache/session", site, { headers })).status).toBe(200);
+      expect((await ask("/cache/session", site)).status).toBe(401);
+    }
+  });
+
   test("the proxy forwards the first line of a watch immediately", async () => {
     const body = '{"create_request":{"key":"YQ=="}}';
     const reader = (await ask("/v3/watch", site, { method: "POST", body })).body!.getReader();
@@ -159,9 +171,9 @@ describe.skipIf(lacksNginx)("behind nginx", () => {
 
   test.skipIf(lacksChromium())("the web UI shows the cluster and writes a key", async () => {
     const browser = await TestBrowser.launch();
-    // The last two paths do not forward WebSocket connections, which the browser reports.
-    for (const path of ["/boat/", "/kept", "/default/", "/filter/"]) {
-      if (path !== "/filter/") expect(browser.problems).toEqual([]);
+    // The last three paths do not forward WebSocket connections, which the browser reports.
+    for (const path of ["/boat/", "/kept", "/default/", "/filter/", "/replace/"]) {
+      if (!["/filter/", "/replace/"].includes(path)) expect(browser.problems).toEqual([]);
       const allowed = new RegExp(`^(data:|http://${site}${path})`);
       const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
       // When it is not served by `cluster up`, the web UI opens in the Keys view.
@@ -287,6 +299,7 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     const browser = await TestBrowser.launch();
     const allowed = new RegExp(`^(data:|http://${site}/boat/)`);
     const page = await browser.open(`http://${site}/boat/${key}`, { allowed });
+    await page.getByText(/^rusty-boat client put config.color blue --data /).waitFor();
     await button(page, "New key").click();
     await page.getByLabel("Name", { exact: true }).fill("written");
     await button(page, "Save").click();
@@ -327,8 +340,7 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
     const authorization = `Basic ${btoa("ops:sesame")}`;
     const statusOf = async (route: string, init = {}) =>
       (await fetch(`http://${site}/boat/${route}`, { headers: { authorization }, ...init })).status;
-    const httpCredentials = { username: "ops", password: "sesame" };
-    const browser = await TestBrowser.launch({ httpCredentials });
+    const browser = await TestBrowser.launch();
     await using _browser = { [Symbol.asyncDispose]: () => browser.close() };
 
     for (const _ of ["first start", "restart"]) {
@@ -339,18 +351,26 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
         async () => (await statusOf("readyz").catch(() => 0)) === 200 || null,
       );
       const allowed = new RegExp(`^(data:|http://${site}/boat/)`);
-      const page = await browser.open(`http://${site}/boat/#key=${key}`, { allowed });
+      const page = await browser.open(`http://${site}/boat/#key=${key}`, { allowed, credentials });
       await page.getByText("blue").waitFor();
       await page.getByRole("link", { name: "Cluster", exact: true }).click();
       await headline(page, /^Node 1 is the leader/);
-      expect(browser.problems).toEqual([]);
+      // The proxy refuses the probe with which the web UI detects the login.
+      const refusal = expect.stringContaining("401");
+      expect(browser.problems.splice(0)).toEqual([refusal]);
       await page.close();
 
-      const mistyped = await browser.open(`http://${site}/boat/#key=wrong`, { allowed });
+      const mistyped = await browser.open(`http://${site}/boat/#key=wrong`, {
+        allowed,
+        credentials,
+      });
       await mistyped.getByText("does not accept this key").waitFor();
       await mistyped.close();
-      // A second request would have replaced the proxy's credentials.
-      expect(browser.problems.splice(0)).toEqual([expect.stringContaining("401")]);
+      // A second request with the key would have replaced the proxy's credentials.
+      expect(browser.problems.splice(0)).toEqual([refusal, refusal]);
+      expect(browser.loginPrompts).toBe(1);
+      // Chromium forgets a login after any 401, including the gateway's refusal of a wrong key.
+      browser.loginPrompts = 0;
 
       expect(await statusOf("", { headers: {} })).toBe(401);
       for (const route of ["session", "feed"]) expect(await statusOf(route)).toBe(401);
@@ -368,5 +388,47 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
       expect(await reader.put("color", "red").catch(({ code }) => code)).toBe("not-permitted");
       expect((await boat.get("color"))?.text()).toBe("blue");
     }
+  },
+);
+
+test.skipIf(lacksChromium() || lacksProgram("caddy")).each([false, true])(
+  "the web UI works behind Caddy, whose log does not get the key (with a login: %p)",
+  async (hasLogin) => {
+    await buildExecutable();
+    const cwd = temporaryFolder();
+    const [filter] = blocksIn("deploy/README.md#A proxy with a login", "caddyfile");
+    const hash = await Bun.password.hash(credentials.password, { algorithm: "bcrypt", cost: 4 });
+    writeFileSync(
+      join(cwd, "Caddyfile"),
+      `${(hasLogin ? filter : "{\n}").replace("{", "{\n admin off")}
+      http://${site} {
+        bind 127.0.0.1
+        ${hasLogin ? `basicauth {\n ${credentials.username} ${hash}\n }` : ""}
+        reverse_proxy ${upstream}
+      }`,
+    );
+    const log = join(cwd, "caddy.log");
+    const env = { PATH: process.env["PATH"], HOME: cwd };
+    await using _proxy = Bun.spawn(["caddy", "run"], { cwd, env, stderr: Bun.file(log) });
+    ensureSecretFile(join(cwd, "secret"));
+    const key = readFileSync(join(cwd, "secret"), "utf8").trim();
+    const flags = [`--listen=127.0.0.1:${ports.node}`, `--data=${cwd}`, `--http=${upstream}`];
+    await using node = Bun.spawn([executable, "node", "--id=1", ...flags], { stderr: "ignore" });
+    const headers = { authorization: `Basic ${btoa("ops:sesame")}` };
+    await eventually("ready", async () =>
+      (await fetch(`http://${site}/readyz`, { headers }).catch(() => null))?.ok ? true : null,
+    );
+    const browser = await TestBrowser.launch();
+    await using _browser = { [Symbol.asyncDispose]: () => browser.close() };
+    const page = await browser.open(`http://${site}/#key=${key}`, { credentials });
+    await page.getByRole("link", { name: "Cluster", exact: true }).click();
+    await headline(page, /^Node 1 is the leader/);
+
+    node.kill();
+    await eventually("a failed request in the log", async () =>
+      /"uri":"\/feed".*"status":502/.exec(readFileSync(log, "utf8")),
+    );
+    expect(readFileSync(log, "utf8")).not.toContain(key);
+    expect(browser.loginPrompts).toBe(hasLogin ? 1 : 0);
   },
 );

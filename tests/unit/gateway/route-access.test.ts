@@ -158,6 +158,8 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
           const answer = [200, 400, 426].includes(response.status) ? "admitted" : response.status;
           const expected = expectedAnswer(rule, { role, isShielded });
           expect({ path, route, key, answer }).toEqual({ path, route, key, answer: expected });
+          if (key !== "" && pathname !== "/")
+            expect(response.headers.get("cache-control")).toBe("no-store");
         }
     }
     const headers = { origin: "https://other.example" };
@@ -174,6 +176,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
       const response = await fetch(`http://${http.host}/session`, { headers });
       expect(await response.json()).toMatchObject({ role });
       expect(response.headers.get(keyHeader)).toBe("received");
+      expect(response.headers.get("cache-control")).toBe("no-store");
     }
   });
 

@@ -43,7 +43,8 @@ test("the feed reconnects after each failure, and then clears the reported probl
   let isDown = true;
   stub(globalThis, "fetch", async () => {
     if (isDown) throw new TypeError();
-    return { ok: true, body: new ReadableStream({ start: (controller) => (feed = controller) }) };
+    const body = new ReadableStream({ start: (controller) => (feed = controller) });
+    return { ok: true, headers: new Headers(), body };
   });
   const cluster = connect();
   await settle();
