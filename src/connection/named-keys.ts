@@ -93,14 +93,17 @@ export function findPrefixMistake(prefix: string): string | null {
   return /^["']/.test(prefix) ? `${literal}: the quotes are part of it` : null;
 }
 
-/** Returns a warning if a prefix probably grants more than intended, and otherwise null. */
-export function findWidePrefix(prefix: string): string | null {
+/**
+ * Returns a warning if a prefix probably grants more than intended, and otherwise null. `option` is
+ * the caller's way to turn the warning off.
+ */
+export function findWidePrefix(prefix: string, option: string): string | null {
   const subject = `the prefix ${JSON.stringify(prefix)} also covers`;
   const reserved = namePrefixes.find((one) => prefix !== "" && one.startsWith(prefix));
   if (reserved !== undefined)
-    return `${subject} the keys that rusty-boat keeps under "${reserved}" for all applications; choose another prefix`;
+    return `${subject} the keys that rusty-boat keeps under "${reserved}" for all applications; choose another prefix, or pass ${option} if you mean it`;
   if (!/[\p{L}\p{N}]$/u.test(prefix) || findPrefixMistake(prefix) !== null) return null;
-  return `${subject} ${JSON.stringify(`${prefix}2/`)} and every other key, lock or queue that starts with these characters; end it with "/"`;
+  return `${subject} ${JSON.stringify(`${prefix}2/`)} and every other key, lock or queue that starts with these characters. To grant only the names below it, use ${JSON.stringify(`${prefix}/`)}, which excludes ${JSON.stringify(prefix)} itself. For a single key, lock or queue, keep the prefix, start no other name with it, and pass ${option}`;
 }
 
 export type NewKey = {

@@ -130,9 +130,11 @@ function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: st
 }
 
 function warnOfWidePrefixes(grants: readonly Grant[], options: KeyOptions, call: string): void {
-  const [problem] = grants.flatMap(({ from }) => keys.findWidePrefix(decodeKey(from)) ?? []);
+  const [problem] = grants.flatMap(
+    ({ from }) => keys.findWidePrefix(decodeKey(from), "`widePrefixes: true`") ?? [],
+  );
   if (problem === undefined || options.widePrefixes === true) return;
-  const text = `${call}: ${problem}, or pass \`widePrefixes: true\` if you mean it`;
+  const text = `${call}: ${problem}`;
   // An application may derive a child key for each of its users.
   warnOnce("wide-prefix", text, call === "childKey" ? "wide child key" : text);
 }

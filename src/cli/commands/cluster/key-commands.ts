@@ -159,12 +159,12 @@ async function warnOfWidePrefixes(
   name: string,
   grants: readonly Grant[],
 ): Promise<void> {
-  const problems = new Set(grants.flatMap(({ from }) => findWidePrefix(textOf(from)) ?? []));
+  const problems = new Set(
+    grants.flatMap(({ from }) => findWidePrefix(textOf(from), "--wide-prefixes") ?? []),
+  );
   for (const problem of problems) await messages.printLine(`warning: key "${name}": ${problem}`);
   if (problems.size > 0)
-    await messages.printLine(
-      "  to fix this, revoke the key and create it again; if you mean it, pass --wide-prefixes",
-    );
+    await messages.printLine("  to change a prefix, revoke the key and create it again");
 }
 
 /**

@@ -89,7 +89,7 @@ test("a client requests its writable prefixes until one request succeeds, then c
 test("a prefix is wide if it ends within a word, or covers the locks or queues of others", () => {
   const wide = ["users/1", "é", "queue/", "rate-"];
   const others = ["", "users/", "user:", "queue/mail/", "a,b"];
-  expect([...wide, ...others].filter(findWidePrefix)).toEqual(wide);
+  expect([...wide, ...others].filter((prefix) => findWidePrefix(prefix, ""))).toEqual(wide);
 });
 
 test("createKey and childKey warn of a wide prefix, unless the caller means it", async () => {
@@ -103,4 +103,25 @@ test("createKey and childKey warn of a wide prefix, unless the caller means it",
     'createKey: the prefix "b"',
     'childKey: the prefix "b/1"',
   ]);
+});
+
+test("the advice for a wide prefix works both for the names below it and for a single name", async () => {
+  const warn = stub(warnings, "warnOnce", () => {});
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  await boat.createKey("first", { write: "app/a" });
+  const [, below, option] =
+    /below it, use "(.*?)".*single key.*keep the prefix.*`(\w+): true`/.exec(warn.mock.calls[0][1]);
+  const connect = async (name, options) =>
+    cluster.connect({ secret: await boat.createKey(name, options) });
+
+  const folder = await connect("folder", { write: below });
+  await folder.put("app/a/1", "");
+  for (const key of ["app/a", "app/a2/1"])
+    expect(await folder.get(key).catch(({ code }) => code)).toBe("not-permitted");
+  const single = await connect("single", { write: "app/a", [option]: true });
+  await single.put("app/a", "");
+  await single.lock("app/a");
+  await single.queue("app/a").add(null);
+  expect(warn).toHaveBeenCalledTimes(1);
 });
