@@ -1,6 +1,7 @@
-/** Checks that requests are held back and batched only under load. */
+/** Checks that requests are held back and batched only under load, and how reads are shared. */
 import { expect, test } from "bun:test";
-import { RequestBatches } from "../../../src/gateway/etcd/request-batches.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { RequestBatches, SharedReads } from "../../../src/gateway/etcd/request-batches.ts";
 
 /**
  * Starts `count` requests. `sent` gets one function for each request that has been sent, and
@@ -48,3 +49,34 @@ test("if no response arrives, waiting requests are sent after a short delay", as
   sent[8]!();
   expect(await last).toBe(8);
 });
+
+test.each([1, 2, 3])(
+  "each caller gets the result or the error of the first shared read that begins after its call (seed %d)",
+  async (seed) => {
+    const random = seededRandom(seed);
+    const shared = new SharedReads();
+    // For each ID, the model lists the callers of the read in flight and those of the next read.
+    const models = ["a", "b", "c"].map((id) => ({ id, current: [], next: [], inFlight: [] }));
+    const [outcomes, expected] = [[], []];
+    for (let step = 0; step < 200; step++) {
+      const model = models[random.below(models.length)];
+      if (model.current.length > 0 && random.below(2) === 0) {
+        const end = random.below(3) === 0 ? "reject" : "resolve";
+        model.inFlight.pop()[end](step);
+        for (const caller of model.current) expected[caller] = `${end} ${step}`;
+        model.current = model.next.splice(0);
+      } else {
+        const read = () =>
+          new Promise((resolve, reject) => model.inFlight.push({ resolve, reject }));
+        shared.read(model.id, read).then(
+          (result) => (outcomes[step] = `resolve ${result}`),
+          (error) => (outcomes[step] = `reject ${error}`),
+        );
+        (model.current.length === 0 ? model.current : model.next).push(step);
+      }
+      await new Promise(setImmediate);
+      expect(outcomes).toEqual(expected);
+      expect(model.inFlight).toHaveLength(Math.min(1, model.current.length));
+    }
+  },
+);

@@ -3,6 +3,7 @@
  * level, and the bounds of the sliding window.
  */
 import { expect, test } from "bun:test";
+import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
@@ -10,6 +11,7 @@ import { storeLimits } from "../../../src/store/operations/limits.ts";
 import { admissionsMax, admit } from "../../../src/store/operations/rate-window.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { payloadBytes, validateOperation } from "../../../src/store/operations/validation.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text)).operation;
 
@@ -45,23 +47,38 @@ test.each([
   expect(validateOperation(parse(text))).toBe(reason);
 });
 
-test("a sliding window with more calls than it can record never exceeds its limit, and delays calls by at most 1/63 of its length", () => {
-  const step = { kind: "admit", key: "k", limit: 300, windowMs: 1000, cost: 1 } as const;
-  const admitted: number[] = [];
-  let value: Uint8Array | null = null;
-  for (let now = 0; now < 2500; now += 2) {
-    const result = admit(step, value && { value, elapsedMs: now - admitted.at(-1)! }, 3);
-    const ageMs = now - (admitted.at(-step.limit) ?? Number.NEGATIVE_INFINITY);
-    if (result.value === null) {
-      expect(ageMs).toBeLessThan((step.windowMs * 64) / 63);
-      continue;
+test.each(sweep({ sample: [1], whole: [1, 2, 3, 4, 5, 6] }))(
+  "a sliding window with more calls than it can record never exceeds its limit, and delays calls by at most 1/63 of its length (seed %d)",
+  (seed) => {
+    const random = seededRandom(seed);
+    const [limit, windowMs] = [700 + random.below(200), 10_000 + random.below(2000)];
+    // The model remembers every admitted call.
+    const admitted: { at: number; cost: number }[] = [];
+    const roomAfter = (time: number): number =>
+      admitted.reduce((room, { at, cost }) => (at > time ? room - cost : room), limit);
+    let value: Uint8Array | null = null;
+    let [refusals, recordedMax] = [0, 0];
+    for (let now = 0; now < 2.5 * windowMs; now += random.below([3, 30, 150][random.below(3)])) {
+      const cost = 1 + random.below(random.below(10) === 0 ? 30 : 3);
+      const stored = value && { value, elapsedMs: now - admitted.at(-1)!.at };
+      const result = admit({ limit, windowMs, cost }, stored, 3);
+      const { remaining, retryAfterMs } = result.reply;
+      if (result.value === null) {
+        refusals += 1;
+        expect(remaining).toBeLessThan(cost);
+        expect(roomAfter(now + retryAfterMs - windowMs)).toBeGreaterThanOrEqual(cost);
+      } else {
+        admitted.push({ at: now, cost });
+        value = result.value;
+        recordedMax = Math.max(recordedMax, new TextDecoder().decode(value).split(" ").length);
+      }
+      expect(remaining).toBeLessThanOrEqual(roomAfter(now - windowMs));
+      expect(remaining).toBeGreaterThanOrEqual(Math.max(0, roomAfter(now - (windowMs * 64) / 63)));
     }
-    expect(ageMs).toBeGreaterThanOrEqual(step.windowMs);
-    admitted.push(now);
-    value = result.value;
-  }
-  expect(new TextDecoder().decode(value!).split(" ").length).toBe(admissionsMax);
-});
+    expect(refusals).toBeGreaterThan(0);
+    expect(recordedMax).toBe(admissionsMax);
+  },
+);
 
 test.each([
   ['(schedule "w/" "clock" "v" (unique "id"))', 2 + 5 + 1 + 2],
