@@ -19,8 +19,8 @@ export type Audience = {
    * Returns the flags to append to a suggested command so that it connects to the user's cluster.
    */
   readonly clusterFlags?: (command: string) => readonly string[];
-  /** The environment variables that must not send a suggested command to another cluster. */
-  readonly unsetVariables?: readonly string[];
+  /** Returns the environment variables that must not send this command line to another cluster. */
+  readonly unsetVariables?: (line: string) => readonly string[];
 };
 
 /**
@@ -44,14 +44,15 @@ const clusterCommandPattern =
 
 export const formatReferences = (
   text: string,
-  { formatFlag, clusterFlags, unsetVariables = [] }: Audience,
+  { formatFlag, clusterFlags, unsetVariables }: Audience,
 ): string =>
   text.replaceAll(referencePattern, (reference, code?: string, flagName?: string) => {
     if (flagName !== undefined) return formatFlag?.(reference, flagName) ?? reference;
     const command = clusterCommandPattern.exec(code?.slice(1, -1) ?? "")?.[1];
     if (command === undefined) return reference;
     const flags = /--(data|nodes)\b/.test(command) ? [] : (clusterFlags?.(command) ?? []);
-    const line = withoutVariables(["rusty-boat", command, ...flags].join(" "), unsetVariables);
+    const plain = ["rusty-boat", command, ...flags].join(" ");
+    const line = withoutVariables(plain, unsetVariables?.(plain) ?? []);
     return line === `rusty-boat ${command}` ? reference : `\`${line}\``;
   });
 

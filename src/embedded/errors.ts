@@ -4,7 +4,7 @@
  */
 
 import { formatCommand, formatOptions, withoutVariables } from "../base/command-line.ts";
-import { dataFlag, variablesOverriding, withDataFlag } from "../base/data-flag.ts";
+import { dataFlag, variablesToUnset, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
 import { formatReferences } from "../base/references.ts";
 import { BoatError } from "../index.ts";
@@ -72,7 +72,7 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
     args: [...dataFiles.map((file) => `${folder}/${file}`), ...args],
     flags: [...formatOptions(options), ...(needsFolder ? [dataFlag(folder)] : [])],
   });
-  const line = withoutVariables(plain, variablesOverriding([dataFlag(folder)]));
+  const line = withoutVariables(plain, variablesToUnset(plain, [dataFlag(folder)], process.env));
   return [purpose === undefined ? line : `${withOptionNames(purpose)}: ${line}`];
 }
 
@@ -85,5 +85,8 @@ export function toBoatError(failure: Failure, folder: string): BoatError {
   const { code, message, reason, suggestions } = failure.details;
   const advice = suggestions.flatMap((suggestion) => formatSuggestion(suggestion, folder));
   const lines = [withOptionNames(`${message}: ${reason}`), ...advice.map((line) => `  - ${line}`)];
-  return new BoatError(withDataFlag(lines.join("\n"), folder), { code, applied: "no" });
+  return new BoatError(withDataFlag(lines.join("\n"), folder, process.env), {
+    code,
+    applied: "no",
+  });
 }

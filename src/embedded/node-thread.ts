@@ -146,7 +146,7 @@ export class NodeThread implements RunningNode {
       case "log":
         return this.#log({
           level: message.level,
-          message: withDataFlag(withOptionNames(message.message), this.#folder),
+          message: withDataFlag(withOptionNames(message.message), this.#folder, process.env),
         });
       case "ready":
         this.#isReady = true;

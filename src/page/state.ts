@@ -39,6 +39,9 @@ export const clusterFlags = (): readonly string[] => source.value?.clusterFlags 
 
 export const commandLine = (command: string): string => completeCommand(command, clusterFlags());
 
+/** Completes an example with made-up names, which needs no protection from other clusters. */
+export const exampleLine = (command: string): string => [command, ...clusterFlags()].join(" ");
+
 export const viewTime = computed((): number => {
   revision.value;
   return chosenTime.value ?? source.value?.now() ?? 0;

@@ -180,7 +180,7 @@ export const withClusterFlags = (
 ): string =>
   formatReferences(text, {
     clusterFlags: (command) => clusterFlags(command, target),
-    unsetVariables,
+    unsetVariables: () => unsetVariables,
   });
 
 /** Formats advice for a terminal, and adds the cluster selection flags to its commands. */

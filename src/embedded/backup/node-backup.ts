@@ -222,7 +222,7 @@ export class NodeBackup {
       checked,
       target,
       signal,
-      log: (entry) => log({ ...entry, message: withDataFlag(entry.message, folder) }),
+      log: (entry) => log({ ...entry, message: withDataFlag(entry.message, folder, process.env) }),
     });
     this.#noteChecked(await this.#node.status());
   }

@@ -17,7 +17,7 @@ import {
   searchNames,
 } from "../model/name-search.ts";
 import { countKeys } from "../model/reader.ts";
-import { commandLine } from "../state.ts";
+import { exampleLine } from "../state.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
 import { Scope } from "./named-keys-view.tsx";
@@ -231,7 +231,7 @@ function NoKeys({ folder }: { readonly folder: string }) {
       {canWrite(folder) ? (
         <p>
           Choose “New key”, or run{" "}
-          <code>{commandLine("rusty-boat client put config/color blue")}</code>. A slash in a name
+          <code>{exampleLine("rusty-boat client put config/color blue")}</code>. A slash in a name
           creates a folder.
         </p>
       ) : (

@@ -9,7 +9,7 @@ import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../form
 import { useLoaded } from "../loading.ts";
 import { type ListedLock, readLocks } from "../model/lock-list.ts";
 import { expectReply, type Read } from "../model/reader.ts";
-import { commandLine } from "../state.ts";
+import { exampleLine } from "../state.ts";
 import {
   columnHeader,
   Link,
@@ -29,7 +29,7 @@ const kinds = [
     prefix: "lock/",
     title: "Locks",
     empty: "No locks are held.",
-    example: () => `${commandLine("rusty-boat client lock deploy")} -- sleep 60`,
+    example: () => `${exampleLine("rusty-boat client lock deploy")} -- sleep 60`,
   },
   {
     prefix: "elect/",
@@ -218,7 +218,7 @@ function Leases() {
       {page === null ? null : page.items.length === 0 ? (
         <p class="note">
           There are no leases. Locks and expiring keys use them:{" "}
-          <code>{commandLine("rusty-boat client put session/1 on --ttl 60s")}</code>.
+          <code>{exampleLine("rusty-boat client put session/1 on --ttl 60s")}</code>.
         </p>
       ) : (
         <table class="grid">

@@ -21,7 +21,7 @@ import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import type { Read } from "../model/reader.ts";
 import { messagesAt } from "../model/recording.ts";
-import { commandLine } from "../state.ts";
+import { exampleLine } from "../state.ts";
 import {
   columnHeader,
   Link,
@@ -126,7 +126,7 @@ export function NamedKeys() {
       <p class="note">
         Give each application its own key:{" "}
         <code>
-          {commandLine("rusty-boat cluster key create billing --write billing/")} &gt; billing.key
+          {exampleLine("rusty-boat cluster key create billing --write billing/")} &gt; billing.key
         </code>
       </p>
     </section>

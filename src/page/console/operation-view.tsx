@@ -12,7 +12,7 @@ import type { NodeStatus } from "../../client/status/node-status.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
-import { commandLine, currentSource } from "../state.ts";
+import { commandLine, currentSource, exampleLine } from "../state.ts";
 import { columnHeader } from "./controls.tsx";
 import { Limits, Meter, Sizes } from "./limits-view.tsx";
 import { NamedKeys, OwnKey } from "./named-keys-view.tsx";
@@ -175,7 +175,7 @@ function LastBackup({ messages, statuses }: Reports) {
             {statuses.length === 0
               ? "No node is responding."
               : `No backup has reported to these nodes in the ${formatSpan(Math.max(...messages.map(uptimeMs)))} since they started.`}{" "}
-            Create one with <code>{commandLine("rusty-boat cluster backup FOLDER")}</code>.
+            Create one with <code>{exampleLine("rusty-boat cluster backup FOLDER")}</code>.
           </p>
         </>
       ) : (

@@ -46,10 +46,7 @@ test("without `log`, warnings go to process.emitWarning, and messages from other
   for (const level of ["info", "warn"])
     await emit("message", { kind: "log", level, message: `${level} --id \`cluster status\`` });
   expect(warn.mock.calls).toEqual([
-    [
-      `warn \`id\` \`env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster status --data ${data}\``,
-      "RustyBoatWarning",
-    ],
+    [`warn \`id\` \`rusty-boat cluster status --data ${data}\``, "RustyBoatWarning"],
   ]);
   expect([started.isSettled, worker.terminate.mock.calls]).toEqual([false, []]);
 });

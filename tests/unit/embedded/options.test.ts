@@ -146,7 +146,7 @@ test("a store-full error names the `memoryBytes` option, and restore advice name
     clusterFlags: ["--data /a"],
   });
   expect(located.message).toEndWith(
-    "`env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster doctor --data /a` shows which node that is",
+    "`rusty-boat cluster doctor --data /a` shows which node that is",
   );
   expect(withOptionNames("restore some keys with --prefix")).toBe(
     "restore some keys with `rusty-boat cluster restore --prefix`",
@@ -352,7 +352,7 @@ test("a node's suggestions are translated into calls and commands that an applic
     "  - to go on: call `open` again",
     "  - to check `data`: rusty-boat inspect /d/node1.log --json",
     "  - env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster restore b --data /d",
-    "  - env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster status --data other",
+    "  - rusty-boat cluster status --data other",
   ]);
   expect(toBoatError({ kind: "bug", message: "m", stack: "s" }, "/d")).toMatchObject({
     message: "m",

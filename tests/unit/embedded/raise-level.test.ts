@@ -76,16 +76,8 @@ posixSweepTest(
 );
 
 test.each([
-  [
-    "`cluster doctor` says",
-    "/a",
-    "`env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster doctor --data /a` says",
-  ],
-  [
-    "`rusty-boat client du`",
-    "/a b/c'd",
-    "`env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat client du --data '/a b/c'\\''d'`",
-  ],
+  ["`cluster doctor` says", "/a", "`rusty-boat cluster doctor --data /a` says"],
+  ["`rusty-boat client du`", "/a b/c'd", "`rusty-boat client du --data '/a b/c'\\''d'`"],
   ["`cluster status`", "C:\\a b", '`rusty-boat cluster status --data "C:\\a b"`'],
   ["`cluster upgrade --nodes a:1`", "/a", "`cluster upgrade --nodes a:1`"],
   ["`rusty-boat node` and `open`", "/a", "`rusty-boat node` and `open`"],
