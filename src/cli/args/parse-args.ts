@@ -74,7 +74,8 @@ export async function parseCommandLine(
   }
   const flags = new Map(commandLineFlags);
   for (const flag of findEnvironmentFlags(command, commandLineFlags, environment))
-    collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
+    if (isVariableUsed(flag.definition, flags))
+      collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
   const selected =
     collectErrors(errors, () => selectVariant(command, flags, commandLineFlags)) ?? command;
   collectErrors(errors, () => checkArguments(selected, flags, positionals));
@@ -270,6 +271,13 @@ export const environmentVariable = (flag: string): string =>
  */
 export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
   !["help", "version", "completion"].includes(flag) && !("hasVariable" in definition);
+
+/**
+ * A flag's `variableNeeds` names a boolean flag that is defined before it. Unless that flag is on,
+ * the environment variable is ignored, because it is meant for another use of the command.
+ */
+const isVariableUsed = (definition: ArgDef, flags: CommandLine["flags"]): boolean =>
+  !("variableNeeds" in definition) || flags.get(`${definition.variableNeeds}`) === "true";
 
 const formats = ["json", "sexpr"];
 

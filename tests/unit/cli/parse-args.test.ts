@@ -260,3 +260,18 @@ describe("the environment", () => {
     expect({ exit, stderr }).toEqual({ exit: 0, stderr: "" });
   });
 });
+
+test.each([
+  ["", "1m", "--backup-recipient"],
+  ["", "nightly", "--backup-recipient"],
+  ["--follow", "nightly", "RUSTY_BOAT_BACKUP_INTERVAL"],
+  ["--backup-interval=1m", "", "--follow"],
+])(
+  "`cluster backup %s` with the interval %p in its environment objects to %s",
+  async (flag, value, culprit) => {
+    // A recipient without a key stops the command after its flags have been accepted.
+    const words = `cluster backup unused --backup-recipient=x ${flag}`.trim().split(" ");
+    const environment = { RUSTY_BOAT_BACKUP_INTERVAL: value };
+    expect((await runArgv(rootCommand, words, { environment })).stderr).toContain(culprit);
+  },
+);

@@ -85,6 +85,7 @@ const backupArgs = {
   "backup-interval": option(
     "With --follow: how often changes are saved; a longer interval needs fewer S3 requests (default: 1s)",
     durationIn({ min: 1000, max: 60 * 60 * 1000, example: 60_000 }),
+    { variableNeeds: "follow" },
   ),
   "backup-key-file": option(
     "Encrypt the backup with the key in this file, from `cluster backup-key` or `age-keygen` (default: the key in RUSTY_BOAT_BACKUP_KEY)",
