@@ -86,8 +86,9 @@ class FileNotes {
   readonly unreadable = new Map<string, OperatorError>();
   readonly recipients = new Map<string, Recipients | null | undefined>();
 
-  readable({ files, access }: Catalog): Catalog {
-    return new Catalog([...files, ...access].filter(({ name }) => !this.unreadable.has(name)));
+  readable({ files, access, omitted }: Catalog): Catalog {
+    const readable = [...files, ...access].filter(({ name }) => !this.unreadable.has(name));
+    return new Catalog(readable, omitted);
   }
 
   /** Returns the encryption of the file with the fewest recipients. */
@@ -323,7 +324,8 @@ async function loadRevision(
   { revision, prefix, onProgress, notes }: Wanted,
 ): Promise<LoadedRevision> {
   const used: BackupFile[] = [];
-  const changes = catalog.changes.filter(({ from, to }) => to > full.to && from <= revision);
+  const isNeeded = ({ from, to }: BackupFile): boolean => to > full.to && from <= revision;
+  const changes = catalog.changes.filter(isNeeded);
   const totalBytes = [full, ...changes].reduce((sum, { bytes }) => sum + bytes, 0);
   const found = { cluster: 0, timeMs: 0, leadMs: 0 };
   let bytes = 0;
@@ -408,7 +410,8 @@ async function loadRevision(
           continue;
         }
         if (!isVanished(error) || relistedAt === reached) throw error;
-        catalog = notes.readable(await target.list());
+        // If there is a newer full copy by now, a condensed listing would omit these changes.
+        catalog = notes.readable(await target.with({ keeps: isNeeded }).list());
         relistedAt = reached;
       }
     }

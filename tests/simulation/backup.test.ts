@@ -73,18 +73,32 @@ test("both restore and verification report a missing change file", async () => {
   expect((await verifyBackup(target, {})).problems).toHaveLength(1);
 });
 
-test("small files are merged, even while a restore is reading them", async () => {
-  const { follow, put, load, names, faults } = await createWorld();
-  const running = follow({ partsMax: 3 });
-  await running.stored(await put("a", "0"));
-  while (names("changes").length < 1) await running.save("a", "0");
-  const wanted = await running.save("a", "1");
-  const [part] = names("changes");
-  faults.beforeRead = async (name) => {
-    while (name === part && names("changes").includes(part)) await running.save("a", "2");
-  };
-  expect(await load(atRevision(wanted))).toBe("a=1");
-});
+test.each([2000, 1])(
+  "a restore survives a merge and a new full copy (listings are condensed at %d files)",
+  async (batchFiles) => {
+    Object.assign(listingLimits, { batchFiles });
+    const { create, follow, put, load, names, faults } = await createWorld();
+    // A condensed listing always keeps the first and the last file, so the merge must be in between.
+    for (const value of "xyz") {
+      await put("a", value);
+      await create().backup.catchUp();
+    }
+    const earlier = names("changes");
+    const running = follow({ partsMax: 3 });
+    await running.save("a", "0");
+    const wanted = await running.save("a", "1");
+    const part = names("changes").find((name) => !earlier.includes(name));
+    faults.beforeRead = async () => {
+      faults.beforeRead = () => null;
+      while (names("changes").includes(part)) await running.save("a", "2");
+      await running.stop();
+      await put("a", "3");
+      await create().backup.catchUp();
+      await create().backup.once();
+    };
+    expect(await load(atRevision(wanted))).toBe("a=1");
+  },
+);
 
 test("restoring to a time picks the last revision before it, and --keep removes only older files", async () => {
   const { follow, put, load, names } = await createWorld();
