@@ -86,7 +86,11 @@ export class TargetError extends OperatorError {
       suggestions: [adviceFor(location, `${code} ${text}`)],
       exitCode: exitCodes.environment,
     });
-    this.isMissing = code === "ENOENT" || code === "NoSuchKey";
+    // A bucket has no folder that could be missing. "NoSuchKey" for a listing points to a wrong
+    // endpoint, and ENOENT to something on this machine.
+    this.isMissing = location.startsWith("s3://")
+      ? code === "NoSuchKey" && action !== "list"
+      : code === "ENOENT";
     this.isRefused = cause instanceof RefusedError;
     this.isDenied = this.isRefused || code === "EPERM" || code === "EACCES";
     this.isLocked = lockCodes.includes(code ?? "");

@@ -1,6 +1,8 @@
 /** Reads the names in a folder of any size, without holding all of them in memory. */
-import { open, opendir, stat } from "node:fs/promises";
+import type { Dir } from "node:fs";
+import { open, opendir, readdir, stat } from "node:fs/promises";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { errorCode } from "../base/error.ts";
 import { linuxFolders } from "./libc.ts";
 
 const pageNames = 128;
@@ -13,13 +15,18 @@ const entryOffsets = { length: 16, name: 19 } as const;
 
 /**
  * Yields the names in pages, in no particular order. A file that is added or removed in the meantime
- * may or may not be included.
+ * may or may not be included. Throws ENOENT only if the folder itself is missing.
  */
 export async function* readFolderNames(folder: string): AsyncGenerator<readonly string[]> {
-  // Bun's `opendir` loads the whole folder, at about 280 bytes per name. The system call that avoids
-  // this blocks the thread, so it is used only for large folders.
+  // Reading a folder in pieces blocks the thread, so it is done only for large folders.
+  if ((await stat(folder)).size <= largeFolderBytes) {
+    const names = await readdir(folder);
+    for (let at = 0; at <= names.length; at += pageNames) yield names.slice(at, at + pageNames);
+    return;
+  }
+  // Bun's `opendir` loads the whole folder, at about 280 bytes per name.
   const library = linuxFolders();
-  if (library !== null && (await stat(folder)).size > largeFolderBytes) {
+  if (library !== null) {
     await using handle = await open(folder, "r");
     const buffer = Buffer.allocUnsafeSlow(pageBytes);
     for (; ; await nextTurn()) {
@@ -29,10 +36,34 @@ export async function* readFolderNames(folder: string): AsyncGenerator<readonly 
       yield decodeEntries(buffer.subarray(0, length));
     }
   }
+  const entries = await opendir(folder, { bufferSize: 1 });
+  try {
+    for (let names = readPage(entries); names.length > 0; names = readPage(entries)) {
+      yield names;
+      await nextTurn();
+    }
+  } finally {
+    await entries.close();
+  }
+}
+
+/**
+ * If the file system reports no file types, Node.js calls `lstat` for each entry. If that fails, it
+ * drops the rest of its buffer, so `entries` must buffer only one entry.
+ */
+function readPage(entries: Dir): readonly string[] {
   const names: string[] = [];
-  for await (const { name } of await opendir(folder, { bufferSize: pageNames }))
-    if (names.push(name) === pageNames) yield names.splice(0);
-  yield names;
+  while (names.length < pageNames) {
+    try {
+      const entry = entries.readSync();
+      if (entry === null) break;
+      names.push(entry.name);
+    } catch (error) {
+      const { syscall } = error as NodeJS.ErrnoException;
+      if (errorCode(error) !== "ENOENT" || syscall !== "lstat") throw error;
+    }
+  }
+  return names;
 }
 
 function decodeEntries(entries: Buffer): readonly string[] {

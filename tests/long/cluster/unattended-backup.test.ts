@@ -23,11 +23,11 @@ import { lacks, lacksRelease } from "../../support/harness/skip.ts";
 /** With GATE set, the application cannot list a folder, such as its backup, until that file exists. */
 const application = `const { LIBRARY, OPTIONS, GATE } = process.env;
   const fs = require("node:fs");
-  const { opendir } = fs.promises;
-  if (GATE) fs.promises.opendir = async (...args) => {
+  const { readdir } = fs.promises;
+  if (GATE) fs.promises.readdir = async (...args) => {
     console.log("waiting at the gate");
     while (!fs.existsSync(GATE)) await new Promise((resolve) => setTimeout(resolve, 20));
-    return opendir(...args);
+    return readdir(...args);
   };
   const log = ({ level, message }) => console.log(level, message);
   require(LIBRARY + "/embedded.cjs").open({ ...JSON.parse(OPTIONS), log }).then((boat) => {

@@ -19,6 +19,7 @@ import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import * as drives from "../../../src/platform/drive-flush.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
 import { readFolderNames } from "../../../src/platform/folder-names.ts";
+import * as libc from "../../../src/platform/libc.ts";
 import { lacksLinux, posixTest } from "../../support/harness/skip.ts";
 import { full } from "./listed-files.ts";
 
@@ -178,13 +179,38 @@ test.each([
   expect(error.details.suggestions[0]).toContain(advice);
 });
 
-posixTest("the names in a large folder are read in pages", async () => {
+posixTest("the names in a large folder are read in pages, even if other files vanish", async () => {
   const folder = temporaryFolder();
   const names = Array.from({ length: 900 }, (_, at) => `é${at}`.padEnd(240, "x"));
   for (const name of names) writeFileSync(join(folder, name), "");
   const pages = await Array.fromAsync(readFolderNames(folder));
   expect(pages.length).toBeGreaterThan(1);
   expect(pages.flat().sort()).toEqual(names.sort());
+
+  // This is how Node.js reads a folder if the file system reports no file types.
+  let failure = { code: "ENOENT", syscall: "lstat" };
+  using _library = spyOn(libc, "linuxFolders").mockReturnValue(null);
+  using _size = spyOn(fs, "stat").mockResolvedValue({ size: 2 ** 20 });
+  using _entries = spyOn(fs, "opendir").mockImplementation(async (_, { bufferSize }) => {
+    const unread = names.flatMap((name, at) => (at % 77 === 0 ? ["vanished", name] : name));
+    let buffer = [];
+    const readSync = () => {
+      if (buffer.length === 0) buffer = unread.splice(0, bufferSize);
+      if (!buffer.includes("vanished"))
+        return buffer.length === 0 ? null : { name: buffer.shift() };
+      buffer.length = buffer.indexOf("vanished");
+      throw Object.assign(new Error("failed"), failure);
+    };
+    return { readSync, close() {} };
+  });
+  expect((await Array.fromAsync(readFolderNames(folder))).flat()).toEqual(names);
+  failure = { code: "EIO", syscall: "lstat" };
+  await expect(Array.fromAsync(readFolderNames(folder))).rejects.toMatchObject(failure);
+});
+
+test.each(["ENOENT", "NoSuchKey"])("%s does not make a bucket look empty", (code) => {
+  const cause = Object.assign(new Error("failed"), { code });
+  expect(new TargetError("list", "s3://b", cause).isMissing).toBe(false);
 });
 
 test("a look-up in a folder also returns the later files if a wanted file is missing", async () => {
