@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
 import {
   entryOverheadBytes,
   estimatedEntryBytes,
@@ -199,20 +200,26 @@ test("compaction keeps a tail of entries that is limited by count and by bytes",
   expect([0, bytes, 2 * bytes, 3 * bytes - 1].map((max) => pointFor(9, max))).toEqual([5, 4, 3, 3]);
 });
 
-test("each entry is passed to the journal once, including entries that replace truncated ones", () => {
-  const log = logOf(1, 1);
-  const taken = () => log.drainUnrecorded().map(({ index, term: t }) => [Number(index), Number(t)]);
-  expect(taken()).toEqual([]);
-  log.append(initialEntry(3, 1));
-  log.append(initialEntry(4, 1));
-  expect(taken()).toEqual([
-    [3, 1],
-    [4, 1],
-  ]);
-  expect(taken()).toEqual([]);
-  log.truncate(logIndex(2), logIndex(1));
-  log.append(initialEntry(2, 2));
-  expect(taken()).toEqual([[2, 2]]);
+test("however appends and truncations overlap, the journal gets each remaining entry once", () => {
+  for (let seed = 1; seed <= 20; seed++) {
+    const random = seededRandom(seed);
+    const model = [initialEntry(1, 1), initialEntry(2, 1)];
+    const log = new Log(zeroEntryId, model);
+    const recorded = new Set(model);
+    for (let leaderTerm = 2; leaderTerm < 20; leaderTerm++) {
+      const conflicts = Math.min(model.length, random.below(5));
+      model.length -= conflicts;
+      if (conflicts > 0) log.truncate(logIndex(model.length + 1), logIndex(0));
+      for (let count = random.below(7); count > 0; count--) {
+        model.push(initialEntry(model.length + 1, leaderTerm));
+        log.append(model.at(-1));
+      }
+      if (random.below(2) === 0) continue;
+      const expected = model.filter((entry) => !recorded.has(entry));
+      expect(log.drainUnrecorded(), `seed ${seed}`).toEqual(expected);
+      for (const entry of expected) recorded.add(entry);
+    }
+  }
 });
 
 // The following tests cover the configurations in the log.
