@@ -151,7 +151,7 @@ export type MachineTimer = {
   command(now: Millis): Uint8Array;
   /**
    * Returns a command that records the current cluster time in the log. The leader proposes it at
-   * shutdown if a timer command is still scheduled.
+   * shutdown if a timer command is still scheduled, and if it needs an entry for a new snapshot.
    */
   commandAtStop(): Uint8Array;
 };

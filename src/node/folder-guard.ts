@@ -33,39 +33,31 @@ const checkMs = {
   replicated: 20,
 } as const;
 
-type ClosedFile = { readonly name: string; readonly bytes: number };
-
 type GuardedNode = {
   readonly isReplicated: () => boolean;
-  /** Returns the closed segments that no snapshot covers. The others hold only history. */
-  readonly neededSegments?: () => readonly ClosedFile[];
+  /** Checks the files other than the active segment. Called about once a second, and on a tick. */
+  readonly checkOtherFiles?: () => void;
   readonly rescue: (truncatedFile: string) => Error;
 };
 
 /**
  * Returns a function that throws an `OperatorError` if the journal file is no longer intact. Call
  * the returned function before each iteration of the replica's event loop. The journal must already
- * be open. If a segment was truncated, the function calls `rescue` and throws the result.
+ * be open. If the file was truncated, the function calls `rescue` and throws the result.
  */
 export function guardFolder(
-  disk: Pick<FileDisk, "folder" | "check" | "size">,
+  disk: Pick<FileDisk, "folder" | "check">,
   node: NodeId,
-  { isReplicated, neededSegments, rescue }: GuardedNode,
+  { isReplicated, checkOtherFiles, rescue }: GuardedNode,
 ): (now: Millis, inputs: readonly Pick<ReplicaInput, "kind">[]) => void {
   const journal = activeSegmentName(node);
   let checkedAt = distantPast;
-  let closedCheckedAt = distantPast;
-  const isTruncated = ({ name, bytes }: ClosedFile): boolean => {
-    try {
-      return disk.size(name) < bytes;
-    } catch {
-      // The file does not have this name until its rotation has finished.
-      return false;
-    }
-  };
+  let othersCheckedAt = distantPast;
   disk.check(journal);
   return (now, inputs) => {
-    if (now - checkedAt < checkMs.replicated && isReplicated()) return;
+    // A tick asks for a check, for example from `watchFolder`. There may not be another turn soon.
+    const isRequested = inputs.some(({ kind }) => kind === "tick");
+    if (now - checkedAt < checkMs.replicated && !isRequested && isReplicated()) return;
     // Check less often while the only inputs are datagrams. The node cannot acknowledge a write
     // until a sync completes. A completed sync is not a datagram, so this shortcut never skips the
     // check before an acknowledgment.
@@ -74,11 +66,9 @@ export function guardFolder(
     const state = disk.check(journal);
     if (state === "gone") throw folderLostError(disk.folder);
     if (state === "truncated") throw rescue(journal);
-    // A tick can come from `watchFolder`, and the node may not have another turn soon.
-    if (now - closedCheckedAt < checkMs.idle && inputs[0]?.kind !== "tick") return;
-    closedCheckedAt = now;
-    const truncated = neededSegments?.().find(isTruncated);
-    if (truncated !== undefined) throw rescue(truncated.name);
+    if (now - othersCheckedAt < checkMs.idle && !isRequested) return;
+    othersCheckedAt = now;
+    checkOtherFiles?.();
   };
 }
 

@@ -9,7 +9,7 @@
 import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import { type FeatureLevel, type NodeId, noIndex } from "../base/ids.ts";
+import type { FeatureLevel, NodeId } from "../base/ids.ts";
 import { formatNodes } from "../client/status/format-nodes.ts";
 import { statusIfAlone } from "../client/stores/member-search.ts";
 import { latestLevel } from "../machine/feature-level.ts";
@@ -59,7 +59,8 @@ import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.t
 import { derivedClusterId, electionMsMaxFor, type NodeConfig, snapshotModeOf } from "./config.ts";
 import type { NodeClaim } from "./data-folder.ts";
 import { checkFirstStart } from "./first-start.ts";
-import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
+import { findBuildOutput } from "./folder-guard.ts";
+import { FolderKeeper } from "./folder-keeper.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
@@ -67,7 +68,7 @@ import type { Logger } from "./logger.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
-import { rescueStore, withRescueAdvice } from "./rescue.ts";
+import { rescueNotices, withRescueAdvice } from "./rescue.ts";
 import { createMemberSearch, observeHellos } from "./search-driver.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 import { logMemory, outgrownWarning } from "./surroundings.ts";
@@ -226,7 +227,7 @@ type OpenNode = ServeContext &
 
 /** Runs the node until it stops. */
 async function serve(config: NodeConfig, log: Logger, context: ServeContext): Promise<void> {
-  const { control, claim, defer } = context;
+  const { control, claim } = context;
   const { stopRequested, host } = control;
   const { machine } = host;
   const addresses = addressSettings(config, log);
@@ -260,29 +261,31 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   const node: OpenNode = { ...context, ...opened, config, log, disk, keys, monitor, push, failed };
   const checkStart = guardStart(node);
   const onPeer = startMemberSearch(node);
-  const locationRecorder = startLocationRecorder(node);
-  const watchWhileAsleep = createFolderWatcher(node);
-  let truncation: OperatorError | null = null;
+  const keeper: FolderKeeper = new FolderKeeper(node, () => locationRecorder.rewrite());
+  const locationRecorder = startLocationRecorder(node, keeper);
   const { socket, driver, close }: ServedReplica<UdpSocket> = await listen(node, {
     onPeer,
-    rescue(truncatedFile) {
-      truncation = rescueStore(node, truncatedFile);
-      return truncation;
-    },
+    checkFolder: keeper.beforeTurn,
     afterTurn() {
       checkStart();
       locationRecorder.onTurn();
-      watchWhileAsleep();
+      keeper.afterTurn();
     },
   });
-  defer(close);
-  replica.channelUse = socket.limitUse;
-  replica.legacyClients = socket.legacyClients;
-  logListening(config, socket, log);
-  control.onListening(socket.address);
-  await runAsMember(node, driver, locationRecorder);
-  // A graceful stop can ignore a failure in its last turn, but this one must be reported.
-  if (truncation !== null) throw truncation;
+  let failure: unknown = null;
+  try {
+    replica.channelUse = socket.limitUse;
+    replica.legacyClients = socket.legacyClients;
+    logListening(config, socket, log);
+    control.onListening(socket.address);
+    await runAsMember(node, { driver, locationRecorder, keeper });
+  } catch (error) {
+    failure = error;
+  }
+  close();
+  locationRecorder.stop();
+  await keeper.finish(failure);
+  if (failure !== null) throw failure;
 }
 
 function defineStore(
@@ -347,7 +350,10 @@ function startMemberSearch(node: OpenNode): (from: Address) => void {
   };
 }
 
-function startLocationRecorder({ config, log, claim, journal, defer }: OpenNode): LocationRecorder {
+function startLocationRecorder(
+  { config, log, claim, journal }: OpenNode,
+  keeper: FolderKeeper,
+): LocationRecorder {
   const locationRecorder: LocationRecorder = new LocationRecorder({
     // The location recorder gets its own `Disk` instance, because its syncs must not block the
     // event loop or be mistaken for journal syncs.
@@ -358,24 +364,10 @@ function startLocationRecorder({ config, log, claim, journal, defer }: OpenNode)
     clock: systemClock,
     node: config.id,
     journal,
+    isPaused: () => keeper.mayBeDeleted,
     warn: log.warn,
   });
-  defer(() => locationRecorder.stop());
   return locationRecorder;
-}
-
-/**
- * Returns a function to call after each turn. It watches the data folder while the replica is
- * asleep, so that a change to the folder wakes the replica.
- */
-function createFolderWatcher({ disk, replica, push, defer }: OpenNode): () => void {
-  let stopWatching: (() => void) | null = null;
-  defer(() => stopWatching?.());
-  return () => {
-    if (replica.isAsleep === (stopWatching !== null)) return;
-    stopWatching?.();
-    stopWatching = replica.isAsleep ? watchFolder(disk.folder, () => push({ kind: "tick" })) : null;
-  };
 }
 
 /** Opens the node's socket, and runs the replica on it. */
@@ -384,21 +376,14 @@ function listen(
   {
     onPeer,
     afterTurn,
-    rescue,
+    checkFolder,
   }: {
-    readonly rescue: (truncatedFile: string) => Error;
+    readonly checkFolder: FolderKeeper["beforeTurn"];
     readonly onPeer: (from: Address) => void;
     readonly afterTurn: () => void;
   },
 ): Promise<ServedReplica<UdpSocket>> {
   const { machine } = control.host;
-  const checkFolder = guardFolder(disk, config.id, {
-    // A sleeping node must not postpone a check, because it may not have another turn soon.
-    isReplicated: () => replica.state.membership.current.voters.length > 1 && !replica.isAsleep,
-    neededSegments: () =>
-      journal.index.closedAfter(replica.snapshots.current?.id.last.index ?? noIndex),
-    rescue,
-  });
   return serveReplica({
     machine: replica.isFounderAlone ? observeHellos(machine, onPeer) : machine,
     listen: config.listen,
@@ -442,8 +427,15 @@ function listen(
 /** Joins the cluster if necessary, waits for the request to stop, and then stops gracefully. */
 async function runAsMember(
   { config, log, control, keys, journal, replica, start, failed }: OpenNode,
-  driver: ReplicaDriver,
-  locationRecorder: LocationRecorder,
+  {
+    driver,
+    locationRecorder,
+    keeper,
+  }: {
+    readonly driver: ReplicaDriver;
+    readonly locationRecorder: LocationRecorder;
+    readonly keeper: FolderKeeper;
+  },
 ): Promise<void> {
   const { identity } = journal;
   const aborter = new AbortController();
@@ -461,6 +453,7 @@ async function runAsMember(
   );
   try {
     const reason = await Promise.race([control.stopRequested, failed.promise]);
+    await keeper.prepareStop(failed.promise);
     if (reason === "transfer") await Promise.race([handOver(driver, replica), failed.promise]);
     await Promise.race([takeLastSnapshot(driver, replica), failed.promise]);
     locationRecorder.stop();
@@ -575,7 +568,10 @@ async function openNodeJournal(
   };
   if (isJournalDeleted(disk, node))
     options.log.warn(
-      `n${node} had a journal in ${disk.folder}, but its log files were deleted, so it is starting without their data`,
+      [
+        `n${node} had a journal in ${disk.folder}, but its log files were deleted, so it is starting without their data`,
+        ...rescueNotices(disk.folder),
+      ].join("; "),
     );
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };

@@ -170,6 +170,11 @@ export type ReplicaInput =
    */
   | { readonly kind: "snapshot-before-stop" }
   /**
+   * Asks for a snapshot that covers `index`, to replace a lost file. It has to be repeated until that
+   * entry has been applied.
+   */
+  | { readonly kind: "snapshot-needed"; readonly index: LogIndex }
+  /**
    * Starts a graceful shutdown. A leader keeps trying to transfer its leadership until
    * `hasHandedOver` becomes true.
    */
@@ -980,6 +985,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.legacyPeers.onRefused(this.#now, input.peer);
       case "snapshot-before-stop":
         return this.snapshots.prepareStop();
+      case "snapshot-needed":
+        // A snapshot must be newer than the one that it replaces, even if the store is idle.
+        if (input.index > this.state.log.lastIndex) this.#timerProposer.proposeTime(this.#now);
+        return this.snapshots.request(input.index);
       case "hand-over":
         return this.#plannedStop.startHandOver(this.#now);
       case "raise-level":

@@ -235,7 +235,7 @@ export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted
       disk.rename(effect.from, effect.to);
       return null;
     case "remove":
-      disk.remove(effect.file);
+      removeIfPresent(disk, effect.file);
       return null;
     case "sync-folder":
       disk.startFolderSync(effect.operationId);
@@ -253,6 +253,15 @@ function read(disk: Disk, { file, offset, length, mayFail }: FileRead): Uint8Arr
   } catch (error) {
     if (mayFail !== true || !(error instanceof DiskError)) throw error;
     return new Uint8Array(0);
+  }
+}
+
+/** A cleanup job may already have deleted a file that the node no longer needs. */
+function removeIfPresent(disk: Disk, file: string): void {
+  try {
+    disk.remove(file);
+  } catch (error) {
+    if (!(error instanceof DiskError) || error.code !== "missing") throw error;
   }
 }
 

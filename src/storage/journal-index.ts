@@ -38,9 +38,8 @@ export class JournalIndex {
     return this.#segments.length > 1 ? this.#segments[0]! : null;
   }
 
-  /** Returns the closed segments that have entries after `index`. */
-  closedAfter(index: LogIndex): readonly IndexedSegment[] {
-    return this.#segments.slice(0, -1).filter(({ lastIndex }) => lastIndex > index);
+  get closed(): readonly IndexedSegment[] {
+    return this.#segments.slice(0, -1);
   }
 
   /** The index of the last entry before the oldest segment. */

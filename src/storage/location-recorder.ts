@@ -58,6 +58,8 @@ type LocationRecorderOptions = {
    * The journal to track. The location file must already record the journal's current end position.
    */
   readonly journal: Pick<Journal, "end">;
+  /** Returns true while no update may begin. */
+  readonly isPaused?: () => boolean;
   readonly warn: (message: string) => void;
 };
 
@@ -93,6 +95,11 @@ export class LocationRecorder {
     if (this.#state.kind !== "current" || journal.end === this.#attempted || this.#isStopped)
       return;
     this.#wait(addMs(clock.now(), locationTiming.delayMsMax));
+  }
+
+  /** Schedules an update even if the journal has not grown, because the location file is lost. */
+  rewrite(): void {
+    if (this.#state.kind === "current" && !this.#isStopped) this.#wait(distantPast);
   }
 
   onSynced({ outcome }: SyncCompleted): void {
@@ -137,7 +144,8 @@ export class LocationRecorder {
    */
   recordNow(): void {
     this.stop();
-    const { disk, node, journal } = this.#options;
+    const { disk, node, journal, isPaused } = this.#options;
+    if (isPaused?.()) return;
     if (journal.end === this.#attempted && !this.#hasFailed && !this.isSyncing) return;
     this.#state = { kind: "current" };
     this.#attempted = journal.end;
@@ -146,12 +154,12 @@ export class LocationRecorder {
 
   /** Begins an update once the journal is idle, or at `deadline` at the latest. */
   #wait(deadline: Millis): void {
-    const { clock, journal } = this.#options;
+    const { clock, journal, isPaused } = this.#options;
     const { end } = journal;
     const cancelTimer = clock.scheduleAt(addMs(clock.now(), locationTiming.idleMs), () => {
       const now = clock.now();
       const isIdle = journal.end === end && now >= this.#attemptedAt + locationTiming.intervalMsMin;
-      if (isIdle || now >= deadline) this.#beginUpdate(now);
+      if ((isIdle || now >= deadline) && !isPaused?.()) this.#beginUpdate(now);
       else this.#wait(deadline);
     });
     this.#state = { kind: "waiting", cancelTimer };

@@ -219,6 +219,7 @@ export class RepairingReplica {
       case "flooded":
       case "legacy-refused":
       case "snapshot-before-stop":
+      case "snapshot-needed":
       case "hand-over":
       case "raise-level":
       case "rejected":

@@ -1,27 +1,46 @@
-/** Tests that nodes whose journals are truncated save the store, and that their advice recovers it. */
-import { expect, spyOn, test } from "bun:test";
-import { readdirSync, statSync, truncateSync, writeFileSync } from "node:fs";
+/** Tests that nodes that lose files replace them or save the store, and that their advice recovers it. */
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
+import { seededRandom } from "../../../src/base/random.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { formatError } from "../../../src/cli/output/format-error.ts";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { connect } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
+import { lossTiming } from "../../../src/node/file-replacer.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { startNode } from "../../../src/node/start-node.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { Applier } from "../../../src/replica/applier.ts";
+import { SnapshotManager } from "../../../src/replica/snapshots/manager.ts";
 import { SnapshotWriter } from "../../../src/replica/snapshots/writer.ts";
 import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
-import { temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { eventually, temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { posixTest } from "../../support/harness/skip.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { runArgv } from "../cli/support.ts";
 import { errorOf, times } from "../library/recipe-support.ts";
 
 useFastMachine();
 const port = await freePorts();
+const timing = { ...lossTiming };
+beforeAll(() => void Object.assign(lossTiming, { settleMs: 20, pollMs: 5 }));
+afterAll(() => void Object.assign(lossTiming, timing));
+const warnings: string[] = [];
+const log = { ...createLogger("silent"), warn: (text: string) => warnings.push(text) };
 
 function start(dataFolder: string, size: number, changes = {}) {
   const peers = new Map(times(size, (at) => [at + 1, { host: "127.0.0.1", port: port + at }]));
@@ -32,7 +51,7 @@ function start(dataFolder: string, size: number, changes = {}) {
       ...{ id, clusterId: 7, listen, advertise: listen, advertiseClient: null, peers, join: null },
       ...{ dataFolder, secretFile: null, repair: false, http: null, etcd: null },
     };
-    return startNode({ ...config, ...changes }, createLogger("silent"), processHost);
+    return startNode({ ...config, ...changes }, log, processHost);
   });
 }
 
@@ -57,12 +76,21 @@ async function recoverKeys(error, size: number): Promise<string[]> {
     expect(stdout).not.toMatch(/end of the log|not necessary/);
     text = stdout;
   }
-  const nodes = start(out, size, { clusterId: readClusterFile(out)!.clusterId });
+  return startAndListKeys(out, size, { clusterId: readClusterFile(out)!.clusterId });
+}
+
+const stopAll = (nodes) =>
+  Promise.all(nodes.map((node) => node.stop({ transfersLeadership: false })));
+
+async function startAndListKeys(folder: string, size: number, changes = {}): Promise<string[]> {
+  const nodes = start(folder, size, changes);
   try {
     await using boat = await connectClient();
-    return (await boat.list({ prefix: "" })).map(({ key }) => key);
+    return (
+      await Promise.race([boat.list({ prefix: "" }), ...nodes.map(({ stopped }) => stopped)])
+    ).map(({ key }) => key);
   } finally {
-    await Promise.all(nodes.map((node) => node.stop({ transfersLeadership: false })));
+    await stopAll(nodes);
   }
 }
 
@@ -151,3 +179,118 @@ test("a truncated closed segment is noticed, and so is an incomplete copy of the
   ]);
   expect(stdout + stderr).toContain("end of the log is lost");
 });
+
+const namesIn = (folder: string, pattern: RegExp): string[] =>
+  readdirSync(folder)
+    .filter((name) => pattern.test(name))
+    .sort();
+
+function remove(folder: string, pattern: RegExp): void {
+  for (const name of namesIn(folder, pattern)) rmSync(join(folder, name));
+}
+
+/** Starts nodes, and fills several segments with values of irregular sizes. */
+async function startFilled(size: number, { seed = 1, ...changes } = {}) {
+  const random = seededRandom(seed);
+  const folder = temporaryFolder();
+  const nodes = start(folder, size, { segmentBytesMax: 4096, ...changes });
+  const keys: string[] = [];
+  const write = async (count: number): Promise<void> => {
+    await using boat = await connectClient();
+    for (let at = 0; at < count; at++) {
+      keys.push(`${1000 + keys.length}`);
+      await boat.put(keys.at(-1), "v".repeat(random.below(5000)));
+    }
+  };
+  await write(10);
+  warnings.length = 0;
+  return { random, folder, nodes, keys, write };
+}
+
+for (const seed of times(sweep({ sample: 2, whole: 16 }), (at) => 1 + at))
+  test(`whichever closed files are deleted, the nodes start again with every key (seed ${seed})`, async () => {
+    const size = seed % 2 === 0 ? 2 : 1;
+    const changes = seed % 4 < 2 ? {} : { snapshotEntries: 9 };
+    const { random, folder, nodes, keys, write } = await startFilled(size, { seed, ...changes });
+    for (let round = 0; round < 2; round++) {
+      for (const name of namesIn(folder, /\d{15}\.(log|snap)$|location-/))
+        if (random.below(3) === 0) rmSync(join(folder, name));
+      await write(1 + random.below(4));
+    }
+    await stopAll(nodes);
+    expect(await startAndListKeys(folder, size)).toEqual(keys);
+  });
+
+test("an idle node replaces a segment, and then the new snapshot and its location file", async () => {
+  const { folder, nodes, keys } = await startFilled(1);
+  const segments = namesIn(folder, /\d{15}\.log$/);
+  rmSync(join(folder, segments[1]));
+  await eventually("the folder is repaired", () => warnings[1] ?? null);
+  expect(warnings[0]).toContain(`${segments[1]} for its next start, but the file was deleted`);
+  // A gap in the history does no harm, so the rest of the history stays.
+  expect(namesIn(folder, /\d{15}\.log$/)).toContain(segments[0]);
+  for (const name of namesIn(folder, /\.snap$|location-/)) truncateSync(join(folder, name));
+  await stopAll(nodes);
+  expect(warnings[2]).toContain(".snap for its next start, but the file was truncated");
+  expect(await startAndListKeys(folder, 1)).toEqual(keys);
+});
+
+test("a node that stops before it has replaced a file saves its store", async () => {
+  const { folder, nodes, keys } = await startFilled(1);
+  using _ = spyOn(SnapshotManager.prototype, "dueReason").mockReturnValue(null);
+  lossTiming.stopMsMax = 30;
+  remove(folder, /0001\.log$/);
+  const error = await errorOf(stopAll(nodes));
+  lossTiming.stopMsMax = timing.stopMsMax;
+  expect(await recoverKeys(error, 1)).toEqual(keys);
+});
+
+posixTest(
+  "after `rm *.log`, the store is saved, and the commands and the next start point to it",
+  async () => {
+    const { folder, nodes, keys } = await startFilled(1);
+    remove(folder, /\.log$/);
+    const [error] = await failuresOf(nodes);
+    expect(error.message).toContain("node1.log was deleted");
+    expect(await recoverKeys(error, 1)).toEqual(keys);
+    const run = (line: string) => runArgv(rootCommand, [...line.split(" "), "--data", folder]);
+    const rescued = join(folder, "rescued");
+    const advice = `cluster recover --dry-run --data ${rescued}`;
+    const doctor = `cluster doctor --timeout 20ms --nodes 127.0.0.1:${port}`;
+    expect((await run("cluster recover --dry-run")).stderr).toContain(advice);
+    expect(await startAndListKeys(folder, 1)).toEqual([]);
+    expect(warnings.join()).toContain(advice);
+    for (const line of [doctor, "cluster recover --dry-run"]) {
+      expect((await run(line)).stdout).toContain(advice);
+      const { stdout } = await run(`${line} --json`);
+      expect(JSON.parse(stdout).rescued).toEqual({ folder: rescued, nodes: [1] });
+    }
+  },
+);
+
+const removals: Record<string, (folder: string) => void> = {
+  deleted: (folder) => rmSync(folder, { recursive: true }),
+  emptied: (folder) => remove(folder, /^[^.]/),
+  replaced(folder) {
+    const moved = join(temporaryFolder(), "moved");
+    renameSync(folder, moved);
+    cpSync(moved, folder, { recursive: true });
+  },
+};
+
+for (const [name, finish] of Object.entries(removals))
+  posixTest(`nothing is written to a folder that is ${name} soon after its log`, async () => {
+    const { folder, nodes } = await startFilled(1);
+    const list = () => (existsSync(folder) ? namesIn(folder, /^[^.]/) : null);
+    const { promise: hasNoticed, resolve } = Promise.withResolvers();
+    using _ = spyOn(log, "info").mockImplementation((text) => {
+      if (text.includes("has stopped")) setImmediate(resolve);
+    });
+    remove(folder, /\.log$/);
+    await hasNoticed;
+    finish(folder);
+    const left = list();
+    const [error] = await failuresOf(nodes);
+    expect(error.message).toContain("have disappeared");
+    expect(list()).toEqual(left);
+  });

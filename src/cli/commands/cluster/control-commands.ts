@@ -159,7 +159,7 @@ export const downCommand = command({
     if (hasRescued)
       await context.messages.printLine(
         formatAdvice([
-          "warning: a node has saved its store because its log was truncated; if the cluster does not start again, run ",
+          "warning: a node has saved its store because it lost a file; if the cluster does not start again, run ",
           comparisonOfRescues(args.data),
           ", and otherwise delete the subfolder `rescued`",
         ]),

@@ -43,6 +43,7 @@ import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { noSuspects } from "../../../library/queue/suspects.ts";
 import { formatHeldBack } from "../../../machine/held-back.ts";
 import { formatSlowFollower } from "../../../machine/slowdown.ts";
+import { findRescue, rescueNotices } from "../../../node/rescue.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
@@ -150,6 +151,7 @@ export const doctorCommand = command({
           ...(conflict === undefined ? loneNodeLines(status?.nodes ?? []) : []),
         ]
           .map((line) => withClusterFlags(line, args))
+          .concat(rescueNotices(args.data).map((line) => `  ${escapeControl(line)}`))
           .concat(remedyLines(limits, args), suspectLines(suspects))
           .concat(suspects.total === 0 ? [] : withClusterFlags(suspectAdvice, args))
           .map((line) => wrapLine(line, columnsOf(context, context.output)))
@@ -157,6 +159,7 @@ export const doctorCommand = command({
       json: () => ({
         ...diagnosis,
         stopped: stopped.map(stoppedNodeJson),
+        rescued: findRescue(args.data),
         notReady,
         slowFollowers,
         slowLeader,

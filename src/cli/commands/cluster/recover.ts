@@ -11,6 +11,7 @@ import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-f
 import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.ts";
 import { nodeLimits } from "../../../node/config.ts";
 import { withClaimedDisk } from "../../../node/executable-claim.ts";
+import { comparisonOfRescues, findRescue, rescueNotices } from "../../../node/rescue.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { isExportedPipe } from "../../../platform/input-file.ts";
 import { secretPath } from "../../../platform/secret-file.ts";
@@ -236,6 +237,7 @@ function printReport(context: CommandContext, report: RecoveryReport): Promise<v
       best: report.best.node,
       last: source.last,
       candidates: candidates.map(candidateJson),
+      rescued: findRescue(report.folder),
       ...loss,
       ...(report.hasRevokedKeys === true ? { namedKeysRevoked: true } : {}),
       cluster: created === null ? null : formatClusterId(created.file.clusterId),
@@ -273,6 +275,7 @@ function formatReport({
     lines.push(
       ...formatLoss(loss, { folder, last: best.last.index, isOutdated, isAlone, hasRescued }),
     );
+  lines.push(...rescueNotices(folder).map((notice) => `warning: ${notice}`));
   if (created === null) {
     const flags = `--data ${shellQuote(folder)} --from ${source.node} --out recovered`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
@@ -407,7 +410,12 @@ const noReadableLogError = (
       candidates.length === 0
         ? "the folder contains no logs"
         : candidates.map(formatCandidate).join("; "),
-    suggestions: ["select the folder that contains the nodes' data: --data FOLDER"],
+    suggestions: [
+      ...(findRescue(folder) === null
+        ? []
+        : [{ ...comparisonOfRescues(folder), purpose: "use the store that a node has saved" }]),
+      "select the folder that contains the nodes' data: --data FOLDER",
+    ],
     exitCode: candidates.length === 0 ? exitCodeWithoutLog(folder) : exitCodes.dataDamaged,
     effect: "nothing was changed",
   });
