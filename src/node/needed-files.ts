@@ -32,6 +32,8 @@ export class NeededFiles {
   readonly #node: RunningNode;
   /** The newest closed segment that has been seen under its final name. */
   #lastSeen: IndexedSegment | undefined;
+  /** The newest segment that was lost before a snapshot covered it. */
+  #lastReplaced: string | undefined;
 
   constructor(node: RunningNode) {
     this.#node = node;
@@ -42,8 +44,8 @@ export class NeededFiles {
     try {
       const names = this.#node.disk.list();
       return [
-        ...this.#checkSegments(names),
         ...this.#checkSnapshot(names),
+        ...this.#checkSegments(names),
         ...this.#checkLocation(names),
       ];
     } catch (error) {
@@ -74,10 +76,14 @@ export class NeededFiles {
       if (!isCovered) losses.push({ kind: "segment", name, cause, replacedAt });
       else if (remaining.length > 0) gap = { kind: "gap", name, cause, obsolete: [...remaining] };
     }
+    this.#lastReplaced = losses.at(-1)?.name ?? this.#lastReplaced;
     if (gap === null) return losses;
-    const skippedAtStart = isAlone
-      ? countHistorySegments(node, findRemainingSegments(disk, node).files, names)
-      : 0;
+    // A single node can start despite a gap in its history. But a repair should not leave one behind,
+    // because `inspect` reports it as damage.
+    const skippedAtStart =
+      isAlone && gap.name !== this.#lastReplaced
+        ? countHistorySegments(node, findRemainingSegments(disk, node).files, names)
+        : 0;
     return gap.obsolete.length > skippedAtStart ? [gap, ...losses] : losses;
   }
 

@@ -227,11 +227,25 @@ test("an idle node replaces a segment, and then the new snapshot and its locatio
   rmSync(join(folder, segments[1]));
   await eventually("the folder is repaired", () => warnings[1] ?? null);
   expect(warnings[0]).toContain(`${segments[1]} for its next start, but the file was deleted`);
-  // A gap in the history does no harm, so the rest of the history stays.
-  expect(namesIn(folder, /\d{15}\.log$/)).toContain(segments[0]);
+  expect(namesIn(folder, /\d{15}\.log$/)[0]).toBe(segments[2]);
   for (const name of namesIn(folder, /\.snap$|location-/)) truncateSync(join(folder, name));
   await stopAll(nodes);
   expect(warnings[2]).toContain(".snap for its next start, but the file was truncated");
+  expect(await startAndListKeys(folder, 1)).toEqual(keys);
+});
+
+test("a single node ignores the loss of a segment that its snapshot covers", async () => {
+  const { folder, nodes, keys } = await startFilled(1);
+  const segments = namesIn(folder, /\d{15}\.log$/);
+  // This first loss makes the node take a snapshot.
+  rmSync(join(folder, segments[0]));
+  await stopAll(nodes);
+  const [node] = start(folder, 1);
+  await node.listening;
+  warnings.length = 0;
+  rmSync(join(folder, segments[2]));
+  await node.stop();
+  expect([warnings, existsSync(join(folder, segments[1]))]).toEqual([[], true]);
   expect(await startAndListKeys(folder, 1)).toEqual(keys);
 });
 
@@ -250,7 +264,7 @@ posixTest(
   async () => {
     const { folder, nodes, keys } = await startFilled(1);
     remove(folder, /\.log$/);
-    const [error] = await failuresOf(nodes);
+    const error = await errorOf(stopAll(nodes));
     expect(error.message).toContain("node1.log was deleted");
     expect(await recoverKeys(error, 1)).toEqual(keys);
     const run = (line: string) => runArgv(rootCommand, [...line.split(" "), "--data", folder]);
@@ -280,7 +294,9 @@ const removals: Record<string, (folder: string) => void> = {
 
 for (const [name, finish] of Object.entries(removals))
   posixTest(`nothing is written to a folder that is ${name} soon after its log`, async () => {
-    const { folder, nodes } = await startFilled(1);
+    const folder = temporaryFolder();
+    const nodes = start(folder, 1);
+    await nodes[0].listening;
     const list = () => (existsSync(folder) ? namesIn(folder, /^[^.]/) : null);
     const { promise: hasNoticed, resolve } = Promise.withResolvers();
     using _ = spyOn(log, "info").mockImplementation((text) => {
