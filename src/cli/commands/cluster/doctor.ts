@@ -159,7 +159,7 @@ export const doctorCommand = command({
       json: () => ({
         ...diagnosis,
         stopped: stopped.map(stoppedNodeJson),
-        rescued: findRescue(args.data),
+        rescued: findRescue(args.data) ?? undefined,
         notReady,
         slowFollowers,
         slowLeader,

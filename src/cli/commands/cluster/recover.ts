@@ -237,7 +237,7 @@ function printReport(context: CommandContext, report: RecoveryReport): Promise<v
       best: report.best.node,
       last: source.last,
       candidates: candidates.map(candidateJson),
-      rescued: findRescue(report.folder),
+      rescued: findRescue(report.folder) ?? undefined,
       ...loss,
       ...(report.hasRevokedKeys === true ? { namedKeysRevoked: true } : {}),
       cluster: created === null ? null : formatClusterId(created.file.clusterId),
