@@ -31,6 +31,11 @@ const limits = {
   lagMs: { lossy: 2000, lossless: 5000 },
   /** The link is lossy if this many of the recent writes were lost or repeated. */
   lossesMin: 6,
+  /**
+   * The recent writes are a bulk load if their average size exceeds `writeBytes`. The leader then
+   * stays until a write has waited for `lagMs`, which is close to the default timeout.
+   */
+  bulk: { writeBytes: 2048, lagMs: 4000 },
   recent: { entriesMax: 512, ms: 10_000 },
   /**
    * A link is saturated if its oldest undelivered message is this old. A cluster with long round
@@ -39,6 +44,8 @@ const limits = {
   delivery: { msMin: 400, electionShare: 1 / 2 },
   /** The leader steps down when the bad samples outnumber the good ones by this many. */
   badSamplesMax: 25,
+  /** Bounds the count during a long bulk load, so that it is soon forgotten afterwards. */
+  badSamplesKept: 100,
   /**
    * The minimum time until this server steps down again, in any later term. It grows each time,
    * because another election does not help if all links are equally slow.
@@ -54,7 +61,7 @@ type SaturationMonitorOptions = {
   readonly step: typeof step;
   readonly applier: Pick<Applier, "applied" | "machine">;
   readonly streamTo: (peer: NodeId) => Pick<Route, "pendingSince" | "cancelUnsent">;
-  /** Returns true if writes have been waiting to be proposed since `time` or longer. */
+  /** Returns true if a write has been waiting to be proposed since `time` or longer. */
   readonly hasQueuedWritesSince: (time: Millis) => boolean;
 };
 
@@ -84,9 +91,23 @@ export class SaturationMonitor {
     }
     // A single large write delays no other write, and an election would only make it start over.
     const hasBacklog = state.log.lastIndex - state.commitIndex >= 2;
-    const isBad = !isApplying && hasBacklog && this.#waitsForNetwork() && this.#isBehind(role);
-    this.#badSamples = Math.max(0, this.#badSamples + (isBad ? 1 : -1));
-    if (this.#badSamples >= limits.badSamplesMax) this.#stepDown(role);
+    const waitsForLink = !isApplying && hasBacklog && this.#waitsForNetwork();
+    const change = waitsForLink && this.#isBehind(role) ? 1 : -1;
+    this.#badSamples = Math.min(Math.max(0, this.#badSamples + change), limits.badSamplesKept);
+    if (this.#badSamples < limits.badSamplesMax || !waitsForLink) return;
+    if (!this.#carriesBulkLoad(role)) this.#stepDown(role);
+  }
+
+  /**
+   * Returns true if the writes are large, and still commit in time. Such a load makes any link look
+   * lossy. Large requests wait for each other in their client's stream, so many retries arrive
+   * after the reply has been sent, although nothing was lost.
+   */
+  #carriesBulkLoad(role: Leader): boolean {
+    const { writeBytes, lagMs } = limits.bulk;
+    const writes = this.#recentWrites(role);
+    const bytes = writes.reduce((sum, { length }) => sum + length, 0);
+    return bytes > writes.length * writeBytes && !this.#hasLag(role, lagMs);
   }
 
   /** Returns true if writes wait for seconds before they are proposed, committed or delivered. */
@@ -110,15 +131,10 @@ export class SaturationMonitor {
    * Estimates the recent losses between this leader and its clients. A session numbers its writes,
    * so a lost request leaves a gap in the log, and a lost reply causes a duplicate.
    */
-  #countLosses({ clusterTime }: Leader): number {
-    const { state, applier } = this.#options;
-    const { log } = state;
+  #countLosses(role: Leader): number {
     const bySession = new Map<number, number[]>();
-    const end = Math.max(log.base.index, log.lastIndex - limits.recent.entriesMax);
-    for (let index = log.lastIndex; index > end; index = indexBefore(index)) {
-      const { kind, body, term, time } = log.entryAt(index);
-      if (term !== state.term || clusterTime - time > limits.recent.ms) break;
-      const id = kind === "command" ? (applier.machine.requestIdOf?.(body) ?? null) : null;
+    for (const body of this.#recentWrites(role)) {
+      const id = this.#options.applier.machine.requestIdOf?.(body) ?? null;
       if (id === null || id.session === null) continue;
       if (!bySession.has(id.session)) bySession.set(id.session, []);
       bySession.get(id.session)!.push(id.sequence);
@@ -130,6 +146,20 @@ export class SaturationMonitor {
         if (sequences[at] !== sequences[at - 1]! + 1) losses += 1;
     }
     return losses;
+  }
+
+  /** Returns the commands that this leader has recently proposed. */
+  #recentWrites({ clusterTime }: Leader): readonly Uint8Array[] {
+    const { state } = this.#options;
+    const { log } = state;
+    const writes: Uint8Array[] = [];
+    const end = Math.max(log.base.index, log.lastIndex - limits.recent.entriesMax);
+    for (let index = log.lastIndex; index > end; index = indexBefore(index)) {
+      const { kind, body, term, time } = log.entryAt(index);
+      if (term !== state.term || clusterTime - time > limits.recent.ms) break;
+      if (kind === "command") writes.push(body);
+    }
+    return writes;
   }
 
   /** Returns true if every quorum needs a saturated link, and the others could elect a leader. */

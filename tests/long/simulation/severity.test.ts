@@ -34,3 +34,22 @@ test.each(sweeps.flatMap(([who, fault, values]) => values.map((value) => [who, f
     expect(sick.measure(10_000)).toEqual(unharmed);
   },
 );
+
+test.each([
+  { kbit: 1000, delayMs: 150, callers: 16, valueBytes: 8000 },
+  { kbit: 1000, delayMs: 50, callers: 40, valueBytes: 4000 },
+  { kbit: 2000, delayMs: 150, callers: 8, valueBytes: 40_000 },
+])("equal nodes keep their leader under the bulk load %j", ({ kbit, delayMs, ...load }) => {
+  const sick = new SickCluster();
+  for (const server of sick.cluster.servers.values()) sick.bandwidth(server, kbit, delayMs);
+  expect(sick.runCallers(20_000, load)).toEqual([]);
+  expect(sick.count("steps down")).toBe(0);
+});
+
+test("calls succeed if the leader's link cannot carry their large values", () => {
+  const sick = new SickCluster();
+  sick.load = { intervalMs: 100, valueBytes: 2500 };
+  sick.bandwidth(sick.leader, 250);
+  sick.offer(20_000);
+  expect(sick.measure(5000)).toEqual(unharmed);
+});

@@ -104,13 +104,14 @@ export class SickCluster {
   }
 
   /** Limits all of a server's traffic together, separately in each direction. */
-  bandwidth(server: SimServer, kbitPerSecond: number): void {
+  bandwidth(server: SimServer, kbitPerSecond: number, sendDelayMs = 0): void {
     const bytesPerMs = kbitPerSecond / 8;
     const queueBytes = Math.max(3000, 200 * bytesPerMs);
     const queues = new LinkQueues({ bytesPerMs, queueBytes, datagramBytesMax: Infinity });
-    this.#setLink(server, (sent, direction) =>
-      queues.pass({ ...sent, from: direction, to: direction }, this.cluster.clock.now()),
-    );
+    this.#setLink(server, (sent, direction) => {
+      const ms = queues.pass({ ...sent, from: direction, to: direction }, this.cluster.clock.now());
+      return ms === null || direction === "in" ? ms : ms + sendDelayMs;
+    });
   }
 
   #setLink({ id }: SimServer, fault: LinkFault): void {
@@ -135,6 +136,19 @@ export class SickCluster {
       this.cluster.clock.advance(intervalMs);
     }
     return calls;
+  }
+
+  /** Runs callers that each wait for a put's result before the next put. Returns the failed puts. */
+  runCallers(ms: number, { callers, valueBytes }: Record<"callers" | "valueBytes", number>) {
+    const put = putOperation("key", new Uint8Array(valueBytes));
+    const calls = [];
+    for (let at = 0; at < ms; at += 20) {
+      const pending = calls.filter(({ result }) => result === null).length;
+      for (let idle = callers - pending; idle > 0; idle--)
+        calls.push(this.client.submit(put, { timeoutMs }));
+      this.cluster.clock.advance(20);
+    }
+    return calls.filter(({ result }) => result !== null && result.kind !== "committed");
   }
 
   /** Offers the load while it holds a lock, and returns what went wrong. */

@@ -12,6 +12,7 @@ const healthy = {
   /** The sequence numbers of the log's 12 writes, and the changes to the first entry. */
   sequences: [1, 3, 2, 5, 4, 7, 6, 9, 8, 11, 10, 12],
   firstEntry: {},
+  writeBytes: 100,
   mode: "replicating",
   electionMsMin: defaultRaftTiming.electionMsMin,
 };
@@ -32,14 +33,14 @@ function stepDownsOf(conditionsAt, seconds = 10): number[] {
         kind: "command",
         term: 2,
         time: -conditions.uncommittedMs,
-        body: conditions.sequences[index - 1],
+        body: { sequence: conditions.sequences[index - 1], length: conditions.writeBytes },
         ...(index === 1 && conditions.firstEntry),
       }),
     },
   };
   const applier = {
     applied: 10,
-    machine: { requestIdOf: (sequence) => ({ session: 1, sequence }) },
+    machine: { requestIdOf: ({ sequence }) => ({ session: 1, sequence }) },
   };
   const monitor = new SaturationMonitor({
     state,
@@ -73,6 +74,15 @@ test.each([
   ["queued writes wait for the links", { deliveryMs: [500, 500], queuedMs: 5000 }],
   ["one stream is starved on a lossy link", starved],
   ["commits wait less long for a lossy link", { ...lossy, uncommittedMs: 2000 }],
+  ["a lossy link carries writes of 2 KiB", { ...starved, writeBytes: 2048 }],
+  [
+    "a lossy link carries one large write among small ones",
+    { ...starved, firstEntry: { body: { sequence: 1, length: 20_000 } } },
+  ],
+  [
+    "a retried bulk load is about to time out",
+    { ...lossy, uncommittedMs: 4000, writeBytes: 40_000 },
+  ],
 ])("the leader steps down if %s", (_, conditions) => {
   expect(stepDownsOf(() => conditions)).toEqual([2]);
 });
@@ -87,12 +97,26 @@ test.each([
   ["it is behind with applying", { ...saturated, unapplied: 1 }],
   ["only a snapshot is far behind", { ...starved, mode: "snapshot" }],
   ["one stream is starved, but clients lose nothing", { deliveryMs: [500, 9000] }],
+  ["a bulk load is retried", { ...starved, uncommittedMs: 3999, writeBytes: 2049 }],
   ["a lossy link keeps up", { ...lossy, uncommittedMs: 1900 }],
   ["an election has caused a loss", { ...starved, firstEntry: { term: 1 } }],
   ["a loss was long ago", { ...starved, firstEntry: { time: -11_000 } }],
   ["its election timeout allows for long round trips", { ...saturated, electionMsMin: 3000 }],
 ])("the leader stays if %s", (_, conditions) => {
   expect(stepDownsOf(() => conditions)).toEqual([]);
+});
+
+test.each([
+  ["at once if the load is about to time out", 60, saturated, [60]],
+  ["only for a lasting lag once the links have recovered", 70, saturated, [72]],
+  ["not for a slow disk", 60, { uncommittedMs: 9000 }, []],
+])("after a minute of bulk load, the leader steps down %s", (_, from, later, times) => {
+  const conditionsAt = (second) => ({
+    writeBytes: 40_000,
+    ...(second < 60 && starved),
+    ...(second >= from && later),
+  });
+  expect(stepDownsOf(conditionsAt, 80)).toEqual(times);
 });
 
 test("brief periods of saturation do not add up", () => {
