@@ -49,6 +49,13 @@ export const integer = <Default extends number | undefined = undefined>(
   },
 });
 
+export const factor = (help: string): Flag<number> => ({
+  placeholder: "FACTOR",
+  help: withDefault(help, 1),
+  parse: (given = "1", reject) =>
+    /^\d+(\.\d+)?$/.test(given) && Number(given) > 0 ? Number(given) : reject("a number above 0"),
+});
+
 export const percent = (help: string): Flag<number | undefined> => ({
   placeholder: "PERCENT",
   help,

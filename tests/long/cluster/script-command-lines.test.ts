@@ -36,6 +36,7 @@ test.each([
   ["verify spec --only --list", "--only needs a value"],
   ["measure etcd-perf --turns 0", '--turns must be an integer from 1, not "0"'],
   ["measure etcd-perf --turns 1.5", '--turns must be an integer from 1, not "1.5"'],
+  ["measure bursts --scale 0", '--scale must be a number above 0, not "0"'],
   ["measure bench --loss 1%", '--loss must be a number from 0 to below 100, not "1%"'],
   ["measure bench --loopback --delay 2", "--loopback excludes --mtu, --delay and --loss"],
   ["measure network --only (", '--only must be a regular expression, not "("'],
