@@ -67,8 +67,8 @@ const activityEvent = union({
    * The progress of the log. To find out when an entry was appended, written to disk, committed or
    * applied, look for the first event in which the corresponding index has reached that entry.
    *
-   * The leader appends an entry as soon as it receives the client's request (in the same replica
-   * turn). It answers the client when the entry is applied. A busy node skips recording some of
+   * The leader appends an entry as soon as it receives the client's request, unless the write is
+   * queued. It answers the client when the entry is applied. A busy node skips recording some of
    * these steps, but it always records all of them for every 1,024th entry (see `progressLimits` in
    * replica/activity-recorder.ts).
    */
@@ -176,7 +176,7 @@ export const activityRequestSchema = struct({
 });
 export type ActivityRequest = ValueOf<typeof activityRequestSchema>;
 
-export const activitySchema = struct({
+const wireActivity = struct({
   id: uint,
   /**
    * The node's start time. If this time differs from the start time in the previous response, the
@@ -193,9 +193,39 @@ export const activitySchema = struct({
   links: array(link, Number.POSITIVE_INFINITY),
   entries: array(recentEntry, activityLimits.entriesMax),
   /**
-   * Latency histograms since the node started. `commit` is the time from a write's arrival to its
-   * response, sampled for some writes.
+   * Latency histograms since the node started. `commit` is the time from a write's append to the
+   * leader's log to its response, sampled for some writes.
    */
   durations: struct({ sync: durations, commit: durations }),
 });
-export type NodeActivity = ValueOf<typeof activitySchema>;
+type WireActivity = ValueOf<typeof wireActivity>;
+
+export type NodeActivity = WireActivity & {
+  /** `queue` is the time that writes waited before their append. Nodes up to 0.8.0 omit it. */
+  readonly durations: { readonly queue?: Durations };
+};
+
+/**
+ * Released clients reject a response that has an additional field, but they ignore unknown fields
+ * of the status. `durations.queue` therefore travels as the last field of the status, in the form
+ * `(queue-wait "SUM_MS" COUNT…)`. The sum is quoted because s-expressions have only integers.
+ */
+const queueWaitField = / \(queue-wait "([^"]+)" ([\d ]+)\)\)$/;
+
+function moveQueueWaitToStatus(activity: NodeActivity): WireActivity {
+  const { queue } = activity.durations;
+  if (queue === undefined) return activity;
+  const field = `(queue-wait "${queue.sumMs}" ${queue.counts.join(" ")})`;
+  return { ...activity, status: `${activity.status.slice(0, -1)} ${field})` };
+}
+
+function takeQueueWaitFromStatus(activity: WireActivity): NodeActivity | undefined {
+  const match = queueWaitField.exec(activity.status);
+  if (match === null) return activity;
+  const queue = durations.fromField([match[2]!.split(" ").map(Number), Number(match[1])]);
+  if (queue === undefined) return undefined;
+  const status = `${activity.status.slice(0, match.index)})`;
+  return { ...activity, status, durations: { ...activity.durations, queue } };
+}
+
+export const activitySchema = wireActivity.convert(moveQueueWaitToStatus, takeQueueWaitFromStatus);

@@ -99,7 +99,7 @@ export class ActivityRecorder {
   #budget: number = progressLimits.burstMax;
   #budgetAt: Millis = distantPast;
   #lastIndex = noIndex;
-  /** The write whose commit latency is currently being measured. `at` is its arrival time. */
+  /** The write whose commit latency is currently being measured. `at` is when it was appended. */
   #measuredWrite: { readonly index: LogIndex; readonly term: number; readonly at: Millis } | null =
     null;
   readonly sync = new DurationCounter();

@@ -58,6 +58,8 @@ export function describeReplica(options: {
   journal: Journal;
   snapshots: SnapshotManager;
   waiting: { writes: number; reads: number; messages: number };
+  /** Goes inside `waiting`, because `cluster show` of any release prints all unknown top-level fields. */
+  logWindow: readonly Sexp[];
   machine: readonly Sexp[];
   /**
    * Additional status fields. Some come from the state machine's service. The rest describe
@@ -108,6 +110,7 @@ export function describeReplica(options: {
         tagged("writes", waiting.writes),
         tagged("reads", waiting.reads),
         tagged("messages", waiting.messages),
+        ...options.logWindow,
       ),
       ...service,
       tagged("counters", ...counts),

@@ -15,7 +15,7 @@ import type { Message } from "../raft/message.ts";
 import { tallyVotes } from "../raft/quorum.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { EntryId, HardState } from "../raft/types.ts";
-import type { DiskEffect } from "../storage/disk.ts";
+import { type DiskEffect, slowSyncMs } from "../storage/disk.ts";
 import type { Journal, JournalPosition } from "../storage/journal.ts";
 import type { PendingActivation, SnapshotManager } from "./snapshots/manager.ts";
 
@@ -25,9 +25,6 @@ import type { PendingActivation, SnapshotManager } from "./snapshots/manager.ts"
  * will not mistake the damage for a torn write.
  */
 const idleTrailerMs = 200;
-
-/** The disk counts as slow while its latest fsync has taken longer than this. */
-const slowSyncMs = 100;
 
 /** How long a sole voter with a slow disk waits for an fsync before it reports a stall. */
 const soleVoterStallMs = 10_000;

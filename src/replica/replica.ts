@@ -76,7 +76,6 @@ import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
 import { HeldAppends } from "./admission/held-appends.ts";
 import { requestLimits } from "./admission/limits.ts";
-import { turnScaleFor } from "./admission/turn-budget.ts";
 import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { PaceMonitor } from "./catch-up/pace-monitor.ts";
@@ -810,6 +809,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       journal: this.#journal,
       counters,
       waiting,
+      logWindow: admission.describeWindow(),
       snapshots: this.snapshots,
       machine: this.#describeMachine(),
       cluster: this.cluster,
@@ -868,6 +868,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    */
   activity({ id, after, entriesAfter }: ActivityRequest, showsUsers = true): NodeActivity {
     const { startedAt, sync, commit } = this.#recorder;
+    const { queueWait } = this.clientService.admission;
     this.#recorder.recordCurrentProgress(this.#now, this.state, this.applied);
     return {
       id,
@@ -881,7 +882,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return { from, silentMs, ...this.#linkMonitor.measurementOf(from) };
       }),
       entries: recentEntries(this.state, this.#definition, entriesAfter),
-      durations: { sync: sync.total, commit: commit.total },
+      durations: { sync: sync.total, commit: commit.total, queue: queueWait.total },
     };
   }
 
@@ -1000,19 +1001,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         // switch to.
         if (this.#otherMembers().length > 0) this.#plannedStop.notifyClients();
         this.#isStopping = true;
-        this.#liftWorkLimits();
+        this.clientService.admission.lift();
         this.#timerProposer.recordTime(this.#now);
         return this.persister.prepareStop(this.#now);
       default:
         return unreachable(input);
     }
-  }
-
-  /** Lets a server that is stopping complete the requests that it has accepted. */
-  #liftWorkLimits(): void {
-    this.clientService.admission.window.lift();
-    this.clientService.readBudget.lift();
-    this.applier.budget.lift();
   }
 
   #onDiskSpaceChanged({ isFull }: DiskSpaceChanged): void {
@@ -1162,7 +1156,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       return this.counters.add("dropped-implausible");
     if (!this.#lostCommitCheck.accepts(message)) return;
     if (message.kind === "heartbeat-response")
-      this.clientService.admission.window.onHeartbeatResponse(message, this.#now);
+      this.clientService.admission.onHeartbeatResponse(message, this.#now);
     // The server must not store or acknowledge entries that require an unsupported feature level.
     // Append requests from earlier terms need no level check, because Raft rejects those requests
     // anyway.
@@ -1212,10 +1206,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #onSynced({ operationId, blockedMs }: SyncCompleted): void {
     if (!this.#journal.isOwnSync(operationId)) return this.snapshots.onSynced(operationId);
-    const scale =
-      blockedMs === undefined ? 1 : turnScaleFor(blockedMs, this.#otherMembers().length === 0);
-    this.applier.budget.scale = scale;
-    this.clientService.readBudget.scale = scale;
+    const blocksOnlyMember = blockedMs !== undefined && this.#otherMembers().length === 0;
+    this.clientService.admission.scaleTurns(blockedMs ?? 0, blocksOnlyMember);
     this.#onDurable(operationId);
   }
 
@@ -1224,7 +1216,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (synced === null) return;
     const { durable, last, durationMs } = synced;
     this.#recorder.sync.add(durationMs);
-    this.clientService.admission.window.stretch.onSynced(durationMs);
+    this.clientService.admission.onSynced(durationMs);
     this.#step(this.state, this.#now, { kind: "durable", last });
     this.snapshots.onDurable(durable);
   }
@@ -1246,7 +1238,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
-    if (this.#isFlooded) this.clientService.admission.window.onFlooded();
+    if (this.#isFlooded) this.clientService.admission.onFlooded();
     const kind =
       this.persister.isStalled(now) && !this.persister.waitsOutStalls ? "disk-stalled" : "tick";
     // A flooded leader cannot judge its disk or its quorum, because it has not read their responses.

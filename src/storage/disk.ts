@@ -9,6 +9,12 @@
  */
 import { unreachable } from "../base/assert.ts";
 
+/**
+ * An fsync that takes longer than this indicates a slow disk. On a busy server, an fsync can seem
+ * to take up to this long even if the disk is fast.
+ */
+export const slowSyncMs = 100;
+
 export interface Disk {
   /** The folder's path, for use in messages. */
   readonly folder: string;

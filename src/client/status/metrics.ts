@@ -150,9 +150,18 @@ export const metrics: readonly Metric[] = [
     histograms: ({ activity }) => [{ durations: activity.durations.sync }],
   },
   {
+    names: ["rusty_boat_write_wait_duration_seconds"],
+    type: "histogram",
+    help: "Time that a write waited in the leader's queue before it was appended to the log, or 0 if it did not wait.",
+    histograms: ({ activity }) => {
+      const { queue } = activity.durations;
+      return queue === undefined ? [] : [{ durations: queue }];
+    },
+  },
+  {
     names: ["rusty_boat_commit_duration_seconds"],
     type: "histogram",
-    help: "Time from a write's arrival at the leader to its response, for a sample of writes.",
+    help: "Time from a write's append to the leader's log to its response, for a sample of writes. Excludes the wait in the leader's queue.",
     histograms: ({ activity }) => [{ durations: activity.durations.commit }],
   },
   {

@@ -7,40 +7,49 @@
  * - If time is short, the request waits, and the clients take turns (fair-queue.ts). A write waits
  *   for space in the log (log-window.ts), and a read for a turn with time left (turn-budget.ts).
  */
+import type { LogIndex, Millis } from "../../base/ids.ts";
+import type { Sexp } from "../../base/sexpr.ts";
 import type { Proposal, WriteId } from "../../machine/state-machine.ts";
+import type { HeartbeatResponse } from "../../raft/message.ts";
 import type { RaftState } from "../../raft/state.ts";
-import type { Counters } from "../counters.ts";
+import { type Counters, DurationCounter } from "../counters.ts";
 import type { Backlog } from "../snapshots/backlog.ts";
 import { HeldBackMonitor } from "./held-back-monitor.ts";
-import { requestLimits, workLimits } from "./limits.ts";
+import { decodingLimits, requestLimits, workLimits } from "./limits.ts";
 import { isPreferred, LogThrottle } from "./log-throttle.ts";
 import { LogWindow } from "./log-window.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RequestMemory } from "./request-memory.ts";
 import type { PendingRead } from "./requests.ts";
+import { TurnBudget, turnScaleFor } from "./turn-budget.ts";
 import { type AcceptedWrite, WriteQueue } from "./write-queue.ts";
 
 type Options = {
   readonly state: RaftState;
   readonly counters: Counters;
+  readonly applyBudget: TurnBudget;
   readonly pendingBytesMax: number;
   readonly slowdown: () => Backlog["slowdown"];
   readonly deliveryMs: () => number;
 };
 
 export class Admission {
-  readonly window: LogWindow;
   readonly writes = new WriteQueue();
   readonly reads = new ReadQueue();
+  readonly readBudget = new TurnBudget();
+  /** How long each proposed write was queued. A write that was proposed at once counts as 0 ms. */
+  readonly queueWait = new DurationCounter();
   readonly heldBack: HeldBackMonitor;
+  readonly #window: LogWindow;
+  readonly #applyBudget: TurnBudget;
   readonly #writeMemory: RequestMemory;
   readonly #readMemory = new RequestMemory({ count: requestLimits.readsMax, bytes: Infinity });
   readonly #throttle: LogThrottle;
   readonly #counters: Counters;
   readonly #slowdown: Options["slowdown"];
 
-  constructor({ state, counters, pendingBytesMax, slowdown, deliveryMs }: Options) {
-    this.window = new LogWindow(state, deliveryMs);
+  constructor({ state, counters, applyBudget, pendingBytesMax, slowdown, deliveryMs }: Options) {
+    this.#window = new LogWindow(state, deliveryMs);
     this.heldBack = new HeldBackMonitor({
       state,
       counters,
@@ -51,8 +60,19 @@ export class Admission {
       bytes: pendingBytesMax,
     });
     this.#throttle = new LogThrottle(state, slowdown);
+    this.#applyBudget = applyBudget;
     this.#counters = counters;
     this.#slowdown = slowdown;
+  }
+
+  /** The part of the log's window that is needed to propose writes. */
+  get window(): Pick<LogWindow, "hasSpaceFor" | "usedUs" | "add" | "remove"> {
+    return this.#window;
+  }
+
+  /** The size of the commands that this turn may take from the queue. */
+  get turnBytesMax(): number {
+    return this.#window.isLifted ? Infinity : this.#applyBudget.scale * decodingLimits.turnBytesMax;
   }
 
   get writeCount(): number {
@@ -63,6 +83,47 @@ export class Admission {
     return this.#readMemory.count;
   }
 
+  /** Call it in each turn, before any request is admitted. */
+  advance(now: Millis, applied: LogIndex): void {
+    this.#window.advance(now, applied);
+  }
+
+  onRequest(client: string, now: Millis): void {
+    this.#window.stretch.onRequest(client, now);
+  }
+
+  onHeartbeatResponse(response: HeartbeatResponse, now: Millis): void {
+    this.#window.onHeartbeatResponse(response, now);
+  }
+
+  /** Reports how long a write to the journal took to become durable. */
+  onSynced(durationMs: number): void {
+    this.#window.stretch.onSynced(durationMs);
+  }
+
+  /** Adapts the length of a turn to the time for which the latest fsync has blocked the thread. */
+  scaleTurns(blockedMs: number, blocksOnlyMember: boolean): void {
+    const scale = turnScaleFor(blockedMs, blocksOnlyMember);
+    this.#applyBudget.scale = scale;
+    this.readBudget.scale = scale;
+  }
+
+  /** Call it after `advance` if more datagrams have arrived than the turn could read. */
+  onFlooded(): void {
+    this.#window.onFlooded();
+  }
+
+  /** Lifts the work limits, so that a stopping server completes the requests it has accepted. */
+  lift(): void {
+    this.#window.lift();
+    this.readBudget.lift();
+    this.#applyBudget.lift();
+  }
+
+  describeWindow(): readonly Sexp[] {
+    return this.#window.describe();
+  }
+
   /** Unless the result is "busy", the write occupies memory until `releaseWrite` is called. */
   admitWrite(write: AcceptedWrite, proposal: Proposal<unknown>): "propose" | "queue" | "busy" {
     const { client, bytes, sent, workUs } = write;
@@ -70,12 +131,12 @@ export class Admission {
       return "busy";
     if (!this.passesThrottle(write, proposal)) return "busy";
     this.#writeMemory.add(client, bytes);
-    return this.writes.isEmpty && this.window.hasSpaceFor(workUs) ? "propose" : "queue";
+    return this.writes.isEmpty && this.#window.hasSpaceFor(workUs) ? "propose" : "queue";
   }
 
   /** True if a large write would be queued, and nothing but its size could refuse it now. */
   get queuesUnchecked(): boolean {
-    const isFull = !this.writes.isEmpty || !this.window.hasSpaceFor(workLimits.turnUs);
+    const isFull = !this.writes.isEmpty || !this.#window.hasSpaceFor(workLimits.turnUs);
     return isFull && this.#slowdown() === null;
   }
 

@@ -10,6 +10,7 @@
  */
 import { assert } from "../../base/assert.ts";
 import type { LogIndex, Millis, NodeId, Term } from "../../base/ids.ts";
+import { type Sexp, tagged } from "../../base/sexpr.ts";
 import type { HeartbeatResponse } from "../../raft/message.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
 import type { RaftState } from "../../raft/state.ts";
@@ -135,6 +136,13 @@ export class LogWindow {
 
   get isLifted(): boolean {
     return this.#baseUs === Number.POSITIVE_INFINITY;
+  }
+
+  /** Returns the window's field for the node's status. A lifted window has no size to report. */
+  describe(): readonly Sexp[] {
+    if (this.isLifted) return [];
+    const sizeUs = Math.round(Math.max(this.#sizeUs, this.#stretchedUs));
+    return [tagged("log-window", tagged("size-us", sizeUs), tagged("used-us", this.#usedUs))];
   }
 
   /** Small writes get extra space, so they need not wait for a large write to leave the window. */

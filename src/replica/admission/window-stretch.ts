@@ -8,7 +8,10 @@
  * Overloaded followers also leave the leader idle, and then a wider window would only delay the
  * other clients. If there are any, the latency counts only as far as fsyncs explain it.
  */
+
+import { assert } from "../../base/assert.ts";
 import { distantPast, type Millis } from "../../base/ids.ts";
+import { slowSyncMs } from "../../storage/disk.ts";
 import { workLimits } from "./limits.ts";
 
 const alone = {
@@ -26,11 +29,10 @@ const deliveryMsMax = 250;
 /** Any usable link delivers this much in that time. If it seems not to, its follower is just busy. */
 const deliverableBytesMin = 32 << 10;
 
-/** On a busy server, an fsync can seem to take this long even if the disk is fast. */
-const quickSyncMsMax = 100;
-
 /** If the followers' disks stall once, the window must not fill with seconds of work. */
 const followerSyncMsMax = 250;
+
+assert(followerSyncMsMax > slowSyncMs, "the fsyncs of followers can count as slow");
 
 /** What the leader has observed between proposing an entry and committing it. */
 export type CommitSample = {
@@ -81,7 +83,7 @@ export class WindowStretch {
 
   /** Call it while the window is full. A client that is alone need not wait for a slow commit. */
   onWaiting(sample: CommitSample): void {
-    if (Math.min(sample.idleMs, sample.syncingMs) <= quickSyncMsMax) return;
+    if (Math.min(sample.idleMs, sample.syncingMs) <= slowSyncMs) return;
     this.#latencyMs = Math.max(this.#latencyMs, sample.idleMs);
     this.#deliverableUs = deliverableUsOf(sample);
   }
@@ -92,8 +94,8 @@ export class WindowStretch {
     this.#followerSyncMs = Math.min(syncingMs / 2, followerSyncMsMax);
     const syncMs = Math.max(this.#ownSyncMs, this.#followerSyncMs);
     // A single wait could be a stall, so the previous wait or a slow fsync must confirm it.
-    const slowSyncMs = syncMs > quickSyncMsMax ? syncMs : 0;
-    const lowerBoundMs = Math.min(idleMs, Math.max(this.#previousIdleMs, slowSyncMs));
+    const confirmedMs = syncMs > slowSyncMs ? syncMs : 0;
+    const lowerBoundMs = Math.min(idleMs, Math.max(this.#previousIdleMs, confirmedMs));
     this.#previousIdleMs = idleMs;
     this.#latencyMs = Math.min(totalMs, Math.max(this.#latencyMs, lowerBoundMs));
     this.#diskMs = Math.min(totalMs, syncMs, Math.max(this.#diskMs, lowerBoundMs));

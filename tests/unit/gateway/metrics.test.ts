@@ -50,6 +50,15 @@ test.each([
   expect(formatMetrics([message(status)]).split("\n")).toContain(line);
 });
 
+test("the wait in the leader's queue has samples only if the node reports it", () => {
+  const older = message(status);
+  expect(formatMetrics([older])).not.toMatch(/^rusty_boat_write_wait/m);
+  const durations = { ...activity.durations, queue: { counts: [5, 2], sumMs: 1500 } };
+  const metrics = formatMetrics([{ ...older, activity: { ...activity, status, durations } }]);
+  expect(metrics).toContain('rusty_boat_write_wait_duration_seconds_sum{node="1"} 1.5\n');
+  expect(metrics).toContain('rusty_boat_write_wait_duration_seconds_count{node="1"} 7\n');
+});
+
 const health = async (path: "/livez" | "/readyz", one: FeedMessage) => {
   const response = healthResponse(path, [one], true);
   return { status: response.status, text: await response.text() };

@@ -29,7 +29,7 @@ test("turns are longer only while syncs block", () => {
   const { applier, clientService } = sick.leader.replica;
   const admitsLargeTask = () => {
     sick.request(put);
-    return [applier.budget, clientService.readBudget].map((budget) => {
+    return [applier.budget, clientService.admission.readBudget].map((budget) => {
       budget.beginTurn();
       budget.beginTurn();
       return budget.admit(100_000);

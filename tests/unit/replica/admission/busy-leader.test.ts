@@ -2,6 +2,7 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { emptyBytes } from "../../../../src/base/bytes.ts";
 import { findHeldBackClients } from "../../../../src/client/status/held-back-clients.ts";
+import { activitySchema } from "../../../../src/protocol/activity.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import {
   getOperation,
@@ -47,6 +48,56 @@ function busyCluster({ servers = 1, ...settings } = {}) {
   };
   return { cluster, leader, replica, other, send, until, resultOf, burst };
 }
+
+describe("a leader's report", () => {
+  const activityOf = (replica) => replica.activity({ id: 1, after: 0, entriesAfter: 0 });
+  const sum = (numbers) => numbers.reduce((total, one) => total + one, 0);
+
+  test.each([0, 20_000])("has the wait of each write of %d bytes, despite retries", (bytes) => {
+    const { cluster, leader, replica, send, until } = busyCluster();
+    const before = activityOf(replica).durations.queue;
+    expect(before.sumMs).toBe(0);
+    const [count, syncMs] = [60, 50];
+    leader.nextSyncMs = () => syncMs;
+    const startedAt = cluster.clock.now();
+    const latenciesMs = [];
+    const onResult = () => latenciesMs.push(cluster.clock.now() - startedAt);
+    for (let at = 0; at < count; at++)
+      send(putOperation("k", new Uint8Array(bytes)), undefined, { onResult });
+    until(() => latenciesMs.length === count);
+    const { counts, sumMs } = activityOf(replica).durations.queue;
+    expect(sum(counts) - sum(before.counts)).toBe(count);
+    // After its wait, each write needs at least one sync.
+    expect(sumMs).toBeWithin(sum(latenciesMs) / 2, sum(latenciesMs) - count * syncMs + 1);
+  });
+
+  test("is decoded with its waits, or rejected if they are malformed", () => {
+    const { replica, burst, resultOf } = busyCluster();
+    resultOf(burst(10).at(-1));
+    const activity = activityOf(replica);
+    expect(activitySchema.decode(activitySchema.encode(activity))).toEqual(activity);
+    const durations = { ...activity.durations, queue: { counts: [1], sumMs: Number.NaN } };
+    expect(activitySchema.decode(activitySchema.encode({ ...activity, durations }))).toBeNull();
+  });
+
+  test("shows how the log's window fills and grows, until its limit is lifted", () => {
+    const { replica, burst, resultOf } = busyCluster({ workScale: 1000 });
+    const window = () => {
+      const [, size, used] = /\(log-window \(size-us (\d+)\) \(used-us (\d+)/.exec(
+        replica.describe(),
+      );
+      return { sizeUs: Number(size), usedUs: Number(used) };
+    };
+    const { sizeUs } = window();
+    const puts = burst(60, 400);
+    expect(window().usedUs).toBeGreaterThanOrEqual(sizeUs);
+    resultOf(puts.at(-1));
+    expect(window().sizeUs).toBeGreaterThan(5 * sizeUs);
+    expect(window().usedUs).toBe(0);
+    replica.clientService.admission.lift();
+    expect(replica.describe()).not.toContain("log-window");
+  });
+});
 
 describe("queued writes", () => {
   test("are proposed once and in order, although their client retries them", () => {
