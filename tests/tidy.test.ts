@@ -69,6 +69,7 @@ const packages: Record<string, readonly string[]> = {
   "age-encryption": ["backup"],
   croner: ["library"],
   "@opentelemetry": ["adapters"],
+  "express-session": ["adapters"],
 };
 /**
  * Files below the platform layer that may import a runtime module, because they use only its pure

@@ -13,6 +13,7 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./embedded": "embedded",
   "./testing": "testing",
   "./bullmq": "adapters/bullmq",
+  "./express-session": "adapters/express-session",
   "./keyv": "adapters/keyv",
   "./node-cron": "adapters/node-cron",
   "./opentelemetry": "adapters/opentelemetry",

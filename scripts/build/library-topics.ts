@@ -145,9 +145,9 @@ export const topics: readonly Topic[] = [
     file: "adapters",
     title: "Adapters",
     introduction:
-      "The exports of `rusty-boat/bullmq`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has an example of each.",
+      "The exports of `rusty-boat/bullmq`, `rusty-boat/express-session`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has an example of each.",
     names: words(
-      "moveQueue KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis RunCoordinator DriverOptions BoatDriver",
+      "moveQueue BoatStore KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis RunCoordinator DriverOptions BoatDriver BoatStoreOptions StoredSession StoreCallback",
     ),
   },
 ];

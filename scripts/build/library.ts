@@ -50,6 +50,7 @@ const load = createRequire(import.meta.url);
 /** The packages that we provide adapters for, with the supported version ranges. */
 const adapted: Readonly<Record<string, string>> = {
   "@opentelemetry/api": "^1.1",
+  "express-session": ">=1.0.2",
   keyv: ">=5",
   "node-cron": ">=4.4.1",
   unstorage: ">=1.10",

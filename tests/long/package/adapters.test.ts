@@ -6,8 +6,8 @@
  * so the tests here check the same behavior.
  */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
-import { cpSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { cpSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
@@ -169,6 +169,18 @@ test.skipIf(isSkipped)("the examples in docs/reference/adapters.md run", async (
   const root = join(import.meta.dir, "../../..");
   await buildLibrary();
   symlinkSync(join(root, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
+  for (const name of [
+    "express",
+    "express-session",
+    "@types/express",
+    "@types/express-session",
+    "fastify",
+    "@fastify",
+  ]) {
+    const link = join(folder, "node_modules", name);
+    mkdirSync(dirname(link), { recursive: true });
+    symlinkSync(join(root, "node_modules", name), link);
+  }
   const examples = await examplesIn("reference/adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);
   for (const [at, code] of examples.entries()) {
@@ -185,7 +197,7 @@ test.skipIf(isSkipped)("the examples in docs/reference/adapters.md run", async (
     ...files,
     "interfaces.ts",
   );
-  const [, storage, keyv] = await Promise.all(files.map((file) => run(file)));
+  const [, , , storage, keyv] = await Promise.all(files.map((file) => run(file)));
   expect(storage).toContain("blue");
   expect(keyv).toContain('user: "Ada"');
 });
@@ -207,7 +219,7 @@ test.skipIf(isSkipped)(
     });
     await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
     cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
-    const [cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
+    const [, , cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
     const run = async (code: string): Promise<string> => {
       writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
       return user.call(process.execPath, "example.ts");
@@ -220,6 +232,12 @@ test.skipIf(isSkipped)(
     // Keyv 5.0.0's ES module fails to load regardless of the store, so use `require`.
     const requiresKeyv = keyv.replace('import Keyv from "keyv"', 'const Keyv = require("keyv")');
     expect(await run(requiresKeyv)).toContain('user: "Ada"');
+    const storedSession = `import { connect } from "rusty-boat";
+      import { BoatStore } from "rusty-boat/express-session";
+      const store = new BoatStore(await connect());
+      await new Promise((resolve) => store.set("id", { cookie: {}, user: "Ada" }, resolve));
+      console.log(await new Promise((resolve) => store.load("id", (_, { user }) => resolve(user))));`;
+    expect(await run(storedSession)).toContain("Ada");
     const tracedJob = `const boat = await (await import("rusty-boat")).connect();
       await boat.put("traced", "call");
       const queue = boat.queue("lowest");

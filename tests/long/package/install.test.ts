@@ -55,10 +55,9 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-// The OpenTelemetry entry point needs its optional peer dependency, so adapters.test.ts loads it
-// instead.
+// Two entry points need their optional peer dependencies, so adapters.test.ts loads them instead.
 const specifiers = Object.keys(entryPoints)
-  .filter((entry) => entry !== "./opentelemetry")
+  .filter((entry) => entry !== "./opentelemetry" && entry !== "./express-session")
   .map((entry) => `rusty-boat${entry.slice(1)}`);
 const loadAll = `for (const name of ${JSON.stringify(specifiers)}) { require(name); import(name); }`;
 

@@ -3,7 +3,7 @@
  * available runtime and test runner.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { cpSync, existsSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../../scripts/shared/application.ts";
@@ -75,9 +75,11 @@ beforeAll(async () => {
     join(root, "dist", "library"),
   ]);
   await run([process.execPath, "add", ...new Bun.Glob("*.tgz").scanSync(folder)]);
-  // Add the optional peer dependency of rusty-boat/opentelemetry.
+  // Add the optional peer dependencies. A link lets express-session find its own dependencies.
   const peer = join("node_modules", "@opentelemetry", "api");
   cpSync(join(root, peer), join(folder, peer), { recursive: true });
+  const linkedPeer = join("node_modules", "express-session");
+  symlinkSync(join(root, linkedPeer), join(folder, linkedPeer), "junction");
   await writeProgram("library.js", await libraryProgram());
 });
 
