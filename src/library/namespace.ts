@@ -24,10 +24,13 @@ export const markAbsolute = <Part extends object>(part: Part): Part => ({
 /** @internal */
 export const isAbsolute = (part: object): boolean => absolute in part;
 
+/** @internal Requests whose keys grow by `namespaceBytes` on their way to the store. */
+export type NamespacedRequests = Requests & { readonly namespaceBytes?: number };
+
 /**
  * @internal Wraps `requests` so that all keys are relative to `prefix`, which is a binary string.
  */
-export function namespacedRequests(requests: Requests, prefix: string): Requests {
+export function namespacedRequests(requests: Requests, prefix: string): NamespacedRequests {
   const strip = (committed: Committed): Committed => ({
     ...committed,
     reply: removePrefix(prefix, committed.reply),
@@ -35,6 +38,7 @@ export function namespacedRequests(requests: Requests, prefix: string): Requests
   return {
     supports: requests.supports,
     isNamespaced: prefix !== "",
+    namespaceBytes: prefix.length,
     read: (operation, options, pin) =>
       requests.read(addPrefix(prefix, operation), options, pin).then(strip),
     send: (operation, options, how) =>

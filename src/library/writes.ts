@@ -24,6 +24,7 @@ import { type CallOptions, callOptions, pinnedRequests, type Requests } from "./
 import { checkedKey, encodeValue, type Value } from "./entry.ts";
 import { BoatError, conditionFailedError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
+import type { NamespacedRequests } from "./namespace.ts";
 import { removalRequests } from "./queue-requests.ts";
 import { encodeExplicitRange, type Range } from "./range.ts";
 import { reader } from "./reads.ts";
@@ -204,7 +205,7 @@ export async function expire(
 
 /** @internal */
 export async function deleteKeys(
-  calls: Requests,
+  calls: NamespacedRequests,
   keys: string | Range,
   options: DeleteOptions,
 ): Promise<number> {
@@ -258,7 +259,7 @@ async function deleteIfRevision(
 }
 
 async function deleteLargeRange(
-  calls: Requests,
+  calls: NamespacedRequests,
   range: KeyRange,
   options: CallOptions,
 ): Promise<number> {
@@ -280,6 +281,7 @@ async function deleteLargeRange(
         remove,
         list: reader(calls, options, "listed", pin),
         removeQueue: calls.isNamespaced ? undefined : removeQueue,
+        namespaceBytes: calls.namespaceBytes,
       },
       range,
     ))
