@@ -25,6 +25,7 @@ import type {
   CompletedRequest,
   NodeQuery,
   Rejection,
+  Request,
   RequestHandle,
   RequestId,
   RequestResult,
@@ -89,6 +90,8 @@ export type PendingRequest = {
   store: KnownStore | null;
   readonly submittedAt: Millis;
   deadline: Millis;
+  readonly order: Request["order"];
+  readonly extendDeadline: Request["extendDeadline"];
   /**
    * The write's session, assigned when the write is first sent. Null if the write retries an
    * earlier request by its ID (`retryOf`), because that request's session may belong to another
@@ -142,6 +145,8 @@ export type PendingRequest = {
 type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
   /** The ID of the earlier write that this request retries, or null for a new request. */
   readonly retryOf: RequestId | null;
+  readonly order?: Request["order"];
+  readonly extendDeadline?: Request["extendDeadline"];
   readonly onBehalfOf?: string | undefined;
   readonly pin?: StorePin | undefined;
   readonly takesToken?: boolean | undefined;
@@ -176,10 +181,8 @@ export class PendingRequests {
     this.#nextAttemptId = random.below(firstAttemptIdMax) + 1;
   }
 
-  add(
-    { spec, deadline, retryOf, onBehalfOf, pin, takesToken = false, store = null }: NewRequest,
-    now: Millis,
-  ): PendingRequest {
+  add(request: NewRequest, now: Millis): PendingRequest {
+    const { spec, deadline, retryOf, onBehalfOf, pin, takesToken = false, store = null } = request;
     const pending: PendingRequest = {
       handle: this.#nextHandle++,
       spec,
@@ -189,6 +192,8 @@ export class PendingRequests {
       store,
       submittedAt: now,
       deadline,
+      order: request.order,
+      extendDeadline: request.extendDeadline,
       session: null,
       requestId: retryOf,
       body: null,

@@ -10,6 +10,7 @@ export class Stalls {
   /** When the client is next expected to run. If it runs later than this, it may have stalled. */
   #dueAt: Millis = noDeadline;
   #recent: { readonly from: Millis; readonly to: Millis }[] = [];
+  #totalMs = 0;
 
   expectTurnAt(time: Millis): void {
     if (time < this.#dueAt) this.#dueAt = time;
@@ -17,7 +18,16 @@ export class Stalls {
 
   onTurn(now: Millis): void {
     if (now - this.#dueAt >= limits.stallMsMin) this.#recent = this.#including(now);
+    this.#totalMs = this.totalMs(now);
     this.#dueAt = noDeadline;
+  }
+
+  /**
+   * Returns the total length of all stalls so far. The start of each stall is left out, so that some
+   * time passes for a process that stalls in every turn.
+   */
+  totalMs(now: Millis): number {
+    return this.#totalMs + Math.max(0, now - this.#dueAt - limits.stallMsMin);
   }
 
   /**

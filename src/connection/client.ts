@@ -126,6 +126,7 @@ export class Client {
    */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
+  readonly #deliveryListeners: (() => void)[] = [];
   /**
    * The store that the client knew at the start of the last `#turn` call. The next call checks
    * whether this store has been replaced since.
@@ -195,6 +196,11 @@ export class Client {
     return () => void this.#storeListeners.delete(listener);
   }
 
+  /** Adds a listener that runs after each batch of results. Its requests leave in the same turn. */
+  onDelivered(listener: () => void): void {
+    this.#deliveryListeners.push(listener);
+  }
+
   /** Sets the listener that is told when no node has served a watch for a long time. */
   onWatchUnserved(listener: (nodes: readonly NodeReport[]) => void): void {
     this.#core.watches.onUnserved = () => listener(ownReports(this.report(), this.#keyInfo));
@@ -209,11 +215,11 @@ export class Client {
   submit(request: Request, onResult: OnResult): void {
     const { now } = this;
     this.#waiting.add(this.#core.submit(request, now), onResult);
-    this.#core.stalls.expectTurnAt(now);
     // If this request was submitted while `#turn` is delivering results, there is no need to
     // schedule a send. `#turn` will either send the request before it returns or schedule another
     // iteration.
     if (this.#frozenNow !== null) return;
+    this.#core.stalls.expectTurnAt(now);
     const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
     if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);
     else this.#loop.schedule();
@@ -322,6 +328,11 @@ export class Client {
     return this.#core.stalls.blockedMsSince(start, this.now);
   }
 
+  /** See `Stalls.totalMs`. */
+  totalBlockedMs(now: Millis): number {
+    return this.#core.stalls.totalMs(now);
+  }
+
   counters(): ReturnType<ClientCore["counters"]> {
     return this.#core.counters();
   }
@@ -388,6 +399,7 @@ export class Client {
         const hasFailed = result.kind === "rejected" || result.kind === "unknown";
         this.#waiting.remove(handle)?.(hasFailed ? ownFailure(result, this.#keyInfo) : result);
       }
+      for (const listener of this.#deliveryListeners) listener();
     } finally {
       this.#frozenNow = null;
       // If a callback has thrown, the remaining callers still need their results.

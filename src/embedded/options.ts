@@ -152,7 +152,10 @@ export type OpenOptions = {
    * Defaults to 600.
    */
   readonly electionMs?: number;
-  /** Timeout in milliseconds for calls that do not set their own `timeoutMs`. Defaults to 5000. */
+  /**
+   * The deadline in milliseconds for calls that do not set their own `timeoutMs`. It includes any
+   * wait behind the client's other calls. By default, a call gets 5000 ms from when it is sent.
+   */
   readonly timeoutMs?: number;
   /**
    * A signal that aborts `open` while the call is waiting, for example for a join, a repair or a

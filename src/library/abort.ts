@@ -1,20 +1,40 @@
 /** Helpers for canceling calls with an `AbortSignal`. */
 import { setMaxListeners } from "node:events";
 
+type Listeners = { readonly all: Set<() => void>; readonly dispatch: () => void };
+
 /**
- * Adds an abort listener and lifts the signal's listener limit. Any number of calls may share one
- * signal. If the limit stayed in place, Node.js would warn of a memory leak once the signal had
- * more than ten listeners.
+ * Any number of calls may share one signal, so they also share one listener on it. An `EventTarget`
+ * searches its listeners whenever one is added, which would make a burst take quadratic time.
  */
+const listenersBySignal = new WeakMap<AbortSignal, Listeners>();
+
 export function addAbortListener(signal: AbortSignal | undefined, listener: () => void): void {
   if (signal === undefined) return;
+  const known = listenersBySignal.get(signal);
+  if (known !== undefined) return void known.all.add(listener);
   try {
+    // Node.js warns of a memory leak once a signal has more than ten listeners.
     setMaxListeners(0, signal);
   } catch {
     // `setMaxListeners` throws if the signal comes from jsdom or a polyfill. Such signals have no
     // listener limit anyway.
   }
-  signal.addEventListener("abort", listener);
+  const all = new Set([listener]);
+  const dispatch = (): void => {
+    for (const one of [...all]) if (all.has(one)) one();
+  };
+  listenersBySignal.set(signal, { all, dispatch });
+  signal.addEventListener("abort", dispatch);
+}
+
+export function removeAbortListener(signal: AbortSignal | undefined, listener: () => void): void {
+  const known = signal && listenersBySignal.get(signal);
+  if (signal === undefined || known === undefined) return;
+  known.all.delete(listener);
+  if (known.all.size > 0) return;
+  listenersBySignal.delete(signal);
+  signal.removeEventListener("abort", known.dispatch);
 }
 
 /**
@@ -37,8 +57,11 @@ export function untilAborted<T>(
   toError: () => Error,
 ): Promise<T> {
   return new Promise((resolve, reject) => {
-    const onAbort = (): void => reject(toError());
+    const onAbort = (): void => {
+      removeAbortListener(signal, onAbort);
+      reject(toError());
+    };
     addAbortListener(signal, onAbort);
-    promise.finally(() => signal.removeEventListener("abort", onAbort)).then(resolve, reject);
+    promise.finally(() => removeAbortListener(signal, onAbort)).then(resolve, reject);
   });
 }

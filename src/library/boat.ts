@@ -84,8 +84,6 @@ import { explainUnservedWatch, type Watch, Watches, type WatchOptions } from "./
 import type { DeleteOptions, ExpireOptions, IncrementOptions, PutOptions } from "./writes.ts";
 import * as writes from "./writes.ts";
 
-const defaultTimeoutMs = 5000;
-
 /**
  * Describes how a client is derived from the root client. A derived client is either a namespace or
  * a pinned client. A pinned client is tied to one store. If that store is replaced, for example by
@@ -127,6 +125,7 @@ export class Boat {
         timeoutMs,
         closed,
         inOneStore,
+        window: calls.window,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
         whenReconnected: new Reconnection(calls.connection, machine.clock).after,
@@ -165,23 +164,20 @@ export class Boat {
   static readonly keysOfSecret = keysOfSecret;
 
   /** @internal */
-  static async open(
-    target: ClientTarget,
-    timeoutMs = defaultTimeoutMs,
-    hint?: Hint,
-  ): Promise<Boat> {
-    checkLimits({ timeoutMs }, "connect");
+  static async open(target: ClientTarget, timeoutMs?: number, hint?: Hint): Promise<Boat> {
+    if (timeoutMs !== undefined) checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     const complete = (text: string): string => withFlags(text, target.clusterFlags ?? []);
     client.onStoreReplaced(() => warn("store-replaced", complete(explainNewStore(client.store))));
     client.onOtherStore((text) => warn("other-store", complete(text)));
     client.onWatchUnserved((nodes) => warn("watch-unserved", explainUnservedWatch(nodes)));
-    const deadline = addMs(client.now, timeoutMs);
+    const calls = new Calls(client, target, timeoutMs, hint);
+    const deadline = addMs(client.now, calls.timeoutMs);
     // Request each node's status now, because the reply lists all cluster members. If the
     // configured nodes fail later, the client can switch to the other members.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
-    return new Boat(new Calls(client, target, timeoutMs, hint));
+    return new Boat(calls);
   }
 
   /**
@@ -601,9 +597,9 @@ export class Boat {
    * Shuts the client down gracefully. `await using` does the same.
    *
    * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
-   * its locks and waits for those callbacks to return. Finally, the client releases all locks and
-   * leases and closes its connection. Keys written with `ttlMs` are kept. An embedded node
-   * transfers its leadership and stops.
+   * its locks and waits for those callbacks to return. Finally, the client sends the writes that
+   * are still waiting, releases all locks and leases, and closes its connection. Keys written with
+   * `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
    * again.

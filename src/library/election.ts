@@ -6,7 +6,7 @@ import { LockQueue, listQueueOperation, queuePrefix } from "../client/locks/lock
 import type { ListedReply } from "../client/pages.ts";
 import { joinPages, readPages } from "../connection/pages.ts";
 import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
-import { addAbortListener } from "./abort.ts";
+import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
 import { entryOf } from "./entry.ts";
@@ -84,7 +84,7 @@ async function* untilEnded<T>(
   } catch (error) {
     if (!end.signal.aborted) throw error;
   } finally {
-    for (const signal of signals) signal?.removeEventListener("abort", abort);
+    for (const signal of signals) removeAbortListener(signal, abort);
     onEnd();
   }
 }
@@ -131,7 +131,7 @@ async function* changesOfLeader(
       for (const change of queue.apply(update.events)) yield candidateOf(change.leader);
     }
   } finally {
-    signal.removeEventListener("abort", close);
+    removeAbortListener(signal, close);
     close();
   }
 }

@@ -19,7 +19,7 @@ import {
   missingError,
   tooLongError,
 } from "./arguments.ts";
-import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
+import { atOnce, type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
 import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
@@ -41,8 +41,9 @@ export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
 type Grant = {
   readonly id: LeaseId;
   readonly ttlMs: number;
-  /** When the lease was requested. */
+  /** When the request was sent. */
   readonly startedAt: Millis;
+  readonly deadline: number;
   readonly pin: StorePin;
 };
 
@@ -80,6 +81,7 @@ export class Holdings {
     this.#nested = new NestedLocks(client.clock);
     this.#services = lockServicesOf({
       ...connection,
+      submit: calls.window.submitAtOnce,
       clock: client.clock,
       watch: (options) => client.watch(options),
     });
@@ -120,7 +122,8 @@ export class Holdings {
    * cannot be released expires after its TTL.
    */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
-    const { closed, timeoutMs } = this.#calls;
+    const { client, closed, timeoutMs, window } = this.#calls;
+    const sendsUntil = client.now + Math.min(timeoutMs, limits?.workMs ?? windDownMs);
     this.#isDisposing = true;
     for (const lock of this.#locks) lock.abort();
     // Wait for the aborted callbacks to return before releasing anything. A callback that is still
@@ -132,9 +135,18 @@ export class Holdings {
         Promise.allSettled(running),
         limits?.workMs ?? Math.max(windDownMs, timeoutMs),
       );
+    if (window.hasBacklog) await this.#sendWaitingWrites(sendsUntil - client.now);
     if (closed.aborted) return;
     this.#releases ??= this.#release();
     await (limits === undefined ? this.#releases : this.#waitFor(this.#releases, limits.releaseMs));
+  }
+
+  /** Gives the waiting writes `ms` to complete. Those that have not been sent by then fail. */
+  async #sendWaitingWrites(ms: number): Promise<void> {
+    const calls = this.#calls;
+    calls.discardWaiting("reads");
+    await this.#waitFor(new Promise<void>((resolve) => calls.window.afterWrites(resolve)), ms);
+    calls.discardWaiting("all");
   }
 
   async #hold<T>(
@@ -167,6 +179,8 @@ export class Holdings {
         limit,
         value,
         timeoutMs: this.#calls.timeoutMs,
+        timeout: this.#calls.timeout,
+        window: this.#calls.window,
         startTimeoutMs: this.#calls.startTimeoutMs(),
         closed: this.#calls.closed,
         hint: this.#calls.hint,
@@ -204,14 +218,22 @@ export class Holdings {
   }
 
   async #grant({ ttlMs, ...options }: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
-    const startedAt = this.#calls.client.now;
+    const { client } = this.#calls;
+    const calledAt = client.now;
+    let startedAt = calledAt;
+    const onSend = (): void => {
+      startedAt = client.now;
+    };
     const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
     const pin: StorePin = {};
-    const { reply } = await this.#calls.send(grant, options, { pin, undo: undoGrant });
+    const { reply } = await this.#calls.send(grant, options, { pin, undo: undoGrant, onSend });
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
+    const isDefault = options.timeoutMs === undefined && this.#calls.timeout === "default";
+    const countsFrom = isDefault ? startedAt + client.blockedMsSince(startedAt) : calledAt;
+    const deadline = countsFrom + (options.timeoutMs ?? this.#calls.timeoutMs);
     try {
-      return await this.#keepAlive({ id, ttlMs, startedAt, pin }, options);
+      return await this.#keepAlive({ id, ttlMs, startedAt, deadline, pin }, options);
     } catch (error) {
       withdraw(this.#services.access, { operation: { kind: "lease-revoke", lease: id }, pin });
       throw error;
@@ -219,7 +241,10 @@ export class Holdings {
   }
 
   /** Starts renewing a lease that has just been granted. */
-  async #keepAlive({ id, ttlMs, startedAt, pin }: Grant, options: CallOptions): Promise<Lease> {
+  async #keepAlive(
+    { id, ttlMs, startedAt, deadline, pin }: Grant,
+    options: CallOptions,
+  ): Promise<Lease> {
     const { client, closed } = this.#calls;
     let requestedAt = startedAt;
     // The client counts a lease's TTL from the time the request was sent. After a slow reply, the
@@ -227,17 +252,21 @@ export class Holdings {
     // less than half the TTL.
     while (client.now - requestedAt > ttlMs / 2) {
       const waitedMs = client.now - requestedAt;
-      const timeoutMs = startedAt + (options.timeoutMs ?? this.#calls.timeoutMs) - client.now;
+      const timeoutMs = deadline - client.now;
       if (timeoutMs <= 0) throw slowGrantError(ttlMs, waitedMs);
       requestedAt = client.now;
       const renewal = { kind: "lease-keep-alive", lease: id } as const;
-      const renewed = await this.#calls.send(renewal, { ...options, timeoutMs }, { pin });
+      const renewed = await this.#calls.send(
+        renewal,
+        { ...options, ...atOnce, timeoutMs },
+        { pin },
+      );
       if (renewed.reply.kind !== "lease-renewed") throw slowGrantError(ttlMs, waitedMs);
     }
-    const revoke = async (): Promise<unknown> =>
+    const revoke = async (onSend: () => void): Promise<unknown> =>
       pin.store?.isReplaced === true
         ? null
-        : this.#calls.send({ kind: "lease-revoke", lease: id }, {});
+        : this.#calls.send({ kind: "lease-revoke", lease: id }, {}, { onSend });
     const onEnd = (ended: Lease): void => void this.#leases.delete(ended);
     const services = this.#services;
     const lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });

@@ -6,7 +6,7 @@ import { type Millis, noDeadline } from "../base/ids.ts";
 import { LeaseRenewer } from "../client/locks/lease-renewer.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { EventLoop } from "../platform/event-loop.ts";
-import { addAbortListener } from "./abort.ts";
+import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 
 /**
@@ -19,11 +19,11 @@ export class Lease {
   readonly #services: LockServices;
   readonly #renewer: LeaseRenewer;
   readonly #lost = new AbortController();
-  readonly #revoke: () => Promise<unknown>;
+  readonly #revoke: (onSend: () => void) => Promise<unknown>;
   readonly #closed: AbortSignal;
   readonly #onEnd: (lease: Lease) => void;
   readonly #loop: EventLoop;
-  #isStopped = false;
+  #isRevoking = false;
 
   /** @internal */
   constructor(options: {
@@ -32,7 +32,7 @@ export class Lease {
     readonly ttlMs: number;
     /** When the lease was requested. */
     readonly requestedAt: Millis;
-    readonly revoke: () => Promise<unknown>;
+    readonly revoke: (onSend: () => void) => Promise<unknown>;
     /** Aborted when the client is closed. */
     readonly closed: AbortSignal;
     /** Called when the lease is revoked or lost. */
@@ -60,14 +60,19 @@ export class Lease {
 
   /** Revokes the lease and deletes its keys. */
   async revoke(): Promise<void> {
-    this.#stop();
-    await this.#revoke();
+    this.#isRevoking = true;
+    // The renewals continue while the request waits, because the writes ahead may use the lease.
+    try {
+      await this.#revoke(() => this.#stop());
+    } finally {
+      this.#stop();
+    }
     this.#onEnd(this);
   }
 
   /** @internal Aborts `signal` and revokes the lease. Called when the client is disposed. */
   abortAndRevoke(): Promise<void> {
-    if (!this.#isStopped) this.#onLost();
+    if (!this.#lost.signal.aborted) this.#onLost();
     return this.revoke();
   }
 
@@ -76,14 +81,14 @@ export class Lease {
   }
 
   #stop(): void {
-    this.#isStopped = true;
     this.#loop.stop();
     this.#services.leases.remove(this.#renewer);
-    this.#closed.removeEventListener("abort", this.#onLost);
+    removeAbortListener(this.#closed, this.#onLost);
   }
 
   readonly #onLost = (): void => {
     this.#stop();
+    if (this.#isRevoking) return;
     this.#onEnd(this);
     this.#lost.abort(
       new BoatError(`lease ${this.id} may have expired`, {

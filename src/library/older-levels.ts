@@ -42,12 +42,21 @@ const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: 
   step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;
 
 /** @internal */
-export async function sendAtBestLevel(
+export function sendAtBestLevel(
   calls: Requests,
   operation: Extract<Operation, { kind: "txn" }>,
   options: CallOptions,
 ): Promise<Committed> {
-  if (!operation.success.some(hasFallback)) return await calls.send(operation, options);
+  return operation.success.some(hasFallback)
+    ? sendWithFallback(calls, operation, options)
+    : calls.send(operation, options);
+}
+
+async function sendWithFallback(
+  calls: Requests,
+  operation: Extract<Operation, { kind: "txn" }>,
+  options: CallOptions,
+): Promise<Committed> {
   const committed =
     calls.supports?.("time-of-day") === false
       ? null

@@ -55,7 +55,10 @@ export type ConnectOptions = {
    * precedence over `secretFile`.
    */
   readonly secret?: string;
-  /** The timeout in milliseconds for calls that do not set their own `timeoutMs`. Default: 5000. */
+  /**
+   * The deadline in milliseconds for calls that do not set their own `timeoutMs`. It includes any
+   * wait behind the client's other calls. By default, a call gets 5000 ms from when it is sent.
+   */
   readonly timeoutMs?: number;
 };
 

@@ -23,9 +23,9 @@ import {
 } from "../store/operations/command.ts";
 import type { KeyFilter } from "../store/operations/key-filter.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
-import { addAbortListener } from "./abort.ts";
+import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits, checkValue } from "./arguments.ts";
-import type { Calls } from "./calls.ts";
+import { atOnce, type Calls } from "./calls.ts";
 import {
   type Change,
   dated,
@@ -168,7 +168,8 @@ export class Watches {
 
   async #readStart(): Promise<Start> {
     const pin = {};
-    const { reply } = await this.#calls.read(readRevisionOperation, {}, pin);
+    // New writes are held back until this read returns, so it must not wait behind a burst.
+    const { reply } = await this.#calls.read(readRevisionOperation, atOnce, pin);
     if (reply.kind === "listed") return { from: nextRevision(reply.revision), seen: null, pin };
     throw replyError(reply);
   }
@@ -284,7 +285,7 @@ class WatchReader {
 
   readonly stop = (): void => {
     this.#isStopped = true;
-    this.#options.signal?.removeEventListener("abort", this.stop);
+    removeAbortListener(this.#options.signal, this.stop);
     this.#stream?.close();
     this.#stopped.resolve("stopped");
   };

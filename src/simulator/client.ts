@@ -28,6 +28,7 @@ import {
   watchWindowBytes,
 } from "../client/watches/watch.ts";
 import type { Watches } from "../client/watches/watches.ts";
+import type { WindowHost } from "../client/window/call-window.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";
@@ -146,6 +147,7 @@ export class SimClient {
   readonly #pending = new Map<RequestHandle, Omit<SimRequest, "operation" | "startedAt">>();
   readonly #consumers = new Map<Watch, SimWatchConsumer & { isReadScheduled: boolean }>();
   #cancelAlarm: () => void = () => {};
+  #onDelivered: () => void = () => {};
   #isClosed = false;
 
   constructor(options: SimClientOptions) {
@@ -195,6 +197,32 @@ export class SimClient {
     this.#pending.set(handle, request);
     this.#flush();
     return request;
+  }
+
+  /** Returns what a `CallWindow` needs to run on this client. `submit` itself has no window. */
+  windowHost(): WindowHost {
+    const core = this.#core;
+    const clock = this.#clock;
+    return {
+      clock,
+      get now() {
+        return clock.now();
+      },
+      get store() {
+        return core.store;
+      },
+      submit: (request, onResult) => {
+        const handle = core.submit(request, clock.now());
+        this.#pending.set(handle, { onResult, completedAt: null, result: null });
+        this.#flushSoon();
+      },
+      onDelivered: (listener) => {
+        this.#onDelivered = listener;
+      },
+      totalBlockedMs: () => 0,
+      explainTimeout: (submittedAt) => core.explainTimeout(submittedAt, clock.now()),
+      report: () => core.report(clock.now()),
+    };
   }
 
   /**
@@ -328,5 +356,6 @@ export class SimClient {
       this.#pending.delete(handle);
       request.onResult(result);
     }
+    if (completed.length > 0) this.#onDelivered();
   }
 }

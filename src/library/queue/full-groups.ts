@@ -4,7 +4,7 @@
  */
 import { type FullGroup, formatFullGroup } from "../../client/failure.ts";
 import type { QueueLimits } from "../../store/operations/queues/queue-limits.ts";
-import type { CallOptions } from "../calls.ts";
+import { atOnce, type CallOptions } from "../calls.ts";
 import { fullGroupError, fullGroupOf } from "../errors.ts";
 import type { Host } from "../recipes/host.ts";
 import { keysOfQueue, type QueueCalls } from "./jobs.ts";
@@ -15,7 +15,7 @@ import { groupLimitTexts } from "./queue-texts.ts";
 /** How long reads are cached, so that a flood of rejected jobs does not cause a flood of reads. */
 const cacheMs = 1000;
 /** The error is already known, so a slow read must not hold it back for long. */
-const readOptions: CallOptions = { timeoutMs: 1000 };
+const readOptions: CallOptions = { ...atOnce, timeoutMs: 1000 };
 
 /** @internal Reads what explains a rejection. Each queue and each group is read only once. */
 export class GroupLimitReader {

@@ -8,8 +8,9 @@ import type { Clock } from "../../base/clock.ts";
 import { millis, type Revision } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { StorePin } from "../../client/stores/known-store.ts";
+import type { CallWindow } from "../../client/window/call-window.ts";
 import type { Feature } from "../../connection/features.ts";
-import { addAbortListener } from "../abort.ts";
+import { addAbortListener, removeAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { StoreSpace } from "../status.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
@@ -47,7 +48,8 @@ export type Host = {
   readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
   readonly timeoutMs: number;
   /** See `Calls.startTimeoutMs`. */
-  readonly startTimeoutMs: () => number;
+  readonly startTimeoutMs: () => number | undefined;
+  readonly window: CallWindow;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
   /** Identifies this machine and process as the holder of a lock or job. */
@@ -94,7 +96,7 @@ export function callOnAbort(
   for (const signal of signals) addAbortListener(signal, call);
   if (signals.some((signal) => signal?.aborted)) call();
   return () => {
-    for (const signal of signals) signal?.removeEventListener("abort", call);
+    for (const signal of signals) removeAbortListener(signal, call);
   };
 }
 

@@ -85,9 +85,9 @@ export class Mirror<T = unknown> {
     const endedError = (): Error =>
       signal?.aborted === true ? abortError(signal) : closedError(host.closed);
     try {
-      const deadline = limits.timeoutMs === undefined ? null : host.clock.now() + timeoutMs;
+      const deadline = limits.timeoutMs === undefined ? null : host.clock.now() + limits.timeoutMs;
       const served = mirror
-        .#list({ ...limits, timeoutMs })
+        .#list(timeoutMs === undefined ? limits : { ...limits, timeoutMs })
         .then((watch) => mirror.#waitUntilServed(watch, deadline));
       await untilAborted(served, mirror.#closed.signal, endedError);
     } catch (error) {

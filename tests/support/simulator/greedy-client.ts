@@ -9,9 +9,13 @@
 
 import { must } from "../../../src/base/assert.ts";
 import { emptyBytes } from "../../../src/base/bytes.ts";
+import { addMs } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
+import type { RequestResult } from "../../../src/client/request.ts";
 import { clientLimits } from "../../../src/client/timing.ts";
+import { backlogLimits } from "../../../src/client/window/call.ts";
+import { CallWindow } from "../../../src/client/window/call-window.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
@@ -55,13 +59,18 @@ export function drawGreedyPlan(seed: number) {
     hasOldClients: random.below(4) === 0,
     /** Unless it is 0, every sync takes this long once the greedy calls have begun. */
     syncMs: pick(random, [0, 0, 50]),
+    /** If true, the greedy calls go through the library's window, with its default timeout. */
+    hasWindow: false,
   };
 }
 
 type GreedyPlan = ReturnType<typeof drawGreedyPlan>;
 
 export function checkGreedyClient(seed: number): void {
-  new GreedyScenario(drawGreedyPlan(seed)).run();
+  const plan = drawGreedyPlan(seed);
+  new GreedyScenario(plan).run();
+  // Many connections mostly wait for each other, which counts toward a default timeout.
+  if (plan.connections < calls / 2) new GreedyScenario({ ...plan, hasWindow: true }).run();
 }
 
 const fill = (call: number, keys = changedKeys): Operation => ({
@@ -76,6 +85,7 @@ export class GreedyScenario {
   readonly #plan: GreedyPlan;
   /** The time at which each server ends its turn and sends that turn's datagrams, by address. */
   readonly #busyUntil = new Map<string, number>();
+  readonly #windows = new Map<SimClient, CallWindow>();
   #openCalls = 0;
 
   constructor(plan: GreedyPlan) {
@@ -102,6 +112,8 @@ export class GreedyScenario {
     cluster.start();
     const bystander = cluster.client();
     const greedy = Array.from({ length: connections }, () => cluster.client());
+    if (this.#plan.hasWindow)
+      for (const client of greedy) this.#windows.set(client, new CallWindow(client.windowHost()));
     const fills = load === "range-deletes" ? calls : listedKeys / changedKeys;
     const keys = load === "range-deletes" ? removalsPerChange * changedKeys : changedKeys;
     for (let call = 0; call < fills; call++) this.#call(bystander, fill(call, keys));
@@ -207,16 +219,27 @@ export class GreedyScenario {
   ): void {
     this.#openCalls += 1;
     const isStale = operation.kind === "list" && this.#plan.load === "stale-lists";
-    client.submit(operation, {
-      timeoutMs,
-      consistency: isStale ? "stale" : "linearizable",
-      onResult: (result) => {
-        this.#openCalls -= 1;
-        if (result.kind !== "committed")
-          this.#fail(`a ${operation.kind} did not succeed within ${timeoutMs} ms`);
-        onReply?.(result.reply);
-      },
-    });
+    const consistency = isStale ? "stale" : "linearizable";
+    const window = this.#windows.get(client);
+    const onResult = (result: RequestResult): void => {
+      this.#openCalls -= 1;
+      if (result.kind !== "committed")
+        this.#fail(
+          `a ${operation.kind} did not succeed within ${window ? "its timeout" : `${timeoutMs} ms`}`,
+        );
+      onReply?.(result.reply);
+    };
+    const deadline = addMs(this.cluster.clock.now(), backlogLimits.defaultTimeoutMs);
+    if (window === undefined) client.submit(operation, { timeoutMs, consistency, onResult });
+    else
+      window.submit({
+        operation,
+        consistency,
+        retryOf: null,
+        deadline,
+        timeout: "default",
+        onResult,
+      });
   }
 
   #awaitCalls(): void {

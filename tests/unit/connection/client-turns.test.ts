@@ -130,7 +130,8 @@ test.each([
     results[when].push(done(1));
     client.timeOutAll();
     expect([clock.delays, clock.beforeInput.mock.calls.length]).toEqual([delays, 1]);
-    expect(core.stalls.expectTurnAt.mock.calls.flat()).toEqual([1000, 1000, Infinity]);
+    // Expecting another turn for the second request would make a slow answer look like a stall.
+    expect(core.stalls.expectTurnAt.mock.calls.flat()).toEqual([1000, Infinity]);
     expect(core.stalls.onTurn.mock.calls).toEqual([[1000]]);
   },
 );

@@ -9,6 +9,7 @@
  * group. The batch is then split into smaller batches, repeatedly if necessary, so that the other
  * completions still share their commits.
  */
+import { atOnce } from "../../calls.ts";
 import { BoatError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import {
@@ -34,8 +35,11 @@ type StepWithoutOverlap = { readonly get: string } | TxnListStep | TxnTimedStep;
 /**
  * @internal Call options for a request without a timeout. The client retries the request until the
  * cluster answers. Despite the retries, the cluster applies the request only once.
+ *
+ * The request does not wait behind the application's calls, because a lease may be running. If its
+ * order matters, build it inside `whenPlaced`.
  */
-export const untilAnswered = { timeoutMs: Number.POSITIVE_INFINITY };
+export const untilAnswered = { ...atOnce, timeoutMs: Number.POSITIVE_INFINITY };
 
 /**
  * @internal Sends a change to a job's state, retrying for as long as the outcome is unknown. Each

@@ -4,7 +4,7 @@
  * therefore also reads the queue once a minute while it is idle.
  */
 import { parseQueueKey, type QueueKeyKind } from "../../../store/operations/queues/queue-keys.ts";
-import { inBackground } from "../../calls.ts";
+import { atOnce, inBackground } from "../../calls.ts";
 import type { Host } from "../../recipes/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
@@ -64,7 +64,12 @@ export class IdleCheck {
   async #read(): Promise<void> {
     const { root, timeoutMs } = this.#host;
     const { keys, signal, onWaiting, onRunning, onSchedules } = this.#options;
-    const limits = { ...inBackground, signal, timeoutMs: Math.min(timeoutMs, intervalMs / 2) };
+    const limits = {
+      ...inBackground,
+      ...atOnce,
+      signal,
+      timeoutMs: Math.min(timeoutMs, intervalMs / 2),
+    };
     if (this.#isPaused && (await root.get(keys.paused, limits)) !== null) return;
     // In reverse order, this range lists the waiting jobs, the schedules' triggers, and then the
     // running jobs.

@@ -26,6 +26,7 @@ import { Isolation } from "./isolation.ts";
 import { Reports } from "./job-reports.ts";
 import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
+import { whenPlaced } from "./places.ts";
 import { prefetchedMsMax } from "./prefetch.ts";
 import { Rates } from "./rates.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
@@ -175,10 +176,11 @@ export class Worker {
     const { settings, limits } = checkWorkOptions(options);
     // Probe the cluster with a request that writes nothing. It fails if the cluster is unreachable,
     // its feature level is too low, or this client has read-only access.
+    const timeoutMs = limits.timeoutMs ?? host.startTimeoutMs();
     const probe = () =>
       host.root.txn(
         { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
-        { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
+        timeoutMs === undefined ? limits : { ...limits, timeoutMs },
       );
     // Retry the probe if the store was replaced. After a restore, an idle client's first write
     // always fails, because the client's session no longer exists.
@@ -439,9 +441,14 @@ export class Worker {
   async #takeJobs(): Promise<void> {
     const host = this.#host;
     while (this.#state.phase === "working") {
-      const count = jobsToTake(this.#state);
+      let count = jobsToTake(this.#state);
       const { dueAt } = this.#due;
       if (count > 0 && dueAt <= host.clock.now()) {
+        if (host.window.hasBacklog) {
+          await whenPlaced(host, async () => undefined, this.#stopping.signal);
+          count = jobsToTake(this.#state);
+          if (count === 0) continue;
+        }
         this.#dispatch({ kind: "take-sent" });
         this.#dispatch(await this.#take(count).catch((error) => this.#onTakeFailed(error)));
         this.#setPrefetchTimer();

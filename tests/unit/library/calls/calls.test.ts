@@ -38,6 +38,8 @@ function play(embedded?) {
     timeOutAll: mock(),
     close: mock(),
     submitToNode: mock(),
+    onDelivered() {},
+    totalBlockedMs: () => 0,
     onStoreReplaced() {},
     onWatchUnserved() {},
     onOtherStore() {},
@@ -250,9 +252,9 @@ test.each([[undefined], [{}], [{ hasPeers: true }]])(
     expect(await textOf("no-leader")).toEndWith(
       isStarting ? "pass a longer `timeoutMs` to this call or to `open`" : "()",
     );
-    expect(calls.startTimeoutMs()).toBe(isStarting ? Infinity : 70);
-    requests[0].respond(committed({}));
-    expect(calls.startTimeoutMs()).toBe(70);
+    expect(calls.startTimeoutMs()).toBe(isStarting ? Infinity : undefined);
+    if (isStarting) requests[0].respond(committed({}));
+    expect(calls.startTimeoutMs()).toBeUndefined();
   },
 );
 

@@ -3,6 +3,7 @@ import { mock } from "bun:test";
 import * as holders from "../../../../src/client/locks/lock-holder.ts";
 import * as runners from "../../../../src/connection/lock-runner.ts";
 import { Holdings } from "../../../../src/library/holdings.ts";
+import { idleWindow } from "../../../support/harness/idle-window.ts";
 import { stub } from "../../../support/harness/stubs.ts";
 import { address, listenerCount, ManualClock } from "./support.ts";
 
@@ -49,6 +50,8 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
     hint: () => " (hint)",
     closed: closing.signal,
     startTimeoutMs: () => 9,
+    timeout: "fixed",
+    window: idleWindow(),
     checkCall: mock(),
     machine: { wait: (promise) => promise, random() {}, holder: "me" },
     client: {
@@ -64,10 +67,13 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
         })),
       explainTimeout: () =>
         blockedMs > 0 ? { kind: "no-answer", blockedMs } : { kind: "no-leader" },
+      totalBlockedMs: () => 0,
       blockedMsSince: (start) => (start === 1000 ? blockedMs : 0),
     },
     async send(operation, options, how) {
-      sent.push({ ...operation, ...options, ...how });
+      const { onSend, ...rest } = how;
+      onSend?.();
+      sent.push({ ...operation, ...options, ...rest });
       const [ms, kind] = replies.shift() ?? [0, "lease-granted"];
       clock.time += ms;
       return { reply: { kind, lease: 7 } };

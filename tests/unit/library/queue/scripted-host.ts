@@ -9,6 +9,7 @@ import { Latches } from "../../../../src/library/recipes/latches.ts";
 import { endNoteMark } from "../../../../src/store/operations/queues/job-record.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
 import { formatDue } from "../../../../src/store/operations/queues/timed-steps.ts";
+import { idleWindow } from "../../../support/harness/idle-window.ts";
 import { createMemoryStore } from "../memory-store.ts";
 
 export const keys = queueKeysOf("q");
@@ -147,6 +148,7 @@ function createScript() {
     supports: (feature) =>
       ["time-of-day", "ranked-jobs", "queue-limits", "job-selectors"].includes(feature),
     writablePrefixes: async () => [],
+    window: idleWindow(),
     latches: new Latches(),
     workers: { running: new Set(), isDisposing: false },
   };

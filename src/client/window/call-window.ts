@@ -1,0 +1,411 @@
+/**
+ * Bounds the work that an application's calls have in flight (flight.ts), so that a burst of any size completes
+ * while the cluster keeps answering. The other calls wait unsent (waiting-calls.ts), and their
+ * default timeouts do not count that wait (progress.ts). The class performs no I/O.
+ */
+import { assert } from "../../base/assert.ts";
+import type { Clock } from "../../base/clock.ts";
+import { type Millis, millis, noDeadline } from "../../base/ids.ts";
+import type { NodeReport, Rejection, Request, SendOrder } from "../request.ts";
+import type { KnownStore } from "../stores/known-store.ts";
+import { backlogLimits, type Call, type RequestCall, type Timeout } from "./call.ts";
+import {
+  activeTime,
+  Flight,
+  type FlightHost,
+  isTimeout,
+  kindOf,
+  type Lane,
+  type OnResult,
+} from "./flight.ts";
+import {
+  estimateBytes,
+  keysWrittenBy,
+  noKeys,
+  overtakingKeyOf,
+  type WrittenKeys,
+} from "./footprint.ts";
+import { type Guard, Guards } from "./guards.ts";
+import { Progress } from "./progress.ts";
+import { WaitingCalls } from "./waiting-calls.ts";
+import type { CallKind } from "./window-size.ts";
+
+/** The part of `Client` that the window needs. */
+export type WindowHost = FlightHost & {
+  readonly clock: Clock;
+  readonly store: KnownStore | null;
+  onDelivered(listener: () => void): void;
+  explainTimeout(submittedAt: Millis): Rejection;
+  report(): readonly NodeReport[];
+};
+
+const { defaultTimeoutMs } = backlogLimits;
+
+/** The window's record of a call. Callers use it only to cancel the call. */
+export type Ticket = {
+  readonly call: Call;
+  readonly kind: CallKind;
+  /** Counts the calls in the order in which they were made. */
+  readonly serial: number;
+  readonly createdAt: Millis;
+  readonly store: KnownStore | null;
+  state: "new" | "waiting" | "sent" | "ended";
+  timeout: Timeout;
+  /** The earliest active time at which a default timeout expires. */
+  expiresAt: number;
+  position: number;
+  bytes: number;
+  writtenKeys: WrittenKeys;
+  /** True for a read that has waited behind writes that it must see. */
+  followsWrites: boolean;
+  cancelTimer: (() => void) | null;
+};
+
+/**
+ * How a call is sent. `wasFirst` is true if it has not passed any other call. An urgent call has no
+ * lane, because it takes up no space.
+ */
+type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
+
+const inOrder = (): SendOrder => "in-order";
+
+const fromFront: Departure = { lane: "in-order", wasFirst: true };
+const pastLine: Departure = { lane: null, wasFirst: false };
+
+export class CallWindow {
+  readonly #host: WindowHost;
+  readonly #flight: Flight;
+  readonly #progress = new Progress(defaultTimeoutMs);
+  readonly #guards = new Guards();
+  readonly #waiting = new WaitingCalls<Ticket>();
+  /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
+  readonly #patient = new Set<Ticket>();
+  #waitingBytes = 0;
+  #nextSerial = 0;
+  /** The writes before this serial number were made before a lock or job was lost. */
+  #unguardedBefore = 0;
+  /** The number of writes and places that have not ended. */
+  #writeCount = 0;
+  readonly #flushes: { readonly before: number; count: number; readonly onDone: () => void }[] = [];
+  /** True if a request has timed out among the results that are being delivered. */
+  #hasTimedOut = false;
+  #isAdvancing = false;
+  /** While a place is sending its requests, this is their order. */
+  #placeOrder: (() => SendOrder) | null = null;
+  /** The first calls of a burst need no place in the line, but belong to the burst all the same. */
+  readonly #orderOfFirst = (): SendOrder => (this.hasBacklog ? "in-order" : "any");
+  #isTurnOpen = false;
+  /** Set during a backlog. */
+  #timer: { readonly at: number; readonly cancel: () => void } | null = null;
+
+  constructor(host: WindowHost) {
+    this.#host = host;
+    this.#flight = new Flight(host);
+    host.onDelivered(() => {
+      // In an outage, the calls in flight time out a little before the waiting ones. If those took
+      // the free space, they would end with an unknown outcome too.
+      if (this.#hasTimedOut) this.#expire(host.now, defaultTimeoutMs / 2);
+      this.#hasTimedOut = false;
+      if (this.#timer !== null) this.#advance(host.now);
+    });
+  }
+
+  get hasBacklog(): boolean {
+    return !this.#waiting.isEmpty;
+  }
+
+  /** Sends the call now, or when its turn has come. Its callbacks can run before this returns. */
+  submit(call: Call, now: Millis = this.#host.now): Ticket {
+    const ticket: Ticket = {
+      call,
+      kind: kindOf(call.operation),
+      serial: this.#nextSerial++,
+      createdAt: now,
+      store: this.#host.store,
+      state: "new",
+      timeout: call.timeout,
+      expiresAt: call.deadline - this.#host.totalBlockedMs(now),
+      position: 0,
+      bytes: 0,
+      writtenKeys: noKeys,
+      followsWrites: false,
+      cancelTimer: null,
+    };
+    if (ticket.kind === "write") this.#writeCount += 1;
+    if (!this.hasBacklog) this.#flight.setBacklog(false, now);
+    if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
+    else if (!this.hasBacklog && this.#flight.hasSpace("in-order", ticket.kind))
+      this.#send(ticket, fromFront, now);
+    else {
+      this.#enqueue(ticket);
+      this.#advance(now);
+    }
+    return ticket;
+  }
+
+  /** Sends a request past the line. If a place sends it, it takes up space in the window. */
+  readonly submitAtOnce = (request: Request, onResult: OnResult): void => {
+    const order = this.#placeOrder;
+    if (order === null) this.#host.submit(request, onResult);
+    else this.#transmit({ ...request, order }, fromFront, this.#host.now, onResult);
+  };
+
+  /** Removes a waiting call without calling it back. Returns false if it is no longer waiting. */
+  cancel(ticket: Ticket): boolean {
+    if (ticket.state !== "waiting") return false;
+    this.#dequeue(ticket);
+    this.#end(ticket);
+    // Sending the next call now could send one whose abort listener has yet to run.
+    this.#endTurnSoon();
+    return true;
+  }
+
+  /** Fails all waiting calls as not applied, or only the reads. */
+  failWaiting(which: "all" | "reads"): void {
+    const tickets = [...this.#waiting.values()];
+    this.#fail(tickets.filter(({ kind }) => which === "all" || kind === "read"));
+    this.#advance(this.#host.now);
+  }
+
+  /** Calls `onDone` once all writes that have been submitted so far have their results. */
+  afterWrites(onDone: () => void): void {
+    if (this.#writeCount === 0) onDone();
+    else this.#flushes.push({ before: this.#nextSerial, count: this.#writeCount, onDone });
+  }
+
+  /** Registers a lock or job, under which the application may be writing. */
+  addGuard(guard: Guard): void {
+    this.#guards.add(guard);
+  }
+
+  removeGuard(guard: Guard, reason: "released" | "lost"): void {
+    if (this.#guards.remove(guard) && reason === "lost") this.#onGuardLost();
+  }
+
+  /** Stops the writes that have been made so far from arriving minutes after the next holder's. */
+  #onGuardLost(): void {
+    if (this.#unguardedBefore === this.#nextSerial) return;
+    this.#unguardedBefore = this.#nextSerial;
+    for (const ticket of this.#patient)
+      if (ticket.kind === "write" && ticket.call.operation !== null)
+        this.#fixDeadline(ticket, "guard-lost");
+  }
+
+  #enqueue(ticket: Ticket): void {
+    const { call } = ticket;
+    ticket.state = "waiting";
+    ticket.bytes = estimateBytes(call.operation);
+    ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
+    const key = call.operation && overtakingKeyOf(call.operation);
+    ticket.followsWrites = ticket.kind === "read" && (key === null || this.#waiting.mayWrite(key));
+    ticket.position = this.#waiting.add(ticket, key);
+    this.#waitingBytes += ticket.bytes;
+    // The release of a lock must not give up before the writes that were made under the lock.
+    const isBeyondLimit = this.#waitingBytes > backlogLimits.bytesMax && call.operation !== null;
+    if (call.timeout === "fixed") this.#fixDeadline(ticket, "fixed");
+    else if (isBeyondLimit) this.#fixDeadline(ticket, "too-much-memory");
+    else this.#patient.add(ticket);
+    this.#endTurnSoon();
+  }
+
+  #fixDeadline(ticket: Ticket, timeout: Timeout): void {
+    const { deadline } = ticket.call;
+    this.#patient.delete(ticket);
+    ticket.timeout = timeout;
+    if (deadline === noDeadline) return;
+    ticket.cancelTimer = this.#host.clock.scheduleAt(deadline, () => {
+      this.#fail([ticket]);
+      this.#endTurnSoon();
+    });
+  }
+
+  #dequeue(ticket: Ticket): void {
+    assert(ticket.state === "waiting", "only a waiting call leaves the line");
+    this.#waiting.remove(ticket.position);
+    this.#patient.delete(ticket);
+    this.#waitingBytes -= ticket.bytes;
+    ticket.cancelTimer?.();
+  }
+
+  #endTurnSoon(): void {
+    if (this.#isTurnOpen) return;
+    this.#isTurnOpen = true;
+    this.#host.clock.defer(() => {
+      this.#isTurnOpen = false;
+      this.#waiting.endTurn();
+      this.#advance(this.#host.now);
+    });
+  }
+
+  /** Sends the waiting calls for which there is space. */
+  #advance(now: Millis): void {
+    if (this.#isAdvancing) return;
+    this.#isAdvancing = true;
+    try {
+      if (this.#guards.checkExpiry(now)) this.#onGuardLost();
+      if (this.hasBacklog) this.#flight.resize(this.#writeCount > 0 ? "write" : "read", now);
+      while (this.#sendNext(now));
+    } finally {
+      this.#isAdvancing = false;
+    }
+    this.#flight.setBacklog(this.hasBacklog, now);
+    this.#setTimer(now);
+  }
+
+  #sendNext(now: Millis): boolean {
+    const overtaker = this.#waiting.nextOvertaker();
+    const { first } = this.#waiting;
+    const overtakes = overtaker !== null && this.#flight.hasSpace("overtaking", overtaker.kind);
+    const ticket = overtakes ? overtaker : first;
+    if (ticket === null || !(overtakes || this.#flight.hasSpace("in-order", ticket.kind)))
+      return false;
+    if (overtakes) this.#waiting.rotate();
+    if (this.#waitsUntil(ticket, now) <= now) this.#fail([ticket]);
+    else {
+      this.#dequeue(ticket);
+      const lane = overtakes ? "overtaking" : "in-order";
+      this.#send(ticket, { lane, wasFirst: ticket === first }, now);
+    }
+    return true;
+  }
+
+  #send(ticket: Ticket, departure: Departure, now: Millis): void {
+    const { call } = ticket;
+    const hasWaited = ticket.state === "waiting";
+    const writeOrder = hasWaited ? inOrder : this.#orderOfFirst;
+    ticket.state = "sent";
+    if (call.operation === null) {
+      this.#placeOrder = writeOrder;
+      try {
+        call.onSend();
+      } finally {
+        this.#placeOrder = null;
+      }
+      return this.#end(ticket);
+    }
+    call.onSend?.();
+    const readOrder = ticket.followsWrites ? this.#flight.orderAfterWrites() : undefined;
+    const isOrdered = ticket.kind === "write" && departure.lane !== null;
+    this.#transmit(
+      this.#requestOf(ticket, call, isOrdered ? writeOrder : readOrder, now),
+      departure,
+      now,
+      (result) => {
+        const hasFailed = result.kind !== "committed";
+        const { createdAt, timeout } = ticket;
+        this.#end(ticket);
+        call.onResult(result, hasFailed && hasWaited ? { ms: now - createdAt, timeout } : null);
+      },
+    );
+  }
+
+  #requestOf(ticket: Ticket, call: RequestCall, order: Request["order"], now: Millis): Request {
+    const { operation, consistency, retryOf, pin } = call;
+    const { store } = ticket;
+    if (ticket.timeout !== "default")
+      return { operation, consistency, retryOf, pin, store, order, deadline: call.deadline };
+    const sentAt = activeTime(this.#host, now);
+    const { movedAt } = this.#progress;
+    const extendDeadline = (later: Millis): Millis => {
+      if (this.#guards.checkExpiry(later)) this.#onGuardLost();
+      if (ticket.kind === "write" && ticket.serial < this.#unguardedBefore) return later;
+      const answeredAt = Math.max(movedAt, this.#progress.aheadOf(sentAt));
+      const deadline = this.#defaultDeadline(ticket, answeredAt, later);
+      return millis(Math.min(deadline, ticket.createdAt + backlogLimits.waitMsMax));
+    };
+    const deadline = this.#defaultDeadline(ticket, movedAt, now);
+    return { operation, consistency, retryOf, pin, store, order, deadline, extendDeadline };
+  }
+
+  #transmit(
+    request: Request,
+    { lane, wasFirst }: Departure,
+    now: Millis,
+    onResult: OnResult,
+  ): void {
+    const host = this.#host;
+    if (lane === null) return host.submit(request, onResult);
+    const sentAt = activeTime(host, now);
+    this.#flight.send(request, lane, (result) => {
+      if (isTimeout(result)) this.#hasTimedOut = true;
+      else this.#progress.onAnswer({ sentAt, wasFirst }, activeTime(host, host.now));
+      onResult(result);
+    });
+  }
+
+  #end(ticket: Ticket): void {
+    assert(ticket.state !== "ended", "a call ends once");
+    ticket.state = "ended";
+    if (ticket.kind === "read") return;
+    this.#writeCount -= 1;
+    for (const flush of this.#flushes)
+      if (ticket.serial < flush.before && --flush.count === 0) flush.onDone();
+  }
+
+  /** Returns when a default timeout expires if the last answer ahead came at `answeredAt`. */
+  #defaultDeadline(ticket: Ticket, answeredAt: number, now: Millis): Millis {
+    const expiresAt = Math.max(ticket.expiresAt, answeredAt + defaultTimeoutMs);
+    return millis(expiresAt + this.#host.totalBlockedMs(now));
+  }
+
+  /** Returns when a waiting call fails, unless the line moves before then. */
+  #waitsUntil(ticket: Ticket, now: Millis, marginMs = 0): number {
+    if (ticket.timeout !== "default") return ticket.call.deadline;
+    const deadline = this.#defaultDeadline(ticket, this.#progress.movedAt - marginMs, now);
+    return Math.min(deadline, ticket.createdAt + backlogLimits.waitMsMax);
+  }
+
+  /** Fails the calls whose default timeout has expired, as if the line had stopped `marginMs` earlier. */
+  #expire(now: Millis, marginMs: number): void {
+    const expired: Ticket[] = [];
+    for (const ticket of this.#patient) {
+      if (this.#waitsUntil(ticket, now, marginMs) > now) break;
+      expired.push(ticket);
+    }
+    this.#fail(expired);
+  }
+
+  /** Makes sure that the window runs when a default timeout or a drain may be over. */
+  #setTimer(now: Millis): void {
+    const drainsUntil = (this.#flight.closedUntil ?? noDeadline) + this.#host.totalBlockedMs(now);
+    if (this.hasBacklog && this.#timer !== null && this.#timer.at <= drainsUntil) return;
+    this.#timer?.cancel();
+    this.#timer = null;
+    if (!this.hasBacklog) return;
+    const [oldest] = this.#patient;
+    const expiresAt = oldest === undefined ? now + defaultTimeoutMs : this.#waitsUntil(oldest, now);
+    const at = millis(Math.max(Math.min(expiresAt, drainsUntil), now + 1));
+    const cancel = this.#host.clock.scheduleAt(at, () => {
+      this.#timer = null;
+      this.#expire(this.#host.now, 0);
+      this.#advance(this.#host.now);
+    });
+    this.#timer = { at, cancel };
+  }
+
+  /** Fails waiting calls as not applied. All of them leave the line before any is called back. */
+  #fail(candidates: readonly Ticket[]): void {
+    const tickets = candidates.filter(({ state }) => state === "waiting");
+    if (tickets.length === 0) return;
+    const { now } = this.#host;
+    for (const ticket of tickets) {
+      this.#dequeue(ticket);
+      this.#end(ticket);
+    }
+    const reason = this.#explainWait(tickets[0]!, now);
+    const nodes = this.#host.report();
+    for (const { call, createdAt, timeout } of tickets) {
+      const ms = now - createdAt;
+      const isTooLong = timeout === "default" && now >= createdAt + backlogLimits.waitMsMax;
+      const wait = { ms, timeout: isTooLong ? "too-long" : timeout } as const;
+      call.onResult({ kind: "rejected", reason, requestId: null, nodes }, wait);
+    }
+  }
+
+  /** Judges the cluster by the end of the call's wait, because it may have answered before that. */
+  #explainWait({ createdAt }: Ticket, now: Millis): Rejection {
+    const since = millis(Math.max(createdAt, now - defaultTimeoutMs / 2));
+    const reason = this.#host.explainTimeout(since);
+    return reason.kind === "no-answer" ? { ...reason, stage: "unsent" } : reason;
+  }
+}

@@ -1,0 +1,167 @@
+/** Counts the requests that a window has in flight, and decides whether there is space for more. */
+import { assert } from "../../base/assert.ts";
+import { addMs, type Millis } from "../../base/ids.ts";
+import {
+  type Operation,
+  readRevisionOperation,
+  storeLimits,
+} from "../../store/operations/command.ts";
+import { isReadOperation } from "../../store/operations/declarations.ts";
+import type { Rejection, Request, RequestResult, SendOrder } from "../request.ts";
+import { backlogLimits } from "./call.ts";
+import { estimateWorkUs } from "./footprint.ts";
+import { type CallKind, callsInFlightMin, WindowSize } from "./window-size.ts";
+
+export type OnResult = (result: RequestResult) => void;
+
+export type FlightHost = {
+  readonly now: Millis;
+  submit(request: Request, onResult: OnResult): void;
+  totalBlockedMs(now: Millis): number;
+};
+
+/** Returns the *active time*, which stands still while the event loop is blocked. */
+export const activeTime = (host: FlightHost, now: Millis): number => now - host.totalBlockedMs(now);
+
+export type Lane = "in-order" | "overtaking";
+
+/** More writes would only wait in the client's session, where renewals need space too. */
+const callsMax: Readonly<Record<CallKind, number>> = {
+  write: storeLimits.sessionWindow - 24,
+  read: 8192,
+};
+/** Overtaking calls may exceed `callsMax` by this many, so that they need not wait for an answer. */
+const reservedCalls = 16;
+/** A call shows the latency if it has at most this much work, together with the calls ahead. */
+const timedUsMax = 500;
+
+const probes: Readonly<Record<CallKind, Operation>> = {
+  read: readRevisionOperation,
+  write: { kind: "noop" },
+};
+
+export const kindOf = (operation: Operation | null): CallKind =>
+  operation !== null && isReadOperation(operation) ? "read" : "write";
+
+const timeoutReasons: readonly Rejection["kind"][] = [
+  "unreachable",
+  "no-leader",
+  "split",
+  "busy",
+  "no-answer",
+];
+
+export const isTimeout = (result: RequestResult): boolean =>
+  (result.kind === "unknown" && result.reason === "deadline") ||
+  (result.kind === "rejected" && timeoutReasons.includes(result.reason.kind));
+
+/** A run of consecutive writes. It is done once they and all earlier writes have their results. */
+type Generation = { count: number; isDone: boolean };
+
+export class Flight {
+  readonly #host: FlightHost;
+  readonly #size = new WindowSize();
+  readonly #inOrder = { calls: 0, workUs: 0 };
+  readonly #overtaking = { calls: 0, workUs: 0 };
+  readonly #calls: Record<CallKind, number> = { read: 0, write: 0 };
+  /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
+  readonly #isTiming: Record<CallKind, boolean> = { read: false, write: false };
+  #hasBacklog = false;
+  /** The writes in flight that were sent since the last call of `orderAfterWrites`. */
+  #newWrites: Generation = { count: 0, isDone: false };
+  /** The earlier generations that are not done, oldest first. */
+  readonly #oldWrites: Generation[] = [];
+
+  constructor(host: FlightHost) {
+    this.#host = host;
+  }
+
+  get #usedUs(): number {
+    return this.#inOrder.workUs + this.#overtaking.workUs;
+  }
+
+  /** See `WindowSize.closedUntil`. */
+  get closedUntil(): number | null {
+    return this.#size.closedUntil;
+  }
+
+  /** Overtaking calls always have half of the window, even if a few large calls overfill it. */
+  hasSpace(lane: Lane, kind: CallKind): boolean {
+    if (this.closedUntil !== null) return false;
+    const { sizeUs } = this.#size;
+    const freeCalls = callsMax[kind] - this.#calls[kind];
+    if (lane === "in-order")
+      return this.#inOrder.calls < callsInFlightMin || (this.#usedUs < sizeUs && freeCalls > 0);
+    const { calls, workUs } = this.#overtaking;
+    return workUs < sizeUs / 2 && calls < callsMax[kind] / 2 && freeCalls > -reservedCalls;
+  }
+
+  /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
+  resize(kind: CallKind, now: Millis): void {
+    const host = this.#host;
+    if (this.#size.advance(this.#usedUs, activeTime(host, now)) !== "probe") return;
+    const deadline = addMs(now, backlogLimits.defaultTimeoutMs);
+    const stopTiming = this.#startTiming(now);
+    host.submit(
+      { operation: probes[kind], consistency: "linearizable", retryOf: null, deadline },
+      (result) => this.#size.onProbed(kind, stopTiming(result), activeTime(host, host.now)),
+    );
+  }
+
+  /** Reports whether calls are waiting although all that fit have been sent. */
+  setBacklog(hasBacklog: boolean, now: Millis): void {
+    this.#hasBacklog = hasBacklog;
+    if (hasBacklog) this.#size.onFull(this.#usedUs, activeTime(this.#host, now));
+    else this.#size.onIdle(activeTime(this.#host, now));
+  }
+
+  /** Returns the order for a read that must see the writes that are in flight now. */
+  orderAfterWrites(): (() => SendOrder) | undefined {
+    if (this.#newWrites.count > 0) {
+      this.#oldWrites.push(this.#newWrites);
+      this.#newWrites = { count: 0, isDone: false };
+    }
+    const last = this.#oldWrites.at(-1);
+    return last && (() => (last.isDone ? "any" : "later"));
+  }
+
+  /** Hands a request to the client, and counts it until its result arrives. */
+  send(request: Request, lane: Lane, onResult: OnResult): void {
+    const load = lane === "in-order" ? this.#inOrder : this.#overtaking;
+    const kind = kindOf(request.operation);
+    const workUs = estimateWorkUs(request.operation);
+    load.calls += 1;
+    load.workUs += workUs;
+    this.#calls[kind] += 1;
+    const generation = kind === "write" ? this.#newWrites : null;
+    if (generation !== null) generation.count += 1;
+    // During a backlog, even the first call shares its batch with many others.
+    const isTimed = !this.#hasBacklog && !this.#isTiming[kind] && this.#usedUs <= timedUsMax;
+    const stopTiming = isTimed ? this.#startTiming(this.#host.now) : null;
+    if (isTimed) this.#isTiming[kind] = true;
+    this.#host.submit(request, (result) => {
+      load.calls -= 1;
+      load.workUs -= workUs;
+      this.#calls[kind] -= 1;
+      if (generation !== null) generation.count -= 1;
+      while (this.#oldWrites[0]?.count === 0) this.#oldWrites.shift()!.isDone = true;
+      assert(load.calls > 0 || load.workUs === 0, "a request leaves the window once");
+      if (isTimed) this.#isTiming[kind] = false;
+      const latencyMs = stopTiming?.(result) ?? null;
+      if (latencyMs !== null) this.#size.onLatency(kind, latencyMs);
+      if (!isTimeout(result))
+        this.#size.onAnswered(workUs, lane === "in-order", activeTime(this.#host, this.#host.now));
+      onResult(result);
+    });
+  }
+
+  /** The returned function gives a request's latency, or null if it says nothing of the cluster. */
+  #startTiming(sentAt: Millis): (result: RequestResult) => number | null {
+    const host = this.#host;
+    const blockedMs = host.totalBlockedMs(sentAt);
+    return ({ kind }) =>
+      kind === "committed" && host.totalBlockedMs(host.now) === blockedMs
+        ? host.now - sentAt
+        : null;
+  }
+}

@@ -1,0 +1,289 @@
+/** Runs the window against a model of a cluster: one queue with a service time, and a latency. */
+import { expect, test } from "bun:test";
+import { backlogLimits, explainWait } from "../../../../src/client/window/call.ts";
+import { CallWindow } from "../../../../src/client/window/call-window.ts";
+import { SimClock } from "../../../../src/simulator/clock.ts";
+import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+
+const put = putOperation("k", new Uint8Array(1));
+const largePut = putOperation("k", new Uint8Array(1 << 20));
+const get = getOperation("other");
+const scan = { kind: "count", revision: 0 };
+const isProbe = ({ kind }) => kind === "noop" || kind === "list";
+
+function play(settings) {
+  const clock = new SimClock();
+  const cluster = { latencyMs: 2, workMs: 0, ignores: () => false, ...settings };
+  const sent = [];
+  let busyUntil = 0;
+  let onDelivered = () => {};
+  const host = {
+    clock,
+    get now() {
+      return clock.now();
+    },
+    store: null,
+    onDelivered: (listener) => (onDelivered = listener),
+    totalBlockedMs: () => 0,
+    explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),
+    report: () => [],
+    submit(request, onResult) {
+      const { operation, extendDeadline } = request;
+      const now = clock.now();
+      sent.push({ ...request, at: now, queueMs: Math.max(0, busyUntil - now) });
+      busyUntil = Math.max(busyUntil, now) + (isProbe(operation) ? 0 : cluster.workMs);
+      const answerAt = cluster.ignores(operation)
+        ? Infinity
+        : Math.ceil(busyUntil + cluster.latencyMs);
+      const waitUntil = (deadline) =>
+        clock.scheduleAt(Math.min(answerAt, deadline), () => {
+          const isAnswered = answerAt <= deadline;
+          if (!isAnswered && extendDeadline?.(deadline) > deadline)
+            return waitUntil(extendDeadline(deadline));
+          onResult(isAnswered ? { kind: "committed" } : { kind: "unknown", reason: "deadline" });
+          clock.defer(onDelivered);
+        });
+      waitUntil(request.deadline);
+    },
+  };
+  const window = new CallWindow(host);
+  let openCount = 0;
+  function call(operation, timeoutMs?) {
+    const madeAt = clock.now();
+    const made = {};
+    openCount += 1;
+    made.ticket = window.submit({
+      operation,
+      deadline: madeAt + (timeoutMs ?? 5000),
+      timeout: timeoutMs === undefined ? "default" : "fixed",
+      onResult({ kind }, wait) {
+        openCount -= 1;
+        Object.assign(made, { kind, text: explainWait(wait), ms: clock.now() - madeAt });
+      },
+    });
+    return made;
+  }
+  const burst = (count, operation, timeoutMs?) =>
+    Array.from({ length: count }, () => call(operation, timeoutMs));
+  function finish() {
+    while (openCount > 0) clock.runNext();
+  }
+  /** Lets the window measure the latency on an idle cluster. */
+  function warmUp() {
+    const { workMs } = cluster;
+    cluster.workMs = 0;
+    for (const operation of [put, put, get, get]) finish(call(operation));
+    cluster.workMs = workMs;
+  }
+  return { clock, cluster, host, window, sent, call, burst, finish, warmUp };
+}
+
+const kindsOf = (calls) => [...new Set(calls.map(({ kind }) => kind))];
+const longestQueueMs = (sent) => Math.max(...sent.map(({ queueMs }) => queueMs));
+
+const loads = [
+  ["puts", put, 4],
+  ["large puts", largePut, 50],
+  ["cheap scans", scan, 4],
+  ["expensive scans", scan, 80],
+  ["gets of large values", get, 4],
+];
+const situations = [
+  ["a quick cluster", 2, 2],
+  ["a slow cluster", 300, 300],
+  ["a cluster that becomes slow", 2, 300],
+  ["a cluster that becomes quick", 300, 2],
+];
+
+for (const [load, operation, workMs] of loads)
+  test.each(situations)(
+    `a burst of ${load} keeps %s busy, with a short queue`,
+    (_, before, after) => {
+      const { clock, cluster, sent, burst, finish, warmUp } = play({ workMs, latencyMs: before });
+      warmUp();
+      const totalMs = workMs > 50 ? 200_000 : 50_000;
+      const calls = burst(totalMs / workMs, operation);
+      clock.after(1000, () => (cluster.latencyMs = after));
+      finish();
+      expect(kindsOf(calls)).toEqual(["committed"]);
+      expect(calls.at(-1).ms).toBeLessThan(1.1 * totalMs);
+      expect(longestQueueMs(sent.slice(-sent.length / 10))).toBeLessThan(200 + 4 * after);
+    },
+  );
+
+test("a client that has measured nothing soon finds out that the cluster is far away", () => {
+  const { burst, finish } = play({ latencyMs: 100 });
+  const calls = burst(3000, scan);
+  finish();
+  expect(calls.at(-1).ms).toBeLessThanOrEqual(700);
+});
+
+test("a steady burst is not interrupted again and again to measure the latency", () => {
+  const { sent, burst, finish, warmUp } = play({ workMs: 20 });
+  finish(warmUp(), burst(1500, scan));
+  expect(sent.filter(({ operation }) => isProbe(operation)).length).toBeLessThan(3);
+});
+
+test("a burst of reads never writes to measure the latency", () => {
+  const { sent, burst, finish } = play({ workMs: 20 });
+  finish(burst(500, scan));
+  expect(kindsOf(sent.map(({ operation }) => operation))).toEqual(["count", "list"]);
+});
+
+test("a thousand small writes leave at once, even some time after an expensive burst", () => {
+  const { clock, window, burst, finish } = play({ workMs: 50 });
+  finish(burst(300, scan));
+  clock.advance(1000);
+  burst(1000, put);
+  expect(window.hasBacklog).toBe(false);
+  burst(1, put);
+  expect(window.hasBacklog).toBe(true);
+});
+
+test("one slow answer does not widen the window, but two do", () => {
+  const fitting = [1, 2].map((slowCount) => {
+    const { cluster, sent, call, burst, finish, warmUp } = play();
+    warmUp();
+    cluster.latencyMs = 300;
+    for (let count = 0; count < slowCount; count++) finish(call(put));
+    sent.length = 0;
+    burst(2000, scan);
+    return sent.length;
+  });
+  expect(fitting[1]).toBeGreaterThan(5 * fitting[0]);
+});
+
+test.each([put, largePut, get])("a get passes a burst (%#)", (operation) => {
+  const { clock, call, burst, finish } = play({ workMs: operation === largePut ? 15 : 1 });
+  burst(operation === largePut ? 1000 : 15_000, operation);
+  clock.advance(8000);
+  const visit = call(get);
+  finish();
+  expect(visit.ms).toBeLessThan(300);
+});
+
+test("if writes get no answer, the waiting ones fail unsent, even though gets succeed", () => {
+  const { clock, cluster, sent, call, burst, finish } = play({ workMs: 10 });
+  const calls = burst(1000, largePut);
+  clock.advance(7000);
+  cluster.ignores = ({ kind }) => kind !== "get";
+  for (let at = 0; at < 60; at++) clock.advance(100, call(get));
+  finish();
+  expect(calls.at(-1)).toMatchObject({ kind: "rejected", text: "" });
+  expect(calls.at(-1).ms).toBeWithin(11_000, 12_300);
+  expect(sent.filter(({ at, operation }) => at > 7500 && operation === largePut)).toEqual([]);
+});
+
+test("waiting calls fail in an outage even if the calls in flight have longer timeouts", () => {
+  const { clock, call, burst, finish } = play({ ignores: () => true });
+  burst(1000, put, 60_000);
+  const first = call(put);
+  clock.advance(2000);
+  const second = call(put);
+  finish();
+  expect([first, second]).toMatchObject(Array(2).fill({ kind: "rejected", ms: 5000 }));
+});
+
+test("a call that the cluster ignores times out, and the burst behind it continues", () => {
+  const { call, burst, finish } = play({
+    workMs: 10,
+    latencyMs: 300,
+    ignores: (one) => one === get,
+  });
+  const ignored = call(get);
+  const calls = burst(1000, largePut);
+  finish();
+  expect(ignored.ms).toBeWithin(5000, 6000);
+  expect(kindsOf(calls)).toEqual(["committed"]);
+});
+
+test("a fixed timeout includes the wait, whether or not the call has been sent", () => {
+  const { burst, finish } = play({ workMs: 10 });
+  const calls = burst(500, largePut, 2000);
+  finish();
+  expect(kindsOf(calls)).toEqual(["committed", "unknown", "rejected"]);
+  for (const { ms, text } of calls.filter(({ kind }) => kind !== "committed"))
+    expect([ms, text]).toEqual([
+      2000,
+      "; the call waited for 2 s behind this client's other calls, which counts toward the time limit that you have set",
+    ]);
+});
+
+test("beyond the memory limit, new calls keep their deadlines until there is space again", () => {
+  const { burst, finish } = play({ workMs: 10 });
+  for (let round = 0; round < 2; round++) {
+    const calls = burst(1100, largePut);
+    finish();
+    expect(kindsOf(calls.slice(0, 1024))).toEqual(["committed"]);
+    expect(calls.at(-1)).toMatchObject({ kind: "rejected", ms: 5000 });
+    expect(calls.at(-1).text).toContain("more than the limit of 1");
+  }
+});
+
+test("a lasting overload sheds the calls that have waited for minutes, and serves the others", () => {
+  const { clock, burst, finish } = play({ workMs: 500 });
+  const calls = [];
+  for (let second = 0; second < 600; second++) clock.advance(1000, calls.push(...burst(6, scan)));
+  finish();
+  const failed = calls.filter(({ kind }) => kind !== "committed");
+  expect(kindsOf(failed)).toEqual(["rejected"]);
+  expect(calls.length - failed.length).toBeGreaterThan(0.95 * 2 * 900);
+  for (const { ms, text } of failed) {
+    expect(ms).toBe(backlogLimits.waitMsMax);
+    expect(text).toEndWith("the limit is 5 minutes");
+  }
+});
+
+test.each(["lost", "expired", "released"])(
+  "a guard that is %s, and the writes that are waiting",
+  (how) => {
+    const { clock, window, call, burst, finish } = play({ workMs: 10 });
+    const guard = { validUntil: 500 };
+    window.addGuard(guard);
+    window.addGuard({ validUntil: 60_000 });
+    guard.validUntil = how === "expired" ? 1000 : 3000;
+    const calls = burst(1000, largePut);
+    const reads = burst(500, scan);
+    clock.advance(1500);
+    if (how !== "expired") window.removeGuard(guard, how);
+    const later = call(put);
+    if (how !== "expired") window.removeGuard(guard, "lost");
+    finish();
+    expect(kindsOf([calls[400], ...reads, later])).toEqual(["committed"]);
+    const lost = {
+      kind: "rejected",
+      ms: 5000,
+      text: expect.stringContaining("lost a lock or job"),
+    };
+    expect(calls.at(-1)).toMatchObject(how === "released" ? { kind: "committed" } : lost);
+  },
+);
+
+test("writes that are made before the holder learns of an expiry keep their deadlines too", () => {
+  const { window, burst, finish } = play({ workMs: 10 });
+  const guard = { validUntil: 0 };
+  window.addGuard(guard);
+  const calls = burst(1000, largePut);
+  window.removeGuard(guard, "lost");
+  finish();
+  expect(calls.at(-1)).toMatchObject({ kind: "rejected", ms: 5000 });
+});
+
+test("the writes in flight get no more time once a guard has expired", () => {
+  const { window, burst, finish } = play({ workMs: 100 });
+  window.addGuard({ validUntil: 1000 });
+  const [writes, reads] = [burst(90, put), burst(1, get)];
+  finish();
+  expect(writes.at(-1)).toMatchObject({ kind: "unknown", ms: 5000 });
+  expect(kindsOf(reads)).toEqual(["committed"]);
+});
+
+test("a request belongs to the store that was current when the call was made", () => {
+  const { host, sent, burst, finish } = play();
+  host.store = "old";
+  burst(1001, put);
+  burst(1, put, 1000);
+  host.store = "new";
+  finish();
+  expect(sent.slice(-2)).toMatchObject([{ store: "old" }, { store: "old" }]);
+});

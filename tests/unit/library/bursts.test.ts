@@ -1,0 +1,313 @@
+/** `Promise.all` over many calls of one client, on simulated nodes. */
+import { describe, expect, test } from "bun:test";
+import { getEventListeners } from "node:events";
+import { storeOf } from "../../../src/simulator/server.ts";
+import { clusterBehindLink, durationOf } from "../../support/harness/linked-cluster.ts";
+import { sweep } from "../../support/harness/sweep.ts";
+
+const times = (length, make) => Array.from({ length }, (_, at) => make(at));
+const outcomeOf = (call) =>
+  call.then(
+    () => "ok",
+    ({ code, applied }) => `${code} ${applied}`,
+  );
+const outcomesOf = async (calls) => [...new Set(await Promise.all(calls.map(outcomeOf)))];
+
+/**
+ * Returns a client and a burst of 200 writes that takes 20 s. The writes compare many ranges, and
+ * each one delays the responses to that client by 100 ms, as if it were expensive.
+ */
+async function start({ nodes = 1, ...options } = {}) {
+  const cluster = await clusterBehindLink(2, { nodes });
+  const [boat, other] = [await cluster.connect(options), await cluster.connect()];
+  for (const client of [boat, boat, other]) await client.put("session", "");
+  const { network, servers } = cluster.simulation;
+  const { keys } = storeOf(servers.get(await cluster.leader()).replica);
+  let [freeAt, rowCount] = [0, 0];
+  network.deliveryModel = {
+    planDeliveries({ to, bytes }, now) {
+      for (freeAt = Math.max(freeAt, now); keys.peek(`row/${rowCount}`); rowCount++) freeAt += 100;
+      return [{ bytes, delayMs: 1 + (to.startsWith("127.0.1.1:") ? freeAt - now : 0) }];
+    },
+  };
+  const ranges = times(40, () => ({ prefix: "none/", count: 0 }));
+  const write = (at, limits?) =>
+    boat.txn({ if: ranges, do: [{ put: `row/${at}`, value: "" }] }, limits);
+  const burst = (limits?) => times(200, (at) => write(at, limits));
+  const rows = () => other.count({ prefix: "row/" });
+  return { cluster, boat, other, burst, rows, [Symbol.dispose]: () => cluster.close() };
+}
+
+test.each(sweep({ sample: [1], whole: [1, 2, 3] }))(
+  "a burst completes through a failover, with 50 ms of delay and syncs of 300 ms (seed %i)",
+  async (seed) => {
+    await using cluster = await clusterBehindLink(0, { seed });
+    const { network, servers } = cluster.simulation;
+    network.deliveryModel = { planDeliveries: ({ bytes }) => [{ bytes, delayMs: 50 }] };
+    for (const server of servers.values()) server.nextSyncMs = () => 300;
+    const boat = await cluster.connect();
+    const count = sweep({ sample: 5000, whole: 20_000 });
+    const all = Promise.all(times(count, () => boat.increment("n")));
+    const duration = durationOf(cluster, all);
+    await cluster.advance(2000 * seed);
+    await cluster.killLeader();
+    expect(new Set(await all).size).toBe(count);
+    expect((await boat.get("n")).json()).toBe(count);
+    expect(await duration).toBeWithin(5000, 7000 + count);
+  },
+);
+
+describe("timeouts", () => {
+  test("a burst outlasts the default timeout, and visitors and health checks pass it", async () => {
+    using world = await start();
+    const { cluster, boat, burst } = world;
+    const all = Promise.all(burst());
+    const duration = durationOf(cluster, all);
+    await cluster.advance("1s");
+    const watch = boat.watch({ key: "x" });
+    const visit = Promise.all([
+      boat.get("session"),
+      boat.rateLimit("visits", { limit: 1, windowMs: 1000 }),
+      boat.health({ check: "serving" }),
+      watch.ready,
+    ]);
+    expect(await durationOf(cluster, visit)).toBeLessThan(2000);
+    expect(await visit).toMatchObject([
+      { key: "session" },
+      { allowed: true },
+      { isOk: true },
+      undefined,
+    ]);
+    const later = [all, boat.mirror({ prefix: "m/" }), boat.queue("q").work(() => {})];
+    expect(await outcomesOf(later)).toEqual(["ok"]);
+    expect(await duration).toBeGreaterThan(15_000);
+  });
+
+  test("in an outage, the waiting calls fail within one timeout, and stale reads work", async () => {
+    using world = await start({ nodes: 3 });
+    const { cluster, boat, burst, rows } = world;
+    const calls = burst().map(outcomeOf);
+    const lock = outcomeOf(boat.lock("l"));
+    await cluster.advance("6s");
+    cluster.partition([1], [2], [3]);
+    const duration = durationOf(cluster, Promise.all([...calls, lock]));
+    expect(await boat.list({ prefix: "session" }, { linearizable: false })).toHaveLength(1);
+    expect(await duration).toBeWithin(4000, 5100);
+    const outcomes = await Promise.all(calls);
+    expect([outcomes.at(-1), await lock]).toEqual(["no-leader no", "no-leader no"]);
+    cluster.heal();
+    expect(await rows()).toBeLessThanOrEqual(outcomes.indexOf("no-leader no"));
+  });
+
+  test("a blocked event loop is no outage", async () => {
+    using world = await start();
+    const { cluster, boat, burst } = world;
+    cluster.pause(boat);
+    const first = [boat.lock("l"), boat.lease({ ttlMs: 10_000 }), boat.watch({ key: "x" }).ready];
+    const outcomes = outcomesOf([...first, ...burst()]);
+    await cluster.advance("12s");
+    cluster.resume(boat);
+    expect(await outcomes).toEqual(["ok"]);
+  });
+
+  test.each(["call", "client"])("a timeout on the %s stays a deadline", async (where) => {
+    const limits = { timeoutMs: 5000 };
+    using world = await start(where === "client" ? limits : {});
+    const all = Promise.allSettled(world.burst(where === "call" ? limits : {}));
+    expect(await durationOf(world.cluster, all)).toBeWithin(4999, 5010);
+    const { reason } = (await all).at(-1);
+    expect(reason).toMatchObject({ name: "TimeoutError", code: "no-answer", applied: "no" });
+    expect(reason.message).toContain(
+      "before it was sent; the call waited for 5 s behind this client's other calls",
+    );
+  });
+
+  test("aborted calls that are still waiting are never sent, and share one listener", async () => {
+    using world = await start();
+    const aborting = new AbortController();
+    const { signal } = aborting;
+    const calls = [...world.burst({ signal }), world.boat.lock("l", { signal })].map(outcomeOf);
+    expect(getEventListeners(signal, "abort")).toHaveLength(1);
+    aborting.abort();
+    const outcomes = await Promise.all(calls);
+    await world.cluster.advance("30s");
+    expect(await world.rows()).toBe(outcomes.indexOf("aborted no"));
+    expect(await world.other.count({ prefix: "lock/" })).toBe(0);
+    expect(getEventListeners(signal, "abort")).toHaveLength(0);
+  });
+});
+
+describe("order", () => {
+  test("the writes of a burst are applied in order, whatever their sizes", async () => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    const boat = await cluster.connect();
+    const puts = times(1500, (at) => boat.put(`k${at % 3}`, new Uint8Array(at % 97 ? 1 : 400_000)));
+    const revisions = (await Promise.all(puts)).map(({ revision }) => revision);
+    expect(revisions).toEqual(revisions.toSorted((a, b) => a - b));
+  });
+
+  test("a read sees the writes behind which it has waited", async () => {
+    using world = await start();
+    const { cluster, boat, burst } = world;
+    cluster.simulation.server(1).nextSyncMs = () => 100;
+    burst();
+    boat.put("done", "");
+    const reads = [boat.get("done"), boat.count({ prefix: "done" })];
+    boat.delete({ prefix: "session" });
+    expect(await Promise.all([...reads, boat.get("session")])).toMatchObject([
+      { key: "done" },
+      1,
+      null,
+    ]);
+  });
+});
+
+describe("locks and leases", () => {
+  test("a lock is renewed until the writes under it have been sent", async () => {
+    using world = await start();
+    const { boat, other, burst, rows } = world;
+    let next = null;
+    await boat.lock("l", { ttlMs: 4000 }, () => {
+      burst();
+      next = other.lock("l", rows);
+    });
+    expect(await next).toBe(200);
+  });
+
+  test("the TTL of a lock or lease starts after its wait, but `waitMs` includes the wait", async () => {
+    using world = await start();
+    const { cluster, boat, other, burst, rows } = world;
+    burst();
+    const limited = boat.lock("limited", { waitMs: 1000 });
+    await other.lock("taken");
+    const taken = durationOf(cluster, boat.lock("taken", { waitMs: 40_000 }));
+    const held = Promise.all([
+      boat.lock("l", { ttlMs: 4000, waitMs: 0 }, rows),
+      boat.lease({ ttlMs: 4000 }),
+    ]);
+    expect(await durationOf(cluster, limited)).toBeWithin(900, 1001);
+    await expect(limited).rejects.toMatchObject({
+      code: "not-acquired",
+      message: expect.stringContaining("waited for 1 s behind"),
+    });
+    expect(await held).toMatchObject([200, { signal: { aborted: false } }]);
+    expect(await taken).toBeWithin(40_000, 40_500);
+    expect(await other.count({ prefix: "lock/limited" })).toBe(0);
+  });
+
+  test("a lease is renewed until the writes before its revocation have been sent", async () => {
+    using world = await start();
+    const lease = await world.boat.lease({ ttlMs: 4000 });
+    world.burst();
+    expect(await outcomesOf([world.boat.put("k", "", { lease }), lease.revoke()])).toEqual(["ok"]);
+    expect([await world.other.get("k"), lease.signal.aborted]).toEqual([null, false]);
+  });
+
+  test("if an outage follows the work, the call returns its result after one timeout", async () => {
+    using world = await start();
+    const { cluster, boat, burst } = world;
+    const result = boat.lock("l", { ttlMs: 4000 }, () => {
+      outcomesOf(burst());
+      cluster.kill(1);
+      return "done";
+    });
+    expect(await durationOf(cluster, result)).toBeLessThan(5500);
+    expect(await result).toBe("done");
+  });
+
+  test.each(["lock", "job"])(
+    "after a pause that costs a %s, no waiting write is sent",
+    async (kind) => {
+      using world = await start();
+      const { cluster, boat, burst, rows } = world;
+      if (kind === "lock") await boat.lock("l");
+      else {
+        await boat.queue("q").add(1);
+        await boat.queue("q").work(() => new Promise(() => {}), { ttlMs: 10_000, onError() {} });
+        await cluster.advance("1s");
+      }
+      const outcomes = outcomesOf(burst());
+      await cluster.advance("1s");
+      cluster.pause(boat);
+      await cluster.advance("12s");
+      const before = await rows();
+      cluster.resume(boat);
+      expect(await outcomes).toContain("no-answer no");
+      await cluster.advance("5s");
+      expect(await rows()).toBe(before);
+    },
+  );
+
+  test("if a lock is taken away, the waiting writes get their deadline back", async () => {
+    using world = await start();
+    await world.boat.lock("l", { ttlMs: 60_000 });
+    const duration = durationOf(world.cluster, outcomesOf(world.burst()));
+    await world.other.delete({ prefix: "lock/" });
+    expect(await duration).toBeWithin(4999, 6000);
+  });
+});
+
+describe("jobs", () => {
+  test.each(["returns", "throws"])("a job outlasts the burst of a handler that %s", async (how) => {
+    using world = await start();
+    const { boat, other, burst, rows } = world;
+    const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
+    const signals = [];
+    const handler = (_, { signal, progress }) => {
+      signals.push(signal);
+      burst();
+      progress(1);
+      if (how === "throws") throw new Error("failed");
+    };
+    await boat.queue("q").work(handler, { ttlMs: 4000, attempts: 1, onError() {} });
+    expect(await outcomeOf(other.queue("q").result(id))).toBe(
+      how === "throws" ? "job-failed no" : "ok",
+    );
+    expect([await rows(), signals.map(({ aborted }) => aborted)]).toEqual([200, [false]]);
+  });
+
+  test("a worker claims a job after the backlog, and can stop before that", async () => {
+    using world = await start();
+    const { cluster, boat, other, burst, rows } = world;
+    const stopping = await boat.queue("q").work(() => "stopped");
+    await boat.queue("q").work(rows, { ttlMs: 4000 });
+    await cluster.advance("1s");
+    burst();
+    const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
+    await cluster.advance("1s");
+    expect(await durationOf(cluster, stopping.stop())).toBeLessThan(100);
+    expect(await other.queue("q").result(id)).toBe(200);
+  });
+});
+
+describe("closing", () => {
+  test("`dispose` completes the waiting writes, but not the reads", async () => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    const boat = await cluster.connect();
+    const writes = outcomesOf(times(2500, (at) => boat.put(`k${at}`, "")));
+    const read = outcomeOf(boat.list());
+    expect(await durationOf(cluster, boat.dispose())).toBeLessThan(1000);
+    expect([await writes, await read]).toEqual([["ok"], "closed no"]);
+  });
+
+  test.each([
+    [undefined, 5000],
+    [{ timeoutMs: 2000 }, 2000],
+  ])("`dispose(%j)` sends writes for %i ms, and then releases the locks", async (options, ms) => {
+    using world = await start();
+    await world.boat.lock("held");
+    const released = await world.boat.lock("released");
+    const outcomes = outcomesOf([...world.burst(), released.release()]);
+    expect(await durationOf(world.cluster, world.boat.dispose(options))).toBeWithin(ms, ms + 1000);
+    expect(await outcomes).toEqual(["ok", "closed no"]);
+    expect(await world.other.count({ prefix: "lock/" })).toBe(0);
+  });
+
+  test("`close` fails the waiting calls at once", async () => {
+    using world = await start();
+    const stale = times(200, () => world.boat.count({}, { linearizable: false }));
+    const outcomes = outcomesOf([...world.burst(), ...stale, world.boat.lock("l")]);
+    world.boat.close();
+    expect(await outcomes).toEqual(["closed no"]);
+  });
+});
