@@ -25,6 +25,7 @@ await runSubcommand({
     transact: "transactions on one key, with one caller and with many",
     queue: "completed jobs per second, in turns with BullMQ on Valkey or with a release",
     backlog: "the time per job with 1,000 and with 1,000,000 jobs waiting",
+    coalesce: "the cost of a coalescing `add`, interleaved with a plain one",
     watches: "what idle watches cost a node, and how fast many watches resume",
     embedded: "calls of an embedded node beside SQLite, the time of `open`, and its memory",
     paging: "reading many keys in pages through etcd's API, in turns with etcd",

@@ -3,6 +3,7 @@
  * only file in this folder that checks the level. When one of these functions returns null or
  * false, it has not changed anything.
  */
+import { emptyBytes } from "../base/bytes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
@@ -10,7 +11,7 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { TimeReply } from "../store/operations/clock-operations.ts";
 import type { Operation, Reply, TxnOperation } from "../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
-import { queueKeysOf } from "../store/operations/queues/queue-keys.ts";
+import { groupOfSchedule, queueKeysOf } from "../store/operations/queues/queue-keys.ts";
 import type { UserAnswer } from "../store/operations/user-commands.ts";
 
 type ReplyOf<Kind> = Extract<Reply, { kind: Kind }>;
@@ -107,6 +108,30 @@ export const tryBecomeSuccessor = async (
   end: () => Promise<void>,
 ): Promise<boolean> => (await connection.using("restored-parent", end)) !== null;
 
+/** Returns whether the cluster supports coalescing jobs (feature level 8). Does not add a job. */
+export async function canCoalesce(cluster: Cluster, queue: string): Promise<boolean> {
+  const { grouped: prefix, clock } = queueKeysOf(queue);
+  const add: TxnOperation = {
+    kind: "schedule",
+    prefix,
+    clock,
+    unique: "",
+    delayMs: 0,
+    value: emptyBytes,
+    rank: 0,
+    group: groupOfSchedule(""),
+    coalesce: "keep-delay",
+  };
+  return (await ifSupported(probe(cluster, add))) !== null;
+}
+
+/** Sends a transaction that needs the feature level of `step`, but does not run it. */
+const probe = (cluster: Cluster, step: TxnOperation): Promise<ReplyOf<"transacted">> =>
+  cluster.expect(
+    { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [step] },
+    "transacted",
+  );
+
 /**
  * Returns whether the cluster supports queues with limits or groups (feature level 4). To find out,
  * this function sends a test request that does not claim any job.
@@ -123,11 +148,6 @@ export async function canRunLimits(cluster: Cluster, queue: string): Promise<boo
     limit: 0,
     withGroups: true,
   };
-  const reply = await cluster.connection.using("queue-limits", () =>
-    cluster.expect(
-      { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [take] },
-      "transacted",
-    ),
-  );
+  const reply = await cluster.connection.using("queue-limits", () => probe(cluster, take));
   return reply !== null;
 }

@@ -14,7 +14,7 @@ import {
   type TxnOperation,
   type TxnOperationReply,
 } from "../store/operations/command.ts";
-import type { Blocker, TimeScale } from "../store/operations/queues/timed-steps.ts";
+import type { Blocker, CoalesceMode, TimeScale } from "../store/operations/queues/timed-steps.ts";
 import { admitModes } from "../store/operations/queues/timed-steps.ts";
 import {
   type InvalidOperationReason,
@@ -138,6 +138,8 @@ export type TxnTimedStep =
       readonly arrival?: string | undefined;
       /** @internal */
       readonly group?: string | undefined;
+      /** @internal */
+      readonly coalesce?: CoalesceMode | undefined;
     }
   /**
    * Moves due keys from the `take` prefix to the `into` prefix, starting with the first due key.
@@ -509,6 +511,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     "time",
     "runAt",
     "group",
+    "coalesce",
   );
   const unique = step.unique === undefined ? "" : key(step.unique, "unique");
   const value = encodeValue(step.value, fieldOf(path, "value"));
@@ -523,6 +526,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     runAt,
     rank: step.rank,
     group: step.group && key(step.group, "group"),
+    coalesce: step.coalesce,
     arrival: step.arrival && key(step.arrival, "arrival"),
   };
 }

@@ -37,4 +37,4 @@ export const noiseLevel: FeatureLevel = featureLevel(6);
 export const lineageLevel: FeatureLevel = featureLevel(7);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(7);
+export const latestLevel: FeatureLevel = featureLevel(8);

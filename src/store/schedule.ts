@@ -58,7 +58,7 @@ export type WritableView = KeyView & {
   delete(key: string): void;
 };
 
-type Schedule = Extract<TimedStep, { kind: "schedule" }>;
+export type Schedule = Extract<TimedStep, { kind: "schedule" }>;
 export type Take = Extract<TimedStep, { kind: "take" }>;
 export type Item = { readonly key: string; readonly value: Uint8Array | null };
 export type Outcome = Omit<Extract<TimedReply, { kind: "scheduled" }>, "kind" | "revision">;
@@ -102,7 +102,7 @@ export function applyScheduleStep(
   step: Schedule | Take,
   { time: clusterTime, clock }: { readonly time: number; readonly clock: StoreClock },
   takeKeys: (step: Take, now: Now) => Outcome = (one, now) => take(view, one, now),
-): TimedReply {
+): Extract<TimedReply, { kind: "scheduled" }> {
   const stored = step.clock === "" ? undefined : view.peek(step.clock);
   const { now: cluster, ageMs } = readClock(stored, clusterTime);
   const now = { cluster, real: realTime(clock, clusterTime), clock };

@@ -64,6 +64,7 @@ import {
 import { type QueueRules, queueRulesAt } from "./operations/queues/queue-rules.ts";
 import type { TimedReply, TimedStep } from "./operations/queues/timed-steps.ts";
 import { admit } from "./operations/rate-window.ts";
+import { Coalescer } from "./queues/coalesce.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { updateQueues } from "./queues/level-4/group-index.ts";
@@ -120,7 +121,10 @@ export function applyTransaction(
       return { kind: "lease-limit", of: "keys" };
   }
   const full = view.hasPut ? refuseAdmissions(store, view.admissions) : null;
-  const drops = full ?? planDrops(store, view.hasPut ? shortageOfWrites(store, view.writes) : null);
+  const restartedJobs = view.coalescer?.restartedJobs;
+  const drops =
+    full ??
+    planDrops(store, view.hasPut ? shortageOfWrites(store, view.writes, restartedJobs) : null);
   if (drops.kind === "store-full") return drops;
   if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
   dropPayloadsOfAuthor(store, view);
@@ -159,6 +163,7 @@ class TransactionView implements QueueView {
   readonly jobKeys: string[] = [];
   readonly commitCalls: (() => void)[] = [];
   groupCaps: GroupCaps | null = null;
+  coalescer: Coalescer | null = null;
   /** The expired job leases that the transaction has claimed, by queue. */
   crashes: Map<string, number> | null = null;
   hasIndexWork = false;
@@ -389,6 +394,10 @@ function runOperation(
     case "sweep":
       return sweep(view, operation, leases);
     case "schedule":
+      if (operation.coalesce !== undefined) {
+        view.coalescer ??= new Coalescer(view, leases);
+        return view.coalescer.apply(operation);
+      }
       if (view.rules.groupIndex === "in-memory" && operation.group !== undefined) {
         view.groupCaps ??= new GroupCaps(view);
         // If the job's group has reached the `waitingPerGroup` limit, report the failure as
@@ -415,7 +424,7 @@ function runOperation(
 /** Runs a "take" step that does not claim a queue's waiting jobs. */
 function runPlainTake(leases: TransactionLeases, view: TransactionView, step: Take): TimedReply {
   const reply = applyScheduleStep(view, step, leases);
-  const count = reply.kind === "scheduled" ? reply.items.length : 0;
+  const count = reply.items.length;
   const queue = count > 0 && view.rules.countsCrashes ? queueOfExpiredLeases(step) : undefined;
   if (queue === undefined) return reply;
   view.crashes ??= new Map();

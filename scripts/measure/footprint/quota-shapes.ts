@@ -82,6 +82,7 @@ export const shapes: readonly Shape[] = [
   keys("keys with TTLs", { keyOf: tinyKey, batchSize: 500, ttlMs: 24 * 3_600_000 }),
   jobs("plain jobs", () => ({})),
   jobs("a group per job", (at) => ({ group: `user-${at}` })),
+  jobs("a coalescing key per job", (at) => ({ coalesce: `page/${at}`, delayMs: 3000 })),
   {
     name: "a queue per job",
     batchSize: jobsPerBatch,

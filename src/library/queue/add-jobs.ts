@@ -26,6 +26,7 @@ import {
   jobOptions,
   limitsIn,
   newJob,
+  outcomeOfAdd,
   type Producer,
   ruleOptions,
 } from "./jobs.ts";
@@ -45,8 +46,8 @@ export type AddOptions = JobOptions &
   CallOptions & {
     /**
      * Adds the job in the `failed` state, with this error, instead of running it. Use this option to
-     * import failed jobs from another system. Cannot be combined with `delayMs` or `runAt`. The
-     * limits per group do not reject such a job. Requires feature level 3.
+     * import failed jobs from another system. Cannot be combined with `delayMs`, `runAt` or
+     * `coalesce`. The limits per group do not reject such a job. Requires feature level 3.
      */
     readonly failedWith?: { readonly message: string; readonly stack?: string | undefined };
   };
@@ -54,7 +55,10 @@ export type AddOptions = JobOptions &
 /** A job to pass to `addMany`: its `data` and its options in one object. */
 export type NewJob<Data = unknown> = JobOptions & { readonly data: Data };
 
-/** The result of adding a job. `added` is false if the queue already had a job with this ID. */
+/**
+ * The result of adding a job. `added` is false if the queue already had a job with this ID. With
+ * `coalesce`, that job has received the new data.
+ */
 export type AddedJob = { id: string; added: boolean };
 
 /** Limits for one `addMany` call, which encodes all its jobs in memory before it sends any. */
@@ -104,6 +108,7 @@ export async function addJob(
       "a job with `failedWith` cannot have `delayMs` or `runAt`",
       call,
     );
+    checkArgument(!job.coalesces, "a job with `failedWith` cannot have `coalesce`", call);
     return {
       id: job.id,
       added: await addFailedJob(producer, { job, thrown: failedWith }, limitsIn(options)),
@@ -138,7 +143,7 @@ export async function addJobs(
         results.push(...(await commitJobs(pinned, { jobs: commit, trace }, options)));
       } catch (error) {
         if (!(error instanceof BoatError)) throw error;
-        const ids = commits.flat().map(({ id }) => id);
+        const ids = commits.flat().map(({ id }, at) => results[at]?.id ?? id);
         throw new AddManyError(error, { ids, doneCount: results.length, sentCount: commit.length });
       }
     }
@@ -194,7 +199,7 @@ async function commitJobs(
   const steps = jobs.map(({ step }) => withTrace(keys, step, trace));
   try {
     const { results } = await host.root.txn({ do: steps }, options);
-    return jobs.map(({ id }, at) => ({ id, added: (results[at] as Scheduled).entries.length > 0 }));
+    return jobs.map((job, at) => outcomeOfAdd(job, results[at] as Scheduled));
   } catch (error) {
     await explainFullStore(host, keys, error);
     throw await explainFullGroup(host, error);

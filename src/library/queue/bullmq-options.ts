@@ -4,7 +4,8 @@
  */
 import type { Replacements } from "../arguments.ts";
 
-const debouncing = "`id`, or the debouncing example in the jobs guide";
+const debouncing =
+  "`coalesce` to run once more with the newest data, with `delayMs` and `restartDelay` to debounce, or `id` to drop duplicates";
 const backoff =
   "the `backoffMs` or `backoffFor` option of `work`: `backoffMs: delay` for an exponential backoff, and `backoffMs: () => delay` for a fixed one or a plain number";
 const removeOnComplete =

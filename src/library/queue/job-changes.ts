@@ -10,6 +10,7 @@ import {
   attemptLimit,
   checkJobId,
   checkJobTime,
+  coalesceKeyOf,
   deleteId,
   enqueueAgain,
   type JobRecord,
@@ -136,9 +137,11 @@ async function changeJob(
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
     // For a running job, only require that the key still exists, because progress updates change
-    // its revision.
+    // its revision. New data for a coalescing job does too, which does not matter to `cancel`.
     const { key, revision }: LocatedJob["entry"] = job.entry;
-    const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
+    const coalesces = coalesceKeyOf(job.record) !== undefined;
+    const ignoresValue = job.place === "running" || (coalesces && call === "cancel");
+    const isThere = ignoresValue ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
     // A lease renewal may have moved the running job to a new key. Find that key with a single
@@ -148,9 +151,12 @@ async function changeJob(
       job.place === "running" ? await findRenewed(root, keys, key, options) : null;
     renewed = entry && { ...job, entry };
     if (mayRepeat(attempt)) continue;
+    const whileQueued = coalesces
+      ? (["gets new data or starts", "stop adding jobs with its coalescing key first"] as const)
+      : (["starts or ends a run", "pause the queue first"] as const);
     const [event, advice] =
       renewed === null
-        ? ["starts or ends a run", "pause the queue first"]
+        ? whileQueued
         : [
             "has its lease renewed",
             "raise its worker's `ttlMs`, or call from a machine closer to the cluster",

@@ -9,7 +9,7 @@ import {
 } from "../../store/operations/queues/queue-keys.ts";
 import type { Entry } from "../entry.ts";
 import type { JobError } from "./job-errors.ts";
-import { type JobRecord, nameOf, type QueueKeys, snoozesOf } from "./jobs.ts";
+import { coalesceKeyOf, type JobRecord, nameOf, type QueueKeys, snoozesOf } from "./jobs.ts";
 import { msUntil, type QueueTime } from "./queue-time.ts";
 
 /** A job as it is passed to the handler. */
@@ -105,6 +105,8 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly worker?: string;
   /** The name of the schedule that added the job, if any. */
   readonly schedule?: string;
+  /** The job's coalescing key, if it has one. */
+  readonly coalesce?: string;
 };
 
 /**
@@ -151,6 +153,7 @@ export function describeJob(
   const {
     errors = error === undefined ? [] : [{ attempt: failures, name: "Error", message: error }],
   } = record;
+  const coalesce = coalesceKeyOf(record);
   return withoutUndefined({
     id,
     name: nameOf(record),
@@ -171,6 +174,7 @@ export function describeJob(
     progress,
     result,
     worker,
-    schedule,
+    schedule: coalesce === undefined ? schedule : undefined,
+    coalesce,
   });
 }

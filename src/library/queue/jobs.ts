@@ -6,14 +6,21 @@
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { describeValue } from "../../base/describe-value.ts";
 import { storeLimits } from "../../store/operations/command.ts";
-import { groupOf, rankOf } from "../../store/operations/queues/job-record.ts";
+import {
+  groupOf,
+  RecordFields,
+  rankOf,
+  successorMark,
+} from "../../store/operations/queues/job-record.ts";
 import {
   formatGroup,
+  groupOfSchedule,
   nameEnd,
   queueKeysOf,
   waitingPrefix,
 } from "../../store/operations/queues/queue-keys.ts";
 import {
+  type CoalesceMode,
   groupBytesMax,
   plainRank,
   stampBytesMax,
@@ -24,6 +31,7 @@ import {
   checkArgument,
   checkCount,
   checkDelay,
+  checkFlag,
   checkTimestamp,
   checkTtl,
   checkValue,
@@ -40,7 +48,7 @@ import type { Range } from "../range.ts";
 import type { Host } from "../recipes/host.ts";
 import { warnOnce } from "../recipes/warnings.ts";
 import type { JobTrace } from "../tracing.ts";
-import type { AnyTxnStep, TxnTimedStep } from "../transaction.ts";
+import type { AnyTxnStep, Scheduled, TxnTimedStep } from "../transaction.ts";
 import type { JobError } from "./job-errors.ts";
 
 /** The earliest time at which a job may start. Set either `delayMs` or `runAt`, but not both. */
@@ -96,6 +104,18 @@ export type JobOptions = JobTime &
      * need not be unique, and you cannot select jobs by name. At most 256 bytes.
      */
     readonly name?: string;
+    /**
+     * A coalescing key, such as "page/7". Jobs with the same key run one at a time. If a job with
+     * this key has not been claimed yet, it gets the new data and no job is added. Otherwise the new
+     * job waits until the earlier one has ended. At most 236 bytes. Cannot be combined with `id` or
+     * `group`. Requires feature level 8.
+     */
+    readonly coalesce?: string;
+    /**
+     * If true, a job that gets new data through `coalesce` also gets this call's `delayMs` or `runAt`,
+     * so it runs only once the calls have stopped. Default: false.
+     */
+    readonly restartDelay?: boolean;
   };
 
 /** Default options for a queue's jobs, which each job can override. `repeat` ignores `delayMs`. */
@@ -117,6 +137,8 @@ export const ruleOptions: readonly (keyof JobRules)[] = [
 export const jobOptions: readonly (keyof JobOptions)[] = [
   "id",
   "name",
+  "coalesce",
+  "restartDelay",
   ...timeOptions,
   ...ruleOptions,
 ];
@@ -153,13 +175,14 @@ export type JobRecord = {
   readonly attempts?: number | undefined;
   readonly keepFailedMs?: number | undefined;
   readonly group?: string | undefined;
+  /** The schedule that added the job, or its coalescing key (see `coalesceKeyOf`). */
   readonly schedule?: string | undefined;
   /**
    * The `overlap` option of the schedule that added the job. Absent if that option is "allow". If
    * this field is set, all of the schedule's jobs belong to one group that runs only one job at a
-   * time.
+   * time. A coalescing job has `successorMark` until it is first claimed, and then "wait".
    */
-  readonly overlap?: "skip" | "wait" | undefined;
+  readonly overlap?: "skip" | "wait" | typeof successorMark | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
   /**
@@ -371,6 +394,49 @@ export function checkGroup(
   return name;
 }
 
+/**
+ * A coalescing key is stored in the field `schedule`, after this prefix. Workers of earlier releases
+ * derive a job's group from that field when they requeue the job.
+ */
+const coalescePrefix = ":coalesce:";
+
+/**
+ * @internal Returns a job's coalescing key. A real schedule can have any name, but its jobs never
+ * have random IDs.
+ */
+export function coalesceKeyOf({ id, schedule }: JobRecord): string | undefined {
+  const hasPrefix = typeof schedule === "string" && schedule.startsWith(coalescePrefix);
+  return hasPrefix && randomIdPattern.test(id) ? schedule.slice(coalescePrefix.length) : undefined;
+}
+
+type Coalescing = {
+  readonly mode: CoalesceMode;
+  readonly fields: Pick<JobRecord, "schedule" | "overlap">;
+};
+
+/** Validates `coalesce` and `restartDelay`. Returns null for a job without a coalescing key. */
+function checkCoalescing(options: JobOptions, call: string): Coalescing | null {
+  const { coalesce, id, group, delayMs, runAt } = options;
+  const restarts = checkFlag(options.restartDelay, { call, name: "restartDelay" });
+  if (coalesce === undefined) {
+    checkArgument(!restarts, "`restartDelay` requires `coalesce`", call);
+    return null;
+  }
+  checkGroup(coalesce, { call, name: "coalesce" }, (key) => groupOfSchedule(coalescePrefix + key));
+  checkArgument(id === undefined, "a job with `coalesce` cannot have an `id`", call);
+  checkArgument(
+    group === undefined,
+    "a job with `coalesce` cannot have a `group`, not even from the queue's `defaults`",
+    call,
+  );
+  const hasDelay = (delayMs ?? runAt) !== undefined;
+  checkArgument(!restarts || hasDelay, "`restartDelay` requires `delayMs` or `runAt`", call);
+  return {
+    mode: restarts ? "restart-delay" : "keep-delay",
+    fields: { schedule: coalescePrefix + coalesce, overlap: successorMark },
+  };
+}
+
 /** @internal Validates a job's data and returns it as JSON. */
 export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
   return toJson(data, { call, name: "data" }, jobLimit, () => {
@@ -410,6 +476,7 @@ export type CheckedJob = {
   readonly id: string;
   readonly step: TxnTimedStep;
   readonly bytes: number;
+  readonly coalesces: boolean;
 };
 
 /** @internal The context needed to create jobs for a queue. */
@@ -436,9 +503,29 @@ export function newJob(
   checkJobId(keys, id, call);
   const rules = checkJobRules(options, { call, hasId: options.id !== undefined });
   const time = checkJobTime(options, call);
-  const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now, runAt: runAtOf(time) };
+  const coalescing = checkCoalescing(options, call);
+  const record = {
+    id,
+    failures: 0,
+    expiries: 0,
+    ...coalescing?.fields,
+    ...rules,
+    addedAt: now,
+    runAt: runAtOf(time),
+  };
   const value = encodeJob(record, checkJobData(keys, data, call), call);
-  return { id, step: scheduleStep(keys, record, { value, ...time }), bytes: value.length };
+  const step = scheduleStep(keys, record, { value, coalesce: coalescing?.mode, ...time });
+  return { id, step, bytes: value.length, coalesces: coalescing !== null };
+}
+
+/** @internal Returns whether a job's step added it, and the ID of the job that stands for it. */
+export function outcomeOfAdd(
+  { id, coalesces }: Pick<CheckedJob, "id" | "coalesces">,
+  { entries: [entry] }: Scheduled,
+): { id: string; added: boolean } {
+  if (entry === undefined) return { id, added: false };
+  const storedId = coalesces ? new RecordFields(entry.bytes).text("id")! : id;
+  return { id: storedId, added: storedId === id };
 }
 
 const runAtOf = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
@@ -456,7 +543,10 @@ export const inRealTime = { time: "real" } as const;
 export function scheduleStep(
   keys: QueueKeys,
   record: Omit<JobRecord, "data">,
-  fields: DueTime & { readonly value: Uint8Array | object },
+  fields: DueTime & {
+    readonly value: Uint8Array | object;
+    readonly coalesce?: CoalesceMode | undefined;
+  },
 ): TxnTimedStep {
   const rank = rankOf(record);
   const group = groupOf(record);

@@ -109,7 +109,7 @@ export type Schedule<Data = unknown> = ScheduleTiming & {
 /** The value stored in `repeat/NAME`. */
 type ScheduleRecord = {
   readonly timing: ScheduleTiming;
-  readonly rules: Partial<JobRecord>;
+  readonly rules: Partial<JobRecord> & { readonly overlap?: Schedule["overlap"] };
   readonly nextAt: number | null;
   readonly lastAt?: number | undefined;
   readonly skipped?: number | undefined;
@@ -187,7 +187,7 @@ function replaceSteps(
 function checkOverlap(
   name: string,
   { overlap = "allow", group }: RepeatOptions,
-): JobRecord["overlap"] {
+): Schedule["overlap"] {
   const call = "repeat";
   if (overlap === "allow") return undefined;
   if (overlap !== "skip" && overlap !== "wait")

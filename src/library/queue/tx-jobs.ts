@@ -14,12 +14,14 @@ import { traceAdd, withTrace } from "./job-tracing.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
   checkJobId,
+  coalesceKeyOf,
   type JobDefaults,
   type JobOptions,
   jobOptions,
   keysOfQueue,
   needsLevel3,
   newJob,
+  outcomeOfAdd,
   type QueueKeys,
 } from "./jobs.ts";
 
@@ -28,6 +30,9 @@ export type TxJobOptions = JobOptions & {
   /**
    * Called after the commit if the job was skipped because the queue already has a job with the
    * same ID. By default, a warning is printed once per queue.
+   *
+   * With `coalesce`, it is called with the ID of the job that received the data, and there is no
+   * warning. The ID that `tx.add` returned is then unused.
    */
   readonly onDuplicate?: (id: string) => void;
 };
@@ -49,7 +54,11 @@ type Transaction = {
 
 /** One `add` or `cancel` call. A cancellation has no steps until its job has been found. */
 type Part = { readonly keys: QueueKeys; readonly id: string; steps: AnyTxnStep[] } & (
-  | { readonly kind: "add"; readonly onDuplicate: TxJobOptions["onDuplicate"] }
+  | {
+      readonly kind: "add";
+      readonly coalesces: boolean;
+      readonly onDuplicate: TxJobOptions["onDuplicate"];
+    }
   | { readonly kind: "cancel"; isRunning?: boolean }
 );
 
@@ -90,13 +99,13 @@ export class TxJobs {
       call,
     );
     const { defaults = {} } = queue as { readonly defaults?: JobDefaults };
-    const { id, step } = newJob(
+    const { id, step, coalesces } = newJob(
       { host: this.#host, keys, defaults },
       { data, call: "add" },
       options,
     );
     this.#transaction.reserve([step], call);
-    const part: Part = { kind: "add", keys, id, steps: [step], onDuplicate };
+    const part: Part = { kind: "add", keys, id, steps: [step], coalesces, onDuplicate };
     void traceAdd({ keys, operation: "create", id, name: options.name }, async (trace) => {
       if (trace !== undefined) part.steps = [withTrace(keys, step, trace)];
     });
@@ -165,6 +174,9 @@ export class TxJobs {
     if (steps === null) return "ended";
     this.#transaction.reserve(steps, "tx.cancel");
     part.steps = steps;
+    // Cancel a coalescing job first, or an earlier `add` could move it or lose its data with it.
+    if (coalesceKeyOf(job.record) !== undefined)
+      this.#parts.unshift(...this.#parts.splice(this.#parts.indexOf(part), 1));
     return "cancelled";
   }
 
@@ -193,22 +205,21 @@ export class TxJobs {
   }
 
   /**
-   * Reports the jobs that were not added because their ID already existed. `results` has one result
-   * for each step in the committed transaction. The results for the steps returned by `steps()`
-   * come last.
+   * Reports the jobs that were not added because of their ID or their coalescing key. `results` has
+   * one result for each step in the committed transaction. The results for the steps returned by
+   * `steps()` come last.
    */
   onCommitted(results: AnyTxnResult["results"]): void {
     let at = results.length - this.#parts.reduce((sum, { steps }) => sum + steps.length, 0);
     for (const part of this.#parts) {
-      const isDuplicate =
-        part.kind === "add" &&
-        part.steps.length > 0 &&
-        (results[at] as Scheduled).entries.length === 0;
+      const result = results[at];
       at += part.steps.length;
-      if (!isDuplicate) continue;
-      const { keys, id, onDuplicate } = part;
+      if (part.kind !== "add" || part.steps.length === 0) continue;
+      const { id, added } = outcomeOfAdd(part, result as Scheduled);
+      if (added) continue;
+      const { keys, coalesces, onDuplicate } = part;
       if (onDuplicate !== undefined) notify(() => onDuplicate(id));
-      else {
+      else if (!coalesces) {
         const text = `tx.add did not add a job, because queue ${JSON.stringify(keys.name)} already has one with this id. If that is intended, pass \`onDuplicate\``;
         warnOnce("job-not-added", text);
       }

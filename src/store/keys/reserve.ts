@@ -62,12 +62,15 @@ export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
 /**
  * Classifies a log entry's writes to determine how much of the store's reserved space they may use.
  * Returns a key of `reserveShares`, or null if they may not use the reserve at all.
+ * `restartedJobs` of the removed jobs were moved by a producer (queues/coalesce.ts), whose new data
+ * may not use the reserve.
  */
 export function reserveUseOf(
   writes: KeyWrites,
   growthBytes: number,
   store: {
     readonly level: number;
+    readonly restartedJobs?: number;
     has(key: string): boolean;
     isGranted(lease: LeaseId): boolean;
   },
@@ -97,8 +100,8 @@ export function reserveUseOf(
   if (isLock) return "lock";
   if (isSession) return "session";
   if (isControl) return "job";
-  if (isInQueues && addedJobs <= removedJobs && growthBytes <= removedJobs * jobGrowthBytesMax)
-    return "job";
+  const growthBytesMax = (removedJobs - (store.restartedJobs ?? 0)) * jobGrowthBytesMax;
+  if (isInQueues && addedJobs <= removedJobs && growthBytes <= growthBytesMax) return "job";
   return endsRun ? "job-result" : null;
 }
 

@@ -255,6 +255,8 @@ export const operationSchema: Schema<Operation> = union({
       runAt: nullable(uint),
       // This field requires feature level 4.
       group: optional(key),
+      // This field requires feature level 8.
+      coalesce: optional(oneOf({ "keep-delay": 0, "restart-delay": 1 })),
     },
   ],
   "take-3": [

@@ -23,6 +23,7 @@
  *    "queue-query", and waking workers when a group's pause expires. The quota's surcharge.
  * 7. No new operations. Lower charges for groups, a surcharge that yields to them, and restores
  *    beyond the quota (size-rules.ts). No quota refuses moving a job (queues/job-moves.ts).
+ * 8. `coalesce` in "schedule" (queues/coalesce.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -64,6 +65,7 @@ export type LevelTable = {
 export const levelTable: LevelTable = {
   limits: [
     firstLevelLimits,
+    secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
@@ -138,6 +140,7 @@ function levelOfFields(operation: Operation): number {
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (operation.kind === "time") return operation.withShifts === undefined ? 3 : 4;
   if (operation.kind === "queue-query" && sixthLevelTopics.includes(operation.topic)) return 6;
+  if (operation.kind === "schedule" && operation.coalesce !== undefined) return 8;
   if (hasSixthLevelField(operation)) return 6;
   if (hasFifthLevelField(operation)) return 5;
   if (hasFourthLevelField(operation)) return 4;

@@ -55,7 +55,7 @@ import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
 import { queueTopics, sweptStates } from "./queues/queue-operations.ts";
-import { admitModes } from "./queues/timed-steps.ts";
+import { admitModes, coalesceModes } from "./queues/timed-steps.ts";
 import type { UserChange } from "./user-commands.ts";
 
 /** Describes how to parse and format the value of one field. */
@@ -292,6 +292,7 @@ const syntaxes: Readonly<
       unique: ["unique", key],
       rank: ["rank", integerField("rank")],
       group: ["group", keyField("the group")],
+      ...choiceOptions("coalesce", coalesceModes),
       arrival: ["arrival", keyField("the arrival")],
       ...timeScaleOptions,
       "run-at": ["runAt", integerField("wall-clock time in milliseconds")],

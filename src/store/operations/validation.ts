@@ -25,7 +25,7 @@ import {
 import { isTxnOperation } from "./declarations.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
-import { queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
+import { isGroupOfSchedule, queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
 import type { QueueQuery, SweepStep } from "./queues/queue-operations.ts";
 import {
   arrivalBytesMax,
@@ -233,6 +233,7 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
       return "number-out-of-range";
     if (!isUint48(rank) || rank > rankMax) return "number-out-of-range";
     if (step.group !== undefined && !isValidGroup(step)) return "invalid-queue-step";
+    if (step.coalesce !== undefined && !canCoalesce(step)) return "invalid-queue-step";
     return arrival.length > arrivalMax ? "key-too-long" : validateValue(step.value, limits);
   }
   const isOfQueue =
@@ -244,6 +245,16 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
 
 const isValidGroup = ({ group = "", rank }: Extract<TimedStep, { kind: "schedule" }>): boolean =>
   rank !== undefined && group !== "" && group.length <= groupBytesMax && !group.includes("~");
+
+function canCoalesce({
+  prefix,
+  group,
+  arrival,
+}: Extract<TimedStep, { kind: "schedule" }>): boolean {
+  const queue = queueNameOf(prefix);
+  const isOfQueue = queue !== undefined && prefix === queueKeysOf(queue).grouped;
+  return isOfQueue && isGroupOfSchedule(group ?? "") && arrival === undefined;
+}
 
 function isValidQueueTake(
   step: Extract<TimedStep, { kind: "take" }>,

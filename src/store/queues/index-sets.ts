@@ -27,6 +27,13 @@ export class IndexSets {
    */
   readonly dueLanes = new OrderedKeys();
   readonly timers = new OrderedKeys();
+  /**
+   * For each successor (coalesce.ts), its group's `ID` and its position, as in `Group.next`. The
+   * charges for the long name of such a group cover this entry.
+   */
+  readonly successors = new OrderedKeys();
+  /** The rule of this name at the store's feature level (queue-rules.ts). */
+  knowsSuccessors = false;
   /** For each failed job that has a group, the group's `ID` followed by the job's `TIME-ID`. */
   readonly failed = new OrderedKeys();
   /**

@@ -9,8 +9,13 @@
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
 import { noGroup } from "../operations/queues/indexed-keys.ts";
-import { RecordFields } from "../operations/queues/job-record.ts";
-import { groupedRunningKey, isLaterKey, timeOfStamp } from "../operations/queues/queue-keys.ts";
+import { RecordFields, withoutSuccessorMark } from "../operations/queues/job-record.ts";
+import {
+  groupedRunningKey,
+  isGroupOfSchedule,
+  isLaterKey,
+  timeOfStamp,
+} from "../operations/queues/queue-keys.ts";
 import type { QueueLimits } from "../operations/queues/queue-limits.ts";
 import { formatDue, formatRank, plainRank, rankedLater } from "../operations/queues/timed-steps.ts";
 import {
@@ -96,9 +101,11 @@ export function startJobs(
     if (group === noGroup)
       return moveInto(view, step, { key, stamp, value, due: timeOfStamp(stamp) }, now);
     const runningKey = groupedRunningKey(index!.keys, { stamp, group }, run);
+    const mayBeSuccessor = view.rules.knowsSuccessors && isGroupOfSchedule(group);
+    const claimed = mayBeSuccessor ? withoutSuccessorMark(value) : value;
     view.delete(key);
-    view.put(runningKey, value, noLease);
-    return { key: runningKey, value };
+    view.put(runningKey, claimed, noLease);
+    return { key: runningKey, value: claimed };
   });
   if (index !== null && starts.length > 0)
     view.afterCommit(() => {

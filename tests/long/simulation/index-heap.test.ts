@@ -16,7 +16,7 @@ test("the charges cover the heap with every shape of jobs", async () => {
   const env = { ...process.env, ...jitOptions };
   const child = Bun.spawn([process.execPath, join(import.meta.dir, "index-heap.ts")], { env });
   const shares = await child.stdout.json();
-  expect(shares).toHaveLength(8);
+  expect(shares).toHaveLength(9);
   for (const [name, share] of shares) {
     const [min, max] = expectedShareOf(name);
     expect(share, name).toBeWithin(min, max);

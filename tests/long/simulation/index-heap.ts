@@ -27,6 +27,10 @@ const shapes = [
   ["a queue for each grouped job", (at) => jobs.grouped(at, user(at), "g", 1)],
   ["a group for each delayed job", (at) => jobs.groupedDelayed(at, "q", user(at), 1)],
   ["a long group for each job", (at) => jobs.groupedDelayed(at, "q", user(at).padEnd(256), 1)],
+  [
+    "a coalescing key for each delayed job",
+    (at) => [jobs.groupedDelayed(at, "q", `%schedule::coalesce:${user(at)}`, 1)[0], '{"overlap":"successor"}'],
+  ],
   ["a group for each failed job", (at) => jobs.failed(at, "q", user(at))],
   ["a group for each completed job", (at) => jobs.completed(at, "q", user(at))],
   ["a priority for each delayed job", (at) => jobs.delayed(at, "q", "", (at * 7919) % 10_000)],

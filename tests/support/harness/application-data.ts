@@ -14,6 +14,7 @@ import { expectLevel4DataToContinue, writeLevel4Data } from "./level-4-data.ts";
 import { expectLevel5DataToContinue, writeLevel5Data } from "./level-5-data.ts";
 import { expectLevel6DataToContinue, writeLevel6Data } from "./level-6-data.ts";
 import { expectLevel7DataToContinue, writeLevel7Data } from "./level-7-data.ts";
+import { expectLevel8DataToContinue, writeLevel8Data } from "./level-8-data.ts";
 import { eventually } from "./real-cluster.ts";
 import { recordedError } from "./recorded-error.ts";
 import { fixturesFolder } from "./released-data.ts";
@@ -108,6 +109,7 @@ export async function writeApplicationData(
   if (level >= 5) await writeLevel5Data(boat, part);
   if (level >= 6) await writeLevel6Data(boat, part);
   if (level >= 7) await writeLevel7Data(boat, part);
+  if (level >= 8) await writeLevel8Data(boat, part);
   // This key outlives the abandoned job's lease, so once the key has expired, that lease has too.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>
@@ -195,6 +197,7 @@ export async function expectApplicationToContinue(
   if (level >= 5) await expectLevel5DataToContinue(boat, part);
   if (level >= 6) await expectLevel6DataToContinue(boat, part);
   if (level >= 7) await expectLevel7DataToContinue(boat, part);
+  if (level >= 8) await expectLevel8DataToContinue(boat, part);
   const admission = await boat.rateLimit(`${part}-api`, { ...rateLimit, cost: 2 });
   expect(admission).toMatchObject({ allowed: true, remaining: 0 });
   expect((await boat.rateLimit(`${part}-api`, rateLimit)).allowed).toBe(false);

@@ -1,7 +1,7 @@
 /**
  * `bun run verify recipes`: runs the library in the simulator with many seeds. Most seeds generate
  * a short program that is checked against a model (programs/). A few generate a concurrent run
- * (world.ts) or an outage in a full store (outage.ts).
+ * (world.ts), an outage in a full store (outage.ts) or coalescing jobs under faults (coalescing.ts).
  */
 import { readFileSync } from "node:fs";
 import {
@@ -13,6 +13,7 @@ import {
 } from "../../../scripts/shared/command-line.ts";
 import { say } from "../../../scripts/shared/programs.ts";
 import { hasRelease } from "../../../scripts/shared/releases.ts";
+import { runCoalescing } from "./coalescing.ts";
 import { drawOutage, runOutage } from "./outage.ts";
 import { drawProgram } from "./programs/draw.ts";
 import { features, ownFeatures, Pairs } from "./programs/features.ts";
@@ -29,7 +30,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
   flags: {
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 1000 }),
-    only: choice(["programs", "concurrent", "outages"], "give every seed this shape"),
+    only: choice(["programs", "concurrent", "outages", "coalescing"], "give every seed this shape"),
     bail: toggle("stop at the first seed that fails"),
     pairs: toggle("print how often each pair of features met, not only the rarest"),
     replay: text("FILE", "run the program in this file, and print its steps and replies"),
@@ -39,6 +40,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
 /** One in this many seeds is a concurrent run, which takes about as long as 50 programs. */
 const seedsPerConcurrentRun = 250;
 const seedsPerOutage = 100;
+const seedsPerCoalescingRun = 100;
 /**
  * The number of runs at which coverage is enforced: every pair of features must have been exercised
  * together, and every counted situation must have occurred.
@@ -109,7 +111,15 @@ function runOutageOf(seed: number): boolean {
   return failure === null;
 }
 
+function runCoalescingOf(seed: number): boolean {
+  const failure = runCoalescing(seed, hasReleasedWorkers ? releasedBuild() : undefined);
+  if (failure !== null) print(`seed ${seed} of --only coalescing: ${describe(failure)}`);
+  return failure === null;
+}
+
 function runSeed(seed: number): boolean {
+  const coalesces = flags.only === undefined && seed % seedsPerCoalescingRun === 2;
+  if (flags.only === "coalescing" || coalesces) return runCoalescingOf(seed);
   const isOutage = flags.only === undefined && seed % seedsPerOutage === 1;
   if (flags.only === "outages" || isOutage) return runOutageOf(seed);
   if (flags.only === "concurrent") return runConcurrently(seed);

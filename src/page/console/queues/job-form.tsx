@@ -4,7 +4,12 @@ import { parseDuration } from "../../../base/duration.ts";
 import { getStoredJob } from "../../../library/queue/job-lookup.ts";
 import { dataTextOf, parseDataText } from "../../../library/queue/job-text.ts";
 import type { StoredJob } from "../../../library/queue/job-types.ts";
-import { type JobOptions, keysOfQueue, newJob } from "../../../library/queue/jobs.ts";
+import {
+  coalesceKeyOf,
+  type JobOptions,
+  keysOfQueue,
+  newJob,
+} from "../../../library/queue/jobs.ts";
 import { inheritedOptions, retryWithData } from "../../../library/queue/manual-jobs.ts";
 import type { Scheduled } from "../../../library/transaction.ts";
 import { systemRandom } from "../../../platform/system.ts";
@@ -114,7 +119,9 @@ export function JobForm(props: {
       </h2>
       {draft.kind === "copy" && draft.job.record.overlap !== undefined ? (
         <p class="note">
-          A copy can overlap with the schedule's runs. To prevent that, run the schedule instead.
+          {coalesceKeyOf(draft.job.record) === undefined
+            ? "A copy can overlap with the schedule's runs. To prevent that, run the schedule instead."
+            : "A copy has no coalescing key, so it can overlap with the jobs that have this key."}
         </p>
       ) : null}
       {draft.kind === "correction" ? null : (

@@ -66,6 +66,11 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
         group <Name name={toKey(group)} />
       </>
     ),
+    job.coalesce !== undefined && (
+      <>
+        coalescing key <Name name={toKey(job.coalesce)} />
+      </>
+    ),
     worker !== undefined && (
       <>
         on <Name name={toKey(worker)} />
@@ -138,6 +143,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     Schedule: schedule && <Name name={toKey(schedule)} />,
     Priority: `${priority}`,
     Group: group && <Name name={toKey(group)} />,
+    "Coalescing key": job.coalesce && <Name name={toKey(job.coalesce)} />,
     "Failed attempts": `${attempts}`,
     Crashes: job.crashes,
     Interruptions: job.interruptions,

@@ -1,8 +1,15 @@
 /** Reads from a queue's key and its value what the in-memory metadata needs to know about them. */
 import { type ByteRange, viewOf } from "../../../base/bytes.ts";
-import { droppableBytesIn, finishedAtOf, isCompletedRange, RecordFields } from "./job-record.ts";
+import {
+  droppableBytesIn,
+  finishedAtOf,
+  isCompletedRange,
+  isSuccessorRecord,
+  RecordFields,
+} from "./job-record.ts";
 import {
   formatGroup,
+  isGroupOfSchedule,
   nameEnd,
   parseRanked,
   parseRunning,
@@ -22,6 +29,7 @@ export type QueuedKey = {
   readonly rank: string;
   readonly stamp: string;
   readonly part: "ready" | "later";
+  readonly isSuccessor: boolean;
 };
 
 /** A key that belongs in a `JobIndex`. `failure` has the form `TIME-ID`. */
@@ -55,7 +63,9 @@ export function parseIndexedKey(
     const job = parseRanked(key, kind, queuesPrefix.length + queue.length + nameEnd.length);
     if (job === null) return null;
     const { group = noGroup, rank, stamp, part } = job;
-    return { kind: "queued", group, rank, stamp, part };
+    const isSuccessor =
+      isGroupOfSchedule(group) && isSuccessorRecord(new RecordFields(viewOf(value)));
+    return { kind: "queued", group, rank, stamp, part, isSuccessor };
   }
   if (kind === "groupedRunning") {
     const { group } = parseRunning(queueKeysOf(queue), key);

@@ -263,6 +263,18 @@ export const droppableBytesOf = (key: string, value: Uint8Array): number =>
     ? droppableBytesIn(new RecordFields(value))
     : 0;
 
+/** The value of `overlap` in a coalescing job that has never been claimed (queues/coalesce.ts). */
+export const successorMark = "successor";
+
+export const isSuccessorRecord = (record: RecordFields): boolean =>
+  record.text("overlap") === successorMark;
+
+/** Returns the value that a job has once it is claimed. It is never longer than `value`. */
+export function withoutSuccessorMark(value: Uint8Array): Uint8Array {
+  const record = new RecordFields(value);
+  return isSuccessorRecord(record) ? record.with({ overlap: '"wait"' }) : value;
+}
+
 /** The job record fields that determine which key a job is stored under while it waits. */
 export type JobPlacement = {
   readonly priority?: number | undefined;

@@ -39,6 +39,8 @@ export type QueueRules = {
   readonly countsCrashes: boolean;
   /** Whether a job can change its state however full the store is (queues/job-moves.ts). */
   readonly alwaysMovesJobs: boolean;
+  /** Whether "take" starts a group's successor last, and unmarks it (queues/coalesce.ts). */
+  readonly knowsSuccessors: boolean;
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -53,6 +55,7 @@ const firstLevelRules: QueueRules = {
   wakesAfterPause: false,
   countsCrashes: false,
   alwaysMovesJobs: false,
+  knowsSuccessors: false,
   limitsGroupBytes: false,
   knowsShortEnds: false,
   jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -88,6 +91,8 @@ const sixthLevelRules: QueueRules = {
 
 const seventhLevelRules: QueueRules = { ...sixthLevelRules, alwaysMovesJobs: true };
 
+const eighthLevelRules: QueueRules = { ...seventhLevelRules, knowsSuccessors: true };
+
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly QueueRules[] = [
   firstLevelRules,
@@ -97,6 +102,7 @@ const rulesByLevel: readonly QueueRules[] = [
   fifthLevelRules,
   sixthLevelRules,
   seventhLevelRules,
+  eighthLevelRules,
 ];
 
 /** Returns a level's rules. A level that is not listed has the rules of the last listed level. */

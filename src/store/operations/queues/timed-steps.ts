@@ -22,6 +22,10 @@ import { idLimits } from "../../../base/ids.ts";
  */
 export type TimeScale = "real" | "cluster";
 
+/** Whether a job that gets new data keeps its due time, or takes the due time of the step. */
+export const coalesceModes = ["keep-delay", "restart-delay"] as const;
+export type CoalesceMode = (typeof coalesceModes)[number];
+
 export type TimedStep =
   /**
    * Creates a key under `prefix` that becomes due after `delayMs` (schedule.ts).
@@ -55,6 +59,12 @@ export type TimedStep =
       readonly runAt?: number | undefined;
       /** The group to record in the key (queue-keys.ts). Requires level 4 and a `rank`. */
       readonly group?: string | undefined;
+      /**
+       * If the group has a job that has never been claimed, the step replaces that job's data instead
+       * of adding a job (queues/coalesce.ts). The value in the reply is then `{"id":ID}`, with that
+       * job's ID. Requires level 8 and the `group` of a schedule.
+       */
+      readonly coalesce?: CoalesceMode | undefined;
     }
   /**
    * Claims keys that are due by moving them to another prefix. The step deletes up to `limit` due
@@ -235,19 +245,22 @@ export const pauseMark = "!paused";
 const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): string[] =>
   clock === "" && time !== undefined ? [] : [clock];
 
+/** Returns the `queue/NAME/:` part of a prefix, which all of the queue's keys start with. */
+const queuePrefixIn = (prefix: string): string => prefix.slice(0, prefix.lastIndexOf(":") + 1);
+
 /** Returns the keys and key prefixes that a step may read and write. */
 export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", readonly string[]> {
   switch (step.kind) {
     case "schedule": {
       const keys = clockKeys(step);
       if (step.unique !== "") keys.push(step.unique);
-      return { keys, prefixes: [step.prefix] };
+      // A coalescing step can change the `id/ID` key of any job in the queue.
+      return { keys, prefixes: [step.coalesce ? queuePrefixIn(step.prefix) : step.prefix] };
     }
     case "take": {
       const ranked = step.ranked === undefined ? [] : [step.ranked];
-      // A "take" step with `withGroups` can access any key of the queue. All of the queue's keys
-      // start with `queue/NAME/:`, so extract that part from the step's prefix.
-      const queue = step.withGroups ? [step.prefix.slice(0, step.prefix.lastIndexOf(":") + 1)] : [];
+      // A "take" step with `withGroups` can access any key of the queue.
+      const queue = step.withGroups ? [queuePrefixIn(step.prefix)] : [];
       return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked, ...queue] };
     }
     case "admit":

@@ -96,6 +96,7 @@ const rulesByLevel: readonly SizeRules[] = [
   thirdLevelRules,
   sixthLevelRules,
   seventhLevelRules,
+  seventhLevelRules,
 ];
 
 /** Returns a level's rules. A level that is not listed has the rules of the last listed level. */

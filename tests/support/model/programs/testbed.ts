@@ -135,6 +135,7 @@ export class Testbed {
         chooseId: () => chooseStoreId(this.cluster.random, server.unixMs()),
         unixMs: server.unixMs,
       });
+      server.changeRelease(releasedBuild().latestLevel);
       Object.assign(server, { definition });
     }
     this.cluster.start();
@@ -238,10 +239,10 @@ export class Testbed {
     return target;
   }
 
-  restore(target: BackupTarget, overwrites: boolean): void {
+  restore(target: BackupTarget, overwrites: boolean): Awaited<ReturnType<typeof restoreBackup>> {
     const { random } = this.cluster;
     const batchKeysMax = 2 + random.below(20);
-    this.#operate((options) =>
+    return this.#operate((options) =>
       restoreBackup({ ...options, target, random, overwrites, batchKeysMax }),
     );
   }
@@ -253,12 +254,12 @@ export class Testbed {
     );
   }
 
-  #operate(command: (options: DestinationOptions, parts: Machine["parts"]) => Promise<unknown>) {
+  #operate<T>(command: (options: DestinationOptions, parts: Machine["parts"]) => Promise<T>): T {
     const machine = this.addMachine();
     const { parts } = machine;
     const client = this.await(Client.open(this.#targetOf(machine, null)));
     const connection = new Connection(client);
     const options = { connection, nodes: client, unixMs: parts.unixMs, timeoutMs: callMsMax };
-    this.await(command(options, parts).finally(() => client.close()));
+    return this.await(command(options, parts).finally(() => client.close()));
   }
 }

@@ -1,4 +1,4 @@
-/** Checks the sample data of levels 6 and 7, which is recorded as a fixture at each release. */
+/** Checks the sample data of levels 6 to 8, which is recorded as a fixture at each release. */
 import { expect, test } from "bun:test";
 import {
   expectLevel6DataToContinue,
@@ -10,6 +10,10 @@ import {
   moveJobsBeyondQuota,
   writeLevel7Data,
 } from "../../../support/harness/level-7-data.ts";
+import {
+  expectLevel8DataToContinue,
+  writeLevel8Data,
+} from "../../../support/harness/level-8-data.ts";
 import { useBench } from "../recipe-support.ts";
 
 const t = useBench();
@@ -25,8 +29,10 @@ async function run(work: Promise<void>) {
 test("the sample application can continue with its data", async () => {
   await run(writeLevel6Data(t.boat, "first"));
   await run(writeLevel7Data(t.boat, "first"));
+  await run(writeLevel8Data(t.boat, "first"));
   await run(expectLevel6DataToContinue(t.boat, "first"));
   await run(expectLevel7DataToContinue(t.boat, "first"));
+  await run(expectLevel8DataToContinue(t.boat, "first"));
 });
 
 test("the sample data has every form of a finished job that a used-up quota leaves", async () => {

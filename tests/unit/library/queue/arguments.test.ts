@@ -27,7 +27,7 @@ const long = (character: string, length: number) =>
 const x = { x: 1 };
 const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
-const ofJob = `id, name, delayMs, runAt, ${rules}`;
+const ofJob = `id, name, coalesce, restartDelay, delayMs, runAt, ${rules}`;
 const ofWorker =
   "concurrency, attempts, backoffMs, backoffFor, maxCrashes, isolateAfterCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, keepFailedCount, ttlMs, prefetch, onError, onCompleted";
 const ttlRule = "must be a duration in milliseconds from 100ms to 2500000h, not 99";
