@@ -43,18 +43,19 @@ export class Coalescer {
 
     const record = new RecordFields(stored.value);
     const given = new RecordFields(step.value);
-    const data = given.json("data");
+    const updated = record.withFieldOf(given, "data");
     const idRecord = fromBinaryString(`{"id":${record.json("id") ?? null}}`);
     const replyFor = (newKey: string): TimedReply => {
       const items = [{ key: newKey, value: idRecord }];
       return { kind: "scheduled", revision: view.revision, items, nextMs: null };
     };
     if (step.coalesce === "keep-delay") {
-      view.put(key, record.with({ data }), noLease);
+      view.put(key, updated, noLease);
       return replyFor(key);
     }
 
-    const value = record.with({ data, runAt: given.json("runAt") });
+    const runAt = given.json("runAt");
+    const value = runAt === record.json("runAt") ? updated : new RecordFields(updated).with({ runAt });
     const unique = keys.id + record.text("id");
     if (view.committed.has(key)) this.restartedJobs += 1;
     view.delete(key);

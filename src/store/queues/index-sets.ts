@@ -23,7 +23,7 @@ export class IndexSets {
   /**
    * Each lane with jobs under `later/` is in exactly one of these two sets. If the lane's first job
    * under `later/` is due, `dueLanes` contains `ID RANK`. Otherwise, `timers` contains
-   * `SCOPE STAMP GROUP~RANK`, with the stamp of that job.
+   * `SCOPE STAMP GROUP~RANK`, with the stamp of that job. A successor counts as its lane's last job.
    */
   readonly dueLanes = new OrderedKeys();
   readonly timers = new OrderedKeys();

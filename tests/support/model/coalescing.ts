@@ -153,7 +153,8 @@ class CoalescingRun {
         testbed.cluster.clock.after(this.#pick(0, 10, 300), () => machine.run(resolve)),
       );
       const end = this.#pick("returns", "returns", "throws", "throws", "snoozes");
-      if (end === "throws") throw new Error("failed");
+      // A real stack trace would make the size of the job depend on who runs the seed.
+      if (end === "throws") throw Object.assign(new Error("failed"), { stack: "at handler" });
       if (end === "snoozes") throw new machine.build.library.SnoozeError({ delayMs: 100 });
     };
     const options = {

@@ -1,6 +1,7 @@
 /** Tests what the library's calls cannot show about coalescing steps. */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { seededRandom } from "../../../src/base/random.ts";
 import { groupOfSchedule } from "../../../src/store/operations/queues/queue-keys.ts";
 import { keysOfTimedStep } from "../../../src/store/operations/queues/timed-steps.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
@@ -30,6 +31,30 @@ test.each([
   queue.take(0);
   queue.setLevel(level);
   expect(take(queue)).toEqual([first]);
+});
+
+test("a successor starts last, and each job as soon as it may, whatever their ranks and delays", () => {
+  const random = seededRandom(1);
+  for (let round = 0; round < 150; round++) {
+    const queue = new Queue(7 + random.below(2));
+    const ids = [["new"], ["new", "old"], ["old", "new"], ["old", "new", "retried"]][round % 4];
+    const jobs = ids.map((id) => ({ id, delayMs: 10 * random.below(4), rank: random.below(2) }));
+    const stepOf = ({ id, ...fields }) => step(id === "new" ? successor : { ...earlier, id }, { ...fields, time: "cluster" });
+    queue.run(...jobs.map(stepOf));
+    queue.take(0);
+    queue.setLevel(8);
+    for (let now = 2, left = jobs; left.length > 0; now++) {
+      const others = left.length === 1 ? left : left.filter(({ id }) => id !== "new");
+      const delayed = others.filter(({ delayMs }) => delayMs > 0);
+      const due = (delayed.length > 0 ? delayed : others).filter(({ delayMs }) => delayMs <= now);
+      const [next] = due.sort((a, b) => a.rank - b.rank || a.delayMs - b.delayMs);
+      expect(take(queue)[0]?.id, JSON.stringify({ jobs, now })).toBe(next?.id);
+      if (next === undefined) continue;
+      left = left.filter((job) => job !== next);
+      queue.run(...queue.keysBelow(keys.anyRunning).map((key) => ({ kind: "delete", key })));
+      now += 1;
+    }
+  }
 });
 
 test("an ordinary group has no successors", () => {

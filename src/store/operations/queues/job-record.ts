@@ -169,6 +169,18 @@ export class RecordFields {
   }
 
   /**
+   * Returns a copy of the object in which a field has the value that it has in `source`. Unless both
+   * objects have the field, the copy is unchanged.
+   */
+  withFieldOf(source: RecordFields, name: string): Uint8Array {
+    const bytes = this.#bytes;
+    const [own, given] = [this.#find(name), source.#find(name)];
+    if (own === null || given === null) return concat([bytes]);
+    const value = sliceForReading(source.#bytes, given.from, given.to);
+    return concat([sliceForReading(bytes, 0, own.from), value, sliceForReading(bytes, own.to, bytes.length)]);
+  }
+
+  /**
    * Returns a copy of the object with some fields replaced or added. Each new value is raw JSON in
    * a binary string, or undefined to remove the field.
    */
