@@ -226,6 +226,12 @@ const tables: Readonly<Record<string, string>> = {
       "None",
       `A name of up to ${groupBytesMax} bytes, for [fair scheduling and per-group limits](#limits-and-groups).`,
     ],
+    [
+      "`coalesce`",
+      "None",
+      "A key. The job that is waiting with this key [gets the new data](#coalescing).",
+    ],
+    ["`restartDelay`", "false", "With `coalesce`, starts the waiting job's delay again."],
     ["`attempts`", "The worker's setting", "The maximum number of attempts."],
     [
       "`keepIdMs`",

@@ -95,7 +95,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Adds a job and returns its ID. If the queue already has a job with that ID, nothing is added
-   * and `added` is false.
+   * and `added` is false. With `coalesce`, `added` is false if a waiting job received the data.
    */
   add(data: JobInput<Data>, options?: AddOptions): Promise<AddedJob>;
   async add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {

@@ -55,7 +55,8 @@ export class Coalescer {
     }
 
     const runAt = given.json("runAt");
-    const value = runAt === record.json("runAt") ? updated : new RecordFields(updated).with({ runAt });
+    const value =
+      runAt === record.json("runAt") ? updated : new RecordFields(updated).with({ runAt });
     const unique = keys.id + record.text("id");
     if (view.committed.has(key)) this.restartedJobs += 1;
     view.delete(key);

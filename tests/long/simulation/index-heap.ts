@@ -29,7 +29,10 @@ const shapes = [
   ["a long group for each job", (at) => jobs.groupedDelayed(at, "q", user(at).padEnd(256), 1)],
   [
     "a coalescing key for each delayed job",
-    (at) => [jobs.groupedDelayed(at, "q", `%schedule::coalesce:${user(at)}`, 1)[0], '{"overlap":"successor"}'],
+    (at) => [
+      jobs.groupedDelayed(at, "q", `%schedule::coalesce:${user(at)}`, 1)[0],
+      '{"overlap":"successor"}',
+    ],
   ],
   ["a group for each failed job", (at) => jobs.failed(at, "q", user(at))],
   ["a group for each completed job", (at) => jobs.completed(at, "q", user(at))],

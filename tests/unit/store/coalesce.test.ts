@@ -39,7 +39,8 @@ test("a successor starts last, and each job as soon as it may, whatever their ra
     const queue = new Queue(7 + random.below(2));
     const ids = [["new"], ["new", "old"], ["old", "new"], ["old", "new", "retried"]][round % 4];
     const jobs = ids.map((id) => ({ id, delayMs: 10 * random.below(4), rank: random.below(2) }));
-    const stepOf = ({ id, ...fields }) => step(id === "new" ? successor : { ...earlier, id }, { ...fields, time: "cluster" });
+    const stepOf = ({ id, ...fields }) =>
+      step(id === "new" ? successor : { ...earlier, id }, { ...fields, time: "cluster" });
     queue.run(...jobs.map(stepOf));
     queue.take(0);
     queue.setLevel(8);

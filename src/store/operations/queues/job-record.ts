@@ -174,10 +174,15 @@ export class RecordFields {
    */
   withFieldOf(source: RecordFields, name: string): Uint8Array {
     const bytes = this.#bytes;
-    const [own, given] = [this.#find(name), source.#find(name)];
+    const own = this.#find(name);
+    const given = source.#find(name);
     if (own === null || given === null) return concat([bytes]);
     const value = sliceForReading(source.#bytes, given.from, given.to);
-    return concat([sliceForReading(bytes, 0, own.from), value, sliceForReading(bytes, own.to, bytes.length)]);
+    return concat([
+      sliceForReading(bytes, 0, own.from),
+      value,
+      sliceForReading(bytes, own.to, bytes.length),
+    ]);
   }
 
   /**

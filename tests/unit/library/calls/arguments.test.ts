@@ -210,7 +210,10 @@ test.each([
       take,
       "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects, needsLevel6",
     ],
-    [schedule, "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group, coalesce"],
+    [
+      schedule,
+      "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group, coalesce",
+    ],
   ].map(([one, fields]) => ["txn", () => step({ ...one, ...x }), "`do[0]`", fields]),
 ])("%s rejects an unknown field and lists the valid ones (%#)", (name, call, what, fields) =>
   expectError(call, `${name}: ${only(what, fields)}`),

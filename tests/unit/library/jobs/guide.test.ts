@@ -18,8 +18,7 @@ async function runExample(queue, afterRead, then) {
   const transpiled = new Bun.Transpiler({ loader: "ts", target: "bun" }).transformSync(body);
   const boat = {
     queue: (name) => t.boat.queue(name),
-    transact: (work) => t.boat.transact(work),
-    get: (key) => t.boat.get(key).finally(key.startsWith("latest-job/") ? undefined : afterRead),
+    get: (key) => t.boat.get(key).finally(afterRead),
   };
   await AsyncFunction("boat", "SnoozeError", "then", transpiled)(boat, SnoozeError, then);
 }
