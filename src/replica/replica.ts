@@ -544,7 +544,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       applier: this.applier,
       streamTo: this.#transport.streamTo,
       hasQueuedWritesSince: (time) =>
-        this.clientService.admission.writes.waitingSince(time).length > 0,
+        this.clientService.admission.writes
+          .waitingSince(time)
+          .some(({ acceptedAt }) => acceptedAt <= time),
     });
   }
 

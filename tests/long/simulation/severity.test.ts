@@ -39,15 +39,23 @@ test.each([
   { kbit: 1000, delayMs: 150, callers: 16, valueBytes: 8000 },
   { kbit: 1000, delayMs: 50, callers: 40, valueBytes: 4000 },
   { kbit: 2000, delayMs: 150, callers: 8, valueBytes: 40_000 },
-])("equal nodes keep their leader under the bulk load %j", ({ kbit, delayMs, ...load }) => {
-  const sick = new SickCluster();
-  for (const server of sick.cluster.servers.values()) sick.bandwidth(server, kbit, delayMs);
-  expect(sick.runCallers(20_000, load)).toEqual([]);
-  expect(sick.count("steps down")).toBe(0);
-});
+  // These writes do not all fit in the log's window, so the leader's queue is never empty.
+  { kbit: 1000, delayMs: 5, callers: 20, valueBytes: 8000, workScale: 60 },
+])(
+  "equal nodes keep their leader under the bulk load %j",
+  ({ kbit, delayMs, workScale = 1, ...load }) => {
+    const sick = new SickCluster({ settings: { workScale } });
+    for (const server of sick.cluster.servers.values()) sick.bandwidth(server, kbit, delayMs);
+    expect(sick.runCallers(20_000, load)).toEqual([]);
+    expect(sick.count("steps down")).toBe(0);
+  },
+);
 
-test("calls succeed if the leader's link cannot carry their large values", () => {
-  const sick = new SickCluster();
+test.each([
+  ["log", 1],
+  ["queue", 200],
+])("calls succeed if large writes wait for the leader's link in its %s", (_, workScale) => {
+  const sick = new SickCluster({ settings: { workScale } });
   sick.load = { intervalMs: 100, valueBytes: 2500 };
   sick.bandwidth(sick.leader, 250);
   sick.offer(20_000);
