@@ -240,3 +240,20 @@ describe.skipIf(lacksProgram("node"))("the HTTP service from the guide", () => {
     },
   );
 });
+
+test.skipIf(lacksProgram("node"))(
+  "bulk work on a second embedded client does not hold up the first",
+  async () => {
+    await buildLibrary();
+    const [, clients] = /## With bulk work[\s\S]*?```js\n([\s\S]*?)```/.exec(guide);
+    const folder = createProject(`import { open } from "rusty-boat/embedded";
+    const DATA = "./state";
+    ${clients}
+    const rows = Promise.all(Array.from({ length: 20_000 }, (_, at) => bulk.put("row/" + at, "")));
+    const { revision } = await boat.put("visit", "");
+    console.log(revision < (await rows).at(-1).revision);
+    await bulk.dispose();
+    await boat.dispose();`);
+    expect(await Bun.$`node service.mjs`.cwd(folder).text()).toBe("true\n");
+  },
+);
