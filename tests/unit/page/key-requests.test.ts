@@ -40,6 +40,9 @@ function redirectingLogin(request) {
   return request.redirect === "manual" ? { type: "opaqueredirect", status: 0 } : respond(200);
 }
 
+const cachedLogin = (request) =>
+  request.url === page && request.cache !== "no-store" ? respond(200) : login(401)(request);
+
 /** Returns a function that sends a key, and lists the requests that it has caused. */
 function behind(proxy) {
   globalThis.location = new URL(page);
@@ -62,6 +65,7 @@ test.each([
   ["a filter for unknown headers", "authorization", without(keyHeader)],
   ["a login that responds with 401", keyHeader, login(401)],
   ["a login that responds with 403", keyHeader, login(403)],
+  ["a login, and the page is cached", keyHeader, cachedLogin],
   ["a login page", keyHeader, redirectingLogin],
   ["its own use for Authorization", keyHeader, without("authorization")],
 ])("if the proxy has %s, wrong and right keys are sent only in %s", async (_, header, proxy) => {

@@ -100,6 +100,7 @@ test.each([
   ["a bulk load is retried", { ...starved, uncommittedMs: 3999, writeBytes: 2049 }],
   ["a lossy link keeps up", { ...lossy, uncommittedMs: 1900 }],
   ["an election has caused a loss", { ...starved, firstEntry: { term: 1 } }],
+  ["an apparent loss is not a write", { ...starved, firstEntry: { kind: "noop" } }],
   ["a loss was long ago", { ...starved, firstEntry: { time: -11_000 } }],
   ["its election timeout allows for long round trips", { ...saturated, electionMsMin: 3000 }],
 ])("the leader stays if %s", (_, conditions) => {
