@@ -56,9 +56,10 @@ test.each(["abc", "ABC", "aBc"])(
   async (ids) => {
     await addFailed(ids);
     beforeNext("get", () => t.other.queue("q").discard(ids[0]));
-    await work(2);
+    const errors: unknown[] = [];
+    await work(2, { onError: (error) => void errors.push(error) });
     await t.cluster.advance("3s");
-    expect(await failedIds()).toBe(ids.slice(1));
+    expect([await failedIds(), errors]).toEqual([ids.slice(1), []]);
   },
 );
 
@@ -71,6 +72,14 @@ test.each(["abc", "ABC"])("of %s, a chosen job that has just failed again is kep
   await work(2);
   await t.cluster.advance("3s");
   expect(await failedIds()).toBe(ids[0] + ids[2]);
+});
+
+test("a round counts the jobs at the revision from which it chooses them", async () => {
+  await addFailed("abcd");
+  beforeNext("count", () => t.other.queue("q").discard("a"));
+  await work(2);
+  await t.cluster.advance("1s");
+  expect(await failedIds()).toBe("cd");
 });
 
 test("an index key that an old client left behind does not block the limit", async () => {
@@ -87,7 +96,9 @@ test("a worker reports an error and continues, until it is stopped", async () =>
   await t.cluster.advance(500);
   beforeNext("count", fail);
   await addFailed("ab");
-  await t.cluster.advance("7s");
+  await t.cluster.advance("4s");
+  expect(await failedIds()).toBe("ab");
+  await t.cluster.advance("1s");
   expect(await failedIds()).toBe("b");
   beforeNext("count", () => worker.stop());
   await addFailed("c");
