@@ -30,7 +30,7 @@ import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { eventually, temporaryFolder } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { sweep, sweepTest } from "../../support/harness/sweep.ts";
 import { runArgv } from "../cli/support.ts";
 import { errorOf, times } from "../library/recipe-support.ts";
 
@@ -234,7 +234,7 @@ test("an idle node replaces a segment, and then the new snapshot and its locatio
   expect(await startAndListKeys(folder, 1)).toEqual(keys);
 });
 
-test("a single node ignores the loss of a segment that its snapshot covers", async () => {
+sweepTest("a single node ignores the loss of a segment that its snapshot covers", async () => {
   const { folder, nodes, keys } = await startFilled(1);
   const segments = namesIn(folder, /\d{15}\.log$/);
   // This first loss makes the node take a snapshot.

@@ -12,7 +12,7 @@ import { me, Workbench } from "./workbench.ts";
 
 const file = "node1.log";
 
-function runningNode({ syncMs = 5 } = {}) {
+function runningNode({ syncMs = 5, isPaused = () => false } = {}) {
   const clock = new SimClock();
   const updates: number[] = [];
   const warnings: string[] = [];
@@ -34,6 +34,7 @@ function runningNode({ syncMs = 5 } = {}) {
     disk,
     journal,
     node: me,
+    isPaused,
     warn: (text) => warnings.push(text),
     clock: {
       now: () => clock.now(),
@@ -180,4 +181,18 @@ describe.each([
     node.recorder.recordNow();
     expect(node.noticesLoss()).toBe(true);
   });
+});
+
+test("a paused recorder writes nothing, and catches up afterwards", () => {
+  let isPaused = true;
+  const node = runningNode({ isPaused: () => isPaused });
+  node.writeEvery(5000, 1);
+  expect(node.updates).toEqual([]);
+  isPaused = false;
+  node.clock.advance(250);
+  expect(node.noticesLoss()).toBe(true);
+  isPaused = true;
+  node.write();
+  node.recorder.recordNow();
+  expect(node.noticesLoss()).toBe(false);
 });
