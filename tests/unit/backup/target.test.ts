@@ -211,6 +211,7 @@ posixTest("the names in a large folder are read in pages, even if other files va
 test.each(["ENOENT", "NoSuchKey"])("%s does not make a bucket look empty", (code) => {
   const cause = Object.assign(new Error("failed"), { code });
   expect(new TargetError("list", "s3://b", cause).isMissing).toBe(false);
+  expect(new TargetError("read", "s3://b/file", cause).isMissing).toBe(code === "NoSuchKey");
 });
 
 test("a look-up in a folder also returns the later files if a wanted file is missing", async () => {
