@@ -249,11 +249,21 @@ export function checkNodeConfig(config: NodeConfig): void {
 
 function checkPeers(config: NodeConfig): void {
   if (!config.peers.has(config.id)) {
+    const members = [...config.peers.values()].map(formatAddress).join(",");
+    const { host, port } = config.advertise;
+    const isUnknown = isWildcard(host);
+    const own = isUnknown ? `HOST:${port}` : formatAddress(config.advertise);
     throw new OperatorError({
       code: "not-a-peer",
       message: `--peers does not contain node ${config.id}`,
-      reason: `it contains ${[...config.peers.keys()].join(", ")}; it must contain all nodes of the cluster, including this one`,
-      suggestions: [`add ${config.id}=${formatAddress(config.listen)} to --peers, on every node`],
+      reason: `it contains ${[...config.peers.keys()].join(", ")}; it lists the cluster's initial members, and must not be extended after their first start`,
+      suggestions: [
+        {
+          commandLine: `to add this node to an existing cluster, replace --peers with --join ${members}${isUnknown ? ` --advertise ${own}` : ""}, on this node only`,
+          embedded: `to add this node to an existing cluster, replace \`peers\` with \`join: "${members}"\` and set \`listen\`, on this node only`,
+        },
+        `for a new cluster in which no node has started yet, add ${config.id}=${own} to --peers on every node`,
+      ],
       exitCode: exitCodes.usage,
     });
   }

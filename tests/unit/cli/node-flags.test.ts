@@ -179,6 +179,19 @@ describe("the default cluster ID", () => {
 });
 
 describe("invalid flags", () => {
+  test.each(["10.0.0.4:7101", "[::]:7101"])(
+    "a node on %s that is not in --peers is told how to join, and how to start a new cluster",
+    async (listen) => {
+      const own = ["--id=4", `--listen=${listen}`];
+      const initial = "--peers=1=10.0.0.1:7101,2=10.0.0.2:7101";
+      const advice = (await runCheck([...own, initial])).stderr.replaceAll("HOST", "10.0.0.4");
+      const [, joinFlags] = /existing cluster, replace --peers with (.*?), on this/.exec(advice);
+      const [, entry] = /new cluster .*? add (\S+) to --peers/.exec(advice);
+      for (const flags of [joinFlags.split(" "), [`${initial},${entry}`]])
+        expect(await check(...own, ...flags)).toMatchObject({ advertise: "10.0.0.4:7101" });
+    },
+  );
+
   test.each([
     [["--id=0"], "bad-value"],
     [["--id=1", "--listen=nowhere"], "bad-value"],
