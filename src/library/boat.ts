@@ -579,7 +579,8 @@ export class Boat {
   /**
    * Runs the `/readyz` or `/livez` health checks on the embedded node, or on all nodes if the
    * client was created by `connect`. An unhealthy node is reported in the result and does not make
-   * the call throw. For an application's readiness probe, pass `check: "serving"`.
+   * the call throw. For a readiness probe, keep the default if the embedded node is one of several
+   * members. Otherwise, pass `check: "serving"`.
    */
   health(options: HealthOptions = {}): Promise<Health> {
     return this.#monitor.health(options);
