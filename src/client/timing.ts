@@ -77,6 +77,11 @@ export const clientTiming = {
   /** Interval at which each responding node is asked for the cluster's member list. */
   membersMs: 1_000,
   /**
+   * How long the client keeps an address that has dropped out of the member lists. It spans several
+   * lists, because different nodes can list a member under different addresses.
+   */
+  formerMs: 3_000,
+  /**
    * A session that has been idle for this long is not used for new writes, because the cluster may
    * have expired it.
    */

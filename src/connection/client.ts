@@ -313,6 +313,11 @@ export class Client {
     this.#loop.run();
   }
 
+  /** See `ClientCore.addresses`. */
+  get addresses(): ClientCore["addresses"] {
+    return this.#core.addresses;
+  }
+
   /** Returns a report for each known node that says whether it is responding. */
   report(): readonly NodeReport[] {
     return this.#core.report(this.now);

@@ -122,7 +122,28 @@ export class ClusterObserver {
       if (unknown.length > 0) await Promise.all(unknown.map((node) => node.findId(named)));
     }
     this.#forgetRemoved();
+    this.#forgetMoved(learned);
     return this.messages;
+  }
+
+  /**
+   * Stops observing the addresses that nodes have left, because each observation would wait for
+   * them. A configured address is dropped only if its node responds elsewhere.
+   */
+  #forgetMoved(learned: readonly NodeAddress[]): void {
+    const statuses = this.messages.flatMap((message) => statusOf(message) ?? []);
+    const listed = [...statuses.flatMap(({ addresses }) => addresses), ...learned];
+    const wanted = [...this.#options.nodes, ...listed].map(({ address }) => formatAddress(address));
+    for (const [name, node] of this.#nodes) {
+      const { last } = node;
+      if (last === null || last.activity !== null) continue;
+      const respondsElsewhere = statuses.some(({ id }) => id === last.node);
+      const isListed = last.node === null || listed.some(({ id }) => id === last.node);
+      const isOutdated = statuses.length > 0 && isListed && !wanted.includes(name);
+      if (!respondsElsewhere && !isOutdated) continue;
+      this.#nodes.delete(name);
+      node.close();
+    }
   }
 
   /**

@@ -208,7 +208,11 @@ export async function resolveCluster(
   timeoutMs?: number,
 ): Promise<ClientTarget> {
   const { nodes, gateways, clusterId: cluster, keys } = found;
-  if (gateways.length > 0) return { ...(await askGateways(gateways, timeoutMs)), cluster, keys };
+  if (gateways.length > 0) {
+    const relayed = await askGateways(gateways, timeoutMs);
+    const learned = relayed.nodes.map((node) => ({ ...node, isLearned: true }));
+    return { ...relayed, nodes: learned, cluster, keys };
+  }
   const namedNodes = nodes.map(({ address }) => address);
   const addresses = await Promise.all(namedNodes.map((node) => resolveAddress(node, timeoutMs)));
   const resolved = addresses.flatMap((address, at) =>

@@ -29,7 +29,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Server } from "bun";
-import { type Address, formatAddress, isLoopback } from "../base/address.ts";
+import { type Address, formatAddress, isLoopback, isNumericHost } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { errorMessage, OperatorError } from "../base/error.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
@@ -82,6 +82,8 @@ export type GatewayOptions = {
   readonly tls: Certificates | null;
   /** The cluster's nodes, with their hosts resolved to IP addresses. */
   readonly nodes: readonly NodeAddress[];
+  /** The nodes' addresses before they were resolved, so that the gateway can follow their names. */
+  readonly namedNodes?: readonly Address[] | undefined;
   /**
    * The node that this server belongs to. The server's health checks and metrics describe that
    * node, or all nodes if this field is null.
@@ -188,7 +190,7 @@ export class Gateway {
       nodes,
       openSocket: machine.openSocket,
       datagramBytesMax: options.datagramBytesMax,
-      findMembers: async () => (await this.#connection).members.refresh(),
+      findMembers: () => this.#findAddresses(),
     });
     this.#hostNames = options.origins.map((origin) => new URL(origin).host);
     this.#tls = tls;
@@ -196,7 +198,7 @@ export class Gateway {
     const { clusterId: cluster, keys, datagramBytesMax } = options;
     // Passing `namedNodes` makes the client resolve the host names of the members that it
     // discovers.
-    const namedNodes = nodes.map(({ address }) => address);
+    const namedNodes = options.namedNodes ?? nodes.map(({ address }) => address);
     this.#connection = Client.open({
       nodes,
       namedNodes,
@@ -259,6 +261,16 @@ export class Gateway {
 
   async #knownMembers(): Promise<readonly NodeAddress[]> {
     return (await this.#connection).members.known;
+  }
+
+  /** Returns the members' addresses, and all other IP addresses that the gateway's client uses. */
+  async #findAddresses(): Promise<readonly NodeAddress[]> {
+    const { cluster, members } = await this.#connection;
+    const listed = await members.refresh();
+    return [
+      ...cluster.client.addresses.filter(({ address }) => isNumericHost(address.host)),
+      ...listed,
+    ];
   }
 
   async #poll(observer: ClusterObserver): Promise<readonly FeedMessage[]> {

@@ -178,6 +178,7 @@ export class StoreChanges {
       return this.#probe(now);
     }
     this.#stores.onRevision(status.revision ?? 0);
+    if (hearsMajority(status)) nodes.forgetFormer(status.addresses, now);
     this.#reportedAt = now;
     this.#release(node, store, now);
     // The client may have just learned about more nodes from this status. If it still needs a
@@ -363,3 +364,9 @@ const isOutdated = ({ pin, store, spec, requestId }: PendingRequest): boolean =>
   requestId === null &&
   (pin?.store?.isReplaced === true ||
     (store?.isReplaced === true && "operation" in spec && refersToStore(spec.operation)));
+
+/** Returns false for a node that is starting, removed or cut off, whose member list may be old. */
+function hearsMajority({ id, addresses, unheard = [], isReplaying }: StoreStatus): boolean {
+  const isMember = addresses.some((member) => member.id === id);
+  return isMember && isReplaying !== true && 2 * unheard.length < addresses.length;
+}

@@ -605,7 +605,7 @@ export class Subscription implements Progress {
     if (this.#refusal === null) return;
     const { since, first, tried } = this.#refusal;
     const { all, membersKnownAt } = this.#host.nodes;
-    if (tried.size < all.length || membersKnownAt < since) return;
+    if (all.some((node) => !tried.has(node)) || membersKnownAt < since) return;
     const { next } = this;
     this.ended ??= first === null ? { kind: "refused", next } : { kind: "compacted", next, first };
   }

@@ -172,3 +172,31 @@ test("nodes are sorted numerically, so node 10 comes after node 9", async () => 
   const { observe } = observing({ 9: running(9), 10: running(10) }, [node(10), node(9)]);
   expect(await observe()).toEqual(["9@9 ok", "10@10 ok"]);
 });
+
+test.each([
+  ["running", "2@99 ok", [1, 99]],
+  ["down", "2@2 stopped", [1, 2, 99]],
+])("the former addresses of a node that is %s are not polled", async (state, report, polled) => {
+  const ports = {};
+  const { observe, asked, closed } = observing(ports, [node(1), node(2)]);
+  for (let port = 10; port <= 99; port++) {
+    delete ports[port - 1];
+    if (state === "running") ports[port] = running(2);
+    ports[1] = running(1, { addresses: [node(1), node(2, port)] });
+    await observe();
+  }
+  asked.length = 0;
+  expect(await observe()).toEqual(["1@1 ok", report]);
+  expect(asked.map(({ port }) => port)).toEqual(polled);
+  expect(closed).toContain(98);
+});
+
+test("a learned address stays while no node responds, or no other address is known", async () => {
+  const ports = { 1: running(1, { addresses: [node(2)] }) };
+  const { observe } = observing(ports, [node(1)]);
+  await observe();
+  ports[1] = running(1);
+  expect(await observe()).toEqual(["1@1 ok", "2@2 stopped"]);
+  delete ports[1];
+  expect(await observe([node(2, 12)])).toEqual(["1@1 stopped", "2@2 stopped"]);
+});

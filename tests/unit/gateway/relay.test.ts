@@ -104,7 +104,7 @@ test("the relay forgets its oldest node address after it has learned 64 others",
   expect(sent[0].nodes).not.toContain("127.0.0.1:1");
 });
 
-test("the relay keeps a current member's address, no matter how many other members come and go", async () => {
+test("the relay announces exactly the current members, no matter how many other members come and go", async () => {
   const time = stubTime();
   const member = (port: number) => ({ id: null, address: { host: "127.0.0.1", port } });
   let newest = 1;
@@ -118,7 +118,7 @@ test("the relay keeps a current member's address, no matter how many other membe
     await relay.accept(new Request("http://localhost/client"), { upgrade: () => true });
     const greetings = [];
     relay.handler.open({ data: {}, send: (text) => greetings.push(JSON.parse(text)) });
-    expect(greetings[0].nodes).toContain("127.0.0.1:1");
+    expect(greetings[0].nodes).toEqual(["127.0.0.1:1", `127.0.0.1:${newest}`]);
     await time.advance(2000);
   }
 });

@@ -70,7 +70,7 @@ export const gatewayCommand = command({
       const target = await resolveTarget(args);
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
-      const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
+      const { nodes, namedNodes, datagramBytesMax, machine } = await resolveEndpoint(target);
       // An embedded node without a secret has no access keys, so the user would have no way to sign
       // in to the web UI. In that case, the gateway generates a sign-in token.
       const ownToken =
@@ -93,6 +93,7 @@ export const gatewayCommand = command({
             listen,
             tls,
             nodes,
+            namedNodes,
             token,
             origins: args["http-origin"] ?? [],
             path: args["http-path"] ?? "",
