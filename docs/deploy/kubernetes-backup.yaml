@@ -13,7 +13,11 @@ spec:
       terminationGracePeriodSeconds: 20
       # Service links would add RUSTY_BOAT_* environment variables, which look like rusty-boat flags.
       enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: backup
           image: rusty-boat:local

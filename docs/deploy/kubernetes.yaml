@@ -39,7 +39,11 @@ spec:
       terminationGracePeriodSeconds: 15
       # Service links would add RUSTY_BOAT_* environment variables, which look like rusty-boat flags.
       enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -51,7 +55,7 @@ spec:
         - name: node
           image: rusty-boat:local
           imagePullPolicy: IfNotPresent
-          # If the pod has an entry in rusty-boat-replacements, it has lost its volume and joins with a new ID.
+          # If the pod has an entry in rusty-boat-replacements, it joins the cluster with the ID in that entry.
           command:
             - sh
             - -c
@@ -68,6 +72,7 @@ spec:
             - name: RUSTY_BOAT_ID
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
             - { name: RUSTY_BOAT_LISTEN, value: "[::]:7101" }
+            # The initial members. Do not change this list when you add or replace nodes.
             - name: RUSTY_BOAT_PEERS
               value: 1=rusty-boat-1.rusty-boat:7101,2=rusty-boat-2.rusty-boat:7101,3=rusty-boat-3.rusty-boat:7101
             - { name: RUSTY_BOAT_SECRET_FILE, value: /etc/rusty-boat/secret }
@@ -79,9 +84,10 @@ spec:
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }
-          livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 10, failureThreshold: 6 }
-          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 5 }
-          startupProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 5, failureThreshold: 120 }
+          # A busy node can take longer to answer than the default timeout of 1 s.
+          livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6 }
+          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 5, timeoutSeconds: 5 }
+          startupProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 120 }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

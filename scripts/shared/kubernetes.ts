@@ -60,21 +60,6 @@ export class ApiServer {
     return [join(this.#programs, "kubectl"), ...access, `--cache-dir=${this.#folder}`, ...words];
   }
 
-  /** Writes a kubeconfig file for connecting to this server, and returns its path. */
-  writeConfig(): string {
-    const file = join(this.#folder, "kubeconfig");
-    const config = {
-      ...{ apiVersion: "v1", kind: "Config", "current-context": "test" },
-      clusters: [
-        { name: "test", cluster: { server: this.#url, "insecure-skip-tls-verify": true } },
-      ],
-      users: [{ name: "test", user: { token: "secret" } }],
-      contexts: [{ name: "test", context: { cluster: "test", user: "test" } }],
-    };
-    writeFileSync(file, JSON.stringify(config));
-    return file;
-  }
-
   kubectl(...words: readonly string[]): Promise<string> {
     return output(this.kubectlCommand(...words));
   }

@@ -33,6 +33,7 @@ await runSubcommand({
     installation: "what a new user does, with npm, pnpm and Bun, from git and from packages",
     platforms: "the package on Node.js, Bun, Deno, musl, arm64, Windows and unusual machines",
     deployment: "the container image and the deployment guides, with Podman, Compose and systemd",
+    kubernetes: "the Kubernetes guide and its manifests, on a cluster that you name",
     "etcd-commands": "the outputs of etcdctl, compared with etcd",
     "etcd-kubernetes": "the API server of Kubernetes, while leaders fail",
     "etcd-kubernetes-storage": "the storage tests of Kubernetes, compared with etcd",

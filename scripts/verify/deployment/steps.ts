@@ -47,7 +47,7 @@ const prelude = `set -eu
   }`;
 
 /** Removes what a scenario has started, and shows the containers' logs if it has failed. */
-const cleanup = `finish() {
+const podmanCleanup = `finish() {
     local status=$?
     set +e
     [ $status = 0 ] || for name in $(podman ps --all --format '{{.Names}}'); do
@@ -61,10 +61,18 @@ const cleanup = `finish() {
   }
   trap finish EXIT`;
 
+type RunOptions = {
+  readonly folder: string;
+  readonly variables: object;
+  readonly isVerbose: boolean;
+  /** Commands that set a trap for the shell's exit. By default, it removes Podman's containers. */
+  readonly cleanup?: string;
+};
+
 /** Runs the steps in `folder`. Throws with the output of the step that fails or hangs. */
 export async function runSteps(
   steps: readonly Step[],
-  { folder, variables, isVerbose }: { folder: string; variables: object; isVerbose: boolean },
+  { folder, variables, isVerbose, cleanup = podmanCleanup }: RunOptions,
 ): Promise<void> {
   const markerOf = (index: number): string => `== end of step ${index} ==`;
   const script = steps.map(({ commands }, index) => `${commands}\necho "${markerOf(index)}"`);

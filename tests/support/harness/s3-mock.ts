@@ -1,5 +1,5 @@
 /**
- * A mock S3 server on the loopback interface. It implements the behavior that backups depend on:
+ * A mock S3 server, on loopback by default. It implements the behavior that backups depend on:
  * the checksums that Object Lock requires, multipart uploads, paginated listings and range
  * requests.
  */
@@ -27,7 +27,7 @@ function kindOf(method: string, key: string, query: URLSearchParams): Kind {
   return key === "" ? "list" : (method.toLowerCase() as Kind);
 }
 
-export function startS3({ pageKeys = 1000 } = {}) {
+export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = {}) {
   const objects = new Map<string, Buffer>();
   const uploads = new Map<string, Buffer[]>();
   /**
@@ -99,8 +99,8 @@ export function startS3({ pageKeys = 1000 } = {}) {
   }
 
   const server = Bun.serve({
-    hostname: "127.0.0.1",
-    port: 0,
+    hostname,
+    port,
     async fetch(request) {
       const url = new URL(request.url);
       const key = decodeURIComponent(url.pathname.split("/").slice(2).join("/"));
