@@ -210,7 +210,7 @@ export async function resolveCluster(
   const { nodes, gateways, clusterId: cluster, keys } = found;
   if (gateways.length > 0) {
     const relayed = await askGateways(gateways, timeoutMs);
-    const learned = relayed.nodes.map((node) => ({ ...node, isLearned: true }));
+    const learned = relayed.nodes.map((node) => ({ ...node, isFromGateway: true }));
     return { ...relayed, nodes: learned, cluster, keys };
   }
   const namedNodes = nodes.map(({ address }) => address);

@@ -13,13 +13,13 @@ const at = (host: string) => ({ host, port: 7101 });
 const hostsOf = (round: number): string[] => [1, 2, 3].map((id) => `10.0.${round}.${id}`);
 
 /** Starts a client that was configured with `given`, which resolved to the hosts of round 0. */
-function start(given: readonly string[], { isLearned = false } = {}) {
+function start(given: readonly string[], { isFromGateway = false } = {}) {
   const world = { now: 0, dns: hostsOf(0) };
   const resolveHost = (host: string): string[] =>
     names.includes(host) ? world.dns.filter((_, index) => names[index] === host) : [host];
   const core = new ClientCore(
     {
-      nodes: hostsOf(0).map((host) => ({ id: null, address: at(host), isLearned })),
+      nodes: hostsOf(0).map((host) => ({ id: null, address: at(host), isFromGateway })),
       namedNodes: { addresses: given.map(at), resolveHost },
       ...{ cluster: 9, datagramBytesMax: 1200, random: seededRandom(1) },
     },
@@ -59,8 +59,8 @@ test.each([
   ["a gateway", [], true, []],
 ])(
   "after 40 rolling restarts, a client of %s tries only current and configured addresses",
-  (_, given, isLearned, kept) => {
-    const { world, list, tried } = start(given, { isLearned });
+  (_, given, isFromGateway, kept) => {
+    const { world, list, tried } = start(given, { isFromGateway });
     for (let round = 0; round <= 40; round++) {
       world.dns = hostsOf(round);
       list(hostsOf(round));
@@ -87,8 +87,14 @@ test.each([0, 2])("the configured addresses stay if only %d of 3 names resolve",
   expect(known()).toEqual([...hostsOf(0), ...hostsOf(1)]);
 });
 
+test("a gateway's addresses stay if they may belong to another store", () => {
+  const { list, known } = start([], { isFromGateway: true });
+  list(["10.0.0.1"]);
+  expect(known()).toEqual(hostsOf(0));
+});
+
 test("a member that is listed by name keeps its latest IP address", () => {
-  const { world, list, tried } = start([], { isLearned: true });
+  const { world, list, tried } = start([], { isFromGateway: true });
   list(hostsOf(0));
   list(hostsOf(1), { times: 1 });
   world.dns = [];

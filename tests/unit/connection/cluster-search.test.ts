@@ -172,7 +172,7 @@ test("the gateway that responds supplies the node list and is tried first afterw
     keys: "keys",
   });
   expect(target).toEqual({
-    nodes: [{ id: null, address: address(1), pid: null, isLearned: true }],
+    nodes: [{ id: null, address: address(1), pid: null, isFromGateway: true }],
     datagramBytesMax: 900,
     cluster: 7,
     keys: "keys",
