@@ -64,7 +64,11 @@ const setUp = step(
 const auditStep = (title: string, expected: string): Step =>
   step(
     title,
-    `settle rusty-boat\nresult=$(audit)\necho "$result"\nprints "${expected}" echo "$result"`,
+    `settle rusty-boat
+    result=$(audit)
+    kubectl --namespace $APP_NAMESPACE logs writer
+    echo "$result"
+    prints "${expected}" echo "$result"`,
   );
 
 const nothingFailed = auditStep(

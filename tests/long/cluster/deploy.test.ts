@@ -119,6 +119,21 @@ test("the pods reserve their memory, listen on IPv4 and IPv6, and are restarted 
   ]);
 });
 
+test.each(["", "-app", "-backup", "-embedded", "-restore"])(
+  "kubernetes%s.yaml has the settings of the restricted level, and patient probes",
+  (suffix) => {
+    const { spec } = [Bun.YAML.parse(read(`kubernetes${suffix}.yaml`))].flat().at(-1).spec.template;
+    expect(spec).toMatchObject({
+      securityContext: { runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } },
+      containers: [
+        { securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } } },
+      ],
+    });
+    for (const [name, probe] of Object.entries(spec.containers[0]))
+      if (name.endsWith("Probe")) expect(probe.timeoutSeconds).toBeGreaterThanOrEqual(5);
+  },
+);
+
 test.each(["rusty-boat.service", "rusty-boat-backup.service"])(
   "%s may list the machine's addresses",
   (unit) => {
