@@ -28,7 +28,7 @@ export const blockTexts: Readonly<Record<BlockCause, Record<"label" | "reason", 
   },
   "group-running": {
     label: "running limit",
-    reason: "every group with waiting jobs has reached its limit on running jobs",
+    reason: "every group or coalescing key with waiting jobs has reached its limit on running jobs",
   },
   "no-worker": { label: "no worker", reason: "no worker is taking jobs" },
 };

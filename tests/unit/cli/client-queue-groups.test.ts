@@ -19,6 +19,16 @@ async function flood() {
   return { queue, run: await queueCommands(t) };
 }
 
+test("a coalescing job is shown with its key, and not as the job of a schedule", async () => {
+  const { id } = await t.boat.queue("pages").add(1, { coalesce: "page/7" });
+  const run = await queueCommands(t);
+  for (const line of ["jobs pages waiting", `show pages ${id}`]) {
+    const { stdout } = await run(line);
+    expect(stdout).toMatch(/coalescing key +page\/7/);
+    expect(stdout).not.toContain("schedule");
+  }
+});
+
 test("a group that floods a queue can be found, capped, paused and cancelled", async () => {
   const { queue, run } = await flood();
   await queue.setLimits({ running: 5, runningPerGroup: 2 });

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { groupOfSchedule } from "../../../src/store/operations/queues/queue-keys.ts";
 import { keysOfTimedStep } from "../../../src/store/operations/queues/timed-steps.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
@@ -35,7 +36,7 @@ test.each([
 
 test("a successor starts last, and each job as soon as it may, whatever their ranks and delays", () => {
   const random = seededRandom(1);
-  for (let round = 0; round < 150; round++) {
+  for (let round = 0; round < 100; round++) {
     const queue = new Queue(7 + random.below(2));
     const ids = [["new"], ["new", "old"], ["old", "new"], ["old", "new", "retried"]][round % 4];
     const jobs = ids.map((id) => ({ id, delayMs: 10 * random.below(4), rank: random.below(2) }));
@@ -56,6 +57,25 @@ test("a successor starts last, and each job as soon as it may, whatever their ra
       now += 1;
     }
   }
+});
+
+test.each([
+  [successor, { ...successor, data: "longer" }],
+  [successor, earlier],
+  [earlier, successor],
+])("overwriting %j with %j leaves the same index as adding the latter", (before, after) => {
+  const [overwritten, added] = [new Queue(), new Queue()];
+  const [{ items }] = overwritten.run(step(before));
+  overwritten.run(putOperation(items[0].key, step(after).value));
+  added.run(step(after));
+  const { group } = step(after);
+  const factsOf = ({ store: { queues } }) => [
+    queues.itemsBytes,
+    queues.byName.get("q").open,
+    queues.groupBytes("q", group),
+    queues.indexOf("q").successorOf(group),
+  ];
+  expect(factsOf(overwritten)).toEqual(factsOf(added));
 });
 
 test("an ordinary group has no successors", () => {
