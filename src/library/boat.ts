@@ -19,6 +19,7 @@ import {
   pinnedRequests,
   type ReadOptions,
   type Requests,
+  urgentRequests,
 } from "./calls.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
 import { type EmbeddedNode, targetOfEmbedded } from "./embedded-node.ts";
@@ -89,7 +90,13 @@ import * as writes from "./writes.ts";
  * a pinned client. A pinned client is tied to one store. If that store is replaced, for example by
  * a restore, the pinned client's calls fail.
  */
-type Origin = { readonly root: Boat; readonly prefix: string; readonly pin?: StorePin };
+type Origin = {
+  readonly root: Boat;
+  readonly prefix: string;
+  readonly pin?: StorePin;
+  /** Replaces the way in which requests are sent. Health checks and metrics skip the line with it. */
+  readonly requests?: Requests;
+};
 
 /**
  * A client of the cluster, returned by `connect`. One client per process is enough, and concurrent
@@ -116,7 +123,6 @@ export class Boat {
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
-      this.#monitor = new Monitor(calls, this);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         boat: this,
@@ -142,13 +148,16 @@ export class Boat {
         latches: new Latches(),
         workers: { running: new Set(), isDisposing: false },
       };
+      const requests = urgentRequests(calls);
+      this.#monitor = new Monitor(calls, new Boat(calls, { root: this, prefix: "", requests }));
       return;
     }
     const { root, prefix, pin } = origin;
     this.#root = root;
     const requests = pin === undefined ? calls : pinnedRequests(calls, pin);
     const isWhole = pin !== undefined && prefix === "";
-    this.#requests = isWhole ? requests : namespacedRequests(requests, encodeKey(prefix));
+    this.#requests =
+      origin.requests ?? (isWhole ? requests : namespacedRequests(requests, encodeKey(prefix)));
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;

@@ -6,7 +6,7 @@
 import { assert } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";
 import { type Millis, millis, noDeadline } from "../../base/ids.ts";
-import type { NodeReport, Rejection, Request, SendOrder } from "../request.ts";
+import type { NodeReport, ReadConsistency, Rejection, Request, SendOrder } from "../request.ts";
 import type { KnownStore } from "../stores/known-store.ts";
 import { backlogLimits, type Call, type RequestCall, type Timeout } from "./call.ts";
 import {
@@ -27,6 +27,7 @@ import {
 } from "./footprint.ts";
 import { type Guard, Guards } from "./guards.ts";
 import { Progress } from "./progress.ts";
+import { type Hooks, ReadHolds } from "./read-holds.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
 
@@ -76,6 +77,7 @@ export class CallWindow {
   readonly #host: WindowHost;
   readonly #flight: Flight;
   readonly #progress = new Progress(defaultTimeoutMs);
+  readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
   readonly #waiting = new WaitingCalls<Ticket>();
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
@@ -87,7 +89,7 @@ export class CallWindow {
   /** The number of writes and places that have not ended. */
   #writeCount = 0;
   readonly #flushes: { readonly before: number; count: number; readonly onDone: () => void }[] = [];
-  /** True if a request has timed out among the results that are being delivered. */
+  /** True if a default timeout has expired among the results that are being delivered. */
   #hasTimedOut = false;
   #isAdvancing = false;
   /** While a place is sending its requests, this is their order. */
@@ -98,9 +100,10 @@ export class CallWindow {
   /** Set during a backlog. */
   #timer: { readonly at: number; readonly cancel: () => void } | null = null;
 
-  constructor(host: WindowHost) {
+  /** `consistency` applies to the reads with which the window measures the latency. */
+  constructor(host: WindowHost, consistency: ReadConsistency = "linearizable") {
     this.#host = host;
-    this.#flight = new Flight(host);
+    this.#flight = new Flight(host, this.#progress, consistency);
     host.onDelivered(() => {
       // In an outage, the calls in flight time out a little before the waiting ones. If those took
       // the free space, they would end with an unknown outcome too.
@@ -284,19 +287,21 @@ export class CallWindow {
       return this.#end(ticket);
     }
     call.onSend?.();
-    const readOrder = ticket.followsWrites ? this.#flight.orderAfterWrites() : undefined;
-    const isOrdered = ticket.kind === "write" && departure.lane !== null;
-    this.#transmit(
-      this.#requestOf(ticket, call, isOrdered ? writeOrder : readOrder, now),
-      departure,
-      now,
-      (result) => {
-        const hasFailed = result.kind !== "committed";
-        const { createdAt, timeout } = ticket;
-        this.#end(ticket);
-        call.onResult(result, hasFailed && hasWaited ? { ms: now - createdAt, timeout } : null);
-      },
-    );
+    const hooks = departure.lane === null ? null : this.#keepOrder(ticket, call);
+    const order = ticket.kind === "write" && hooks !== null ? writeOrder : hooks?.order;
+    this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
+      const { createdAt, timeout } = ticket;
+      hooks?.onEnd();
+      this.#end(ticket);
+      call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
+    });
+  }
+
+  #keepOrder({ kind, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {
+    const holds = this.#holds;
+    if (kind === "read") return followsWrites ? holds.addRead(overtakingKeyOf(operation)) : null;
+    if (!holds.isEmpty && overtakingKeyOf(operation) === null) holds.lift(keysWrittenBy(operation));
+    return holds.addWrite();
   }
 
   #requestOf(ticket: Ticket, call: RequestCall, order: Request["order"], now: Millis): Request {
@@ -327,7 +332,7 @@ export class CallWindow {
     if (lane === null) return host.submit(request, onResult);
     const sentAt = activeTime(host, now);
     this.#flight.send(request, lane, (result) => {
-      if (isTimeout(result)) this.#hasTimedOut = true;
+      if (isTimeout(result)) this.#hasTimedOut ||= request.extendDeadline !== undefined;
       else this.#progress.onAnswer({ sentAt, wasFirst }, activeTime(host, host.now));
       onResult(result);
     });

@@ -26,7 +26,7 @@ export type Wait = { readonly ms: number; readonly timeout: Timeout };
 type Common = {
   readonly deadline: Millis;
   readonly timeout: "default" | "fixed";
-  /** `wait` is null unless the call has failed after it had to wait. */
+  /** `wait` is null unless the call has had to wait. */
   readonly onResult: (result: RequestResult, wait: Wait | null) => void;
 };
 

@@ -7,9 +7,10 @@ import {
   storeLimits,
 } from "../../store/operations/command.ts";
 import { isReadOperation } from "../../store/operations/declarations.ts";
-import type { Rejection, Request, RequestResult, SendOrder } from "../request.ts";
+import type { ReadConsistency, Rejection, Request, RequestResult } from "../request.ts";
 import { backlogLimits } from "./call.ts";
 import { estimateWorkUs } from "./footprint.ts";
+import type { Progress } from "./progress.ts";
 import { type CallKind, callsInFlightMin, WindowSize } from "./window-size.ts";
 
 export type OnResult = (result: RequestResult) => void;
@@ -55,11 +56,10 @@ export const isTimeout = (result: RequestResult): boolean =>
   (result.kind === "unknown" && result.reason === "deadline") ||
   (result.kind === "rejected" && timeoutReasons.includes(result.reason.kind));
 
-/** A run of consecutive writes. It is done once they and all earlier writes have their results. */
-type Generation = { count: number; isDone: boolean };
-
 export class Flight {
   readonly #host: FlightHost;
+  readonly #progress: Progress;
+  readonly #consistency: ReadConsistency;
   readonly #size = new WindowSize();
   readonly #inOrder = { calls: 0, workUs: 0 };
   readonly #overtaking = { calls: 0, workUs: 0 };
@@ -67,12 +67,10 @@ export class Flight {
   /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
   readonly #isTiming: Record<CallKind, boolean> = { read: false, write: false };
   #hasBacklog = false;
-  /** The writes in flight that were sent since the last call of `orderAfterWrites`. */
-  #newWrites: Generation = { count: 0, isDone: false };
-  /** The earlier generations that are not done, oldest first. */
-  readonly #oldWrites: Generation[] = [];
 
-  constructor(host: FlightHost) {
+  constructor(host: FlightHost, progress: Progress, consistency: ReadConsistency) {
+    this.#consistency = consistency;
+    this.#progress = progress;
     this.#host = host;
   }
 
@@ -99,12 +97,18 @@ export class Flight {
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
   resize(kind: CallKind, now: Millis): void {
     const host = this.#host;
-    if (this.#size.advance(this.#usedUs, activeTime(host, now)) !== "probe") return;
+    const sentAt = activeTime(host, now);
+    if (this.#size.advance(this.#usedUs, sentAt) !== "probe") return;
     const deadline = addMs(now, backlogLimits.defaultTimeoutMs);
     const stopTiming = this.#startTiming(now);
     host.submit(
-      { operation: probes[kind], consistency: "linearizable", retryOf: null, deadline },
-      (result) => this.#size.onProbed(kind, stopTiming(result), activeTime(host, host.now)),
+      { operation: probes[kind], consistency: this.#consistency, retryOf: null, deadline },
+      (result) => {
+        const endedAt = activeTime(host, host.now);
+        // The probe is ahead of all waiting calls, so its time must not count against them.
+        if (!isTimeout(result)) this.#progress.onAnswer({ sentAt, wasFirst: true }, endedAt);
+        this.#size.onProbed(kind, stopTiming(result), endedAt);
+      },
     );
   }
 
@@ -115,16 +119,6 @@ export class Flight {
     else this.#size.onIdle(activeTime(this.#host, now));
   }
 
-  /** Returns the order for a read that must see the writes that are in flight now. */
-  orderAfterWrites(): (() => SendOrder) | undefined {
-    if (this.#newWrites.count > 0) {
-      this.#oldWrites.push(this.#newWrites);
-      this.#newWrites = { count: 0, isDone: false };
-    }
-    const last = this.#oldWrites.at(-1);
-    return last && (() => (last.isDone ? "any" : "later"));
-  }
-
   /** Hands a request to the client, and counts it until its result arrives. */
   send(request: Request, lane: Lane, onResult: OnResult): void {
     const load = lane === "in-order" ? this.#inOrder : this.#overtaking;
@@ -133,8 +127,6 @@ export class Flight {
     load.calls += 1;
     load.workUs += workUs;
     this.#calls[kind] += 1;
-    const generation = kind === "write" ? this.#newWrites : null;
-    if (generation !== null) generation.count += 1;
     // During a backlog, even the first call shares its batch with many others.
     const isTimed = !this.#hasBacklog && !this.#isTiming[kind] && this.#usedUs <= timedUsMax;
     const stopTiming = isTimed ? this.#startTiming(this.#host.now) : null;
@@ -143,8 +135,6 @@ export class Flight {
       load.calls -= 1;
       load.workUs -= workUs;
       this.#calls[kind] -= 1;
-      if (generation !== null) generation.count -= 1;
-      while (this.#oldWrites[0]?.count === 0) this.#oldWrites.shift()!.isDone = true;
       assert(load.calls > 0 || load.workUs === 0, "a request leaves the window once");
       if (isTimed) this.#isTiming[kind] = false;
       const latencyMs = stopTiming?.(result) ?? null;

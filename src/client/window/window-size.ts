@@ -40,7 +40,7 @@ type Phase =
   | { readonly kind: "open"; readonly since: number }
   /** A round lasts until `workUs` has been answered, or for the target time. */
   | { readonly kind: "measuring"; readonly since: number; readonly workUs: number }
-  /** Nothing is sent until the window is empty, and then only the probe. */
+  /** Nothing is sent until the window is empty, and then only the probe, which has a deadline. */
   | { readonly kind: "draining" | "probing"; readonly until: number };
 
 /** The estimated microseconds that are answered per millisecond if the estimates are right. */
@@ -118,7 +118,7 @@ export class WindowSize {
     if (until === null) return null;
     if (now >= until) this.#reopen(now);
     if (this.#phase.kind !== "draining" || usedUs > 0) return null;
-    this.#phase = { kind: "probing", until };
+    this.#phase = { kind: "probing", until: Number.POSITIVE_INFINITY };
     return "probe";
   }
 

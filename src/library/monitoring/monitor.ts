@@ -11,7 +11,7 @@ import { formatBackupMetrics, formatMetrics } from "../../client/status/metrics.
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, fieldError } from "../arguments.ts";
-import { abortError, atOnce, type CallOptions, type Calls, callOptions } from "../calls.ts";
+import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
 import { BoatError, closedError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
@@ -83,7 +83,7 @@ export class Monitor {
   async #checkServing(options: CallOptions): Promise<Health> {
     if (!this.#calls.closed.aborted) this.#calls.checkCall(options);
     try {
-      await this.#root.list(emptyRange, { ...options, ...atOnce, limit: 1 });
+      await this.#root.list(emptyRange, { ...options, limit: 1 });
       return { isOk: true, text: "[+]read ok\nserving check passed\n" };
     } catch (error) {
       if (!(error instanceof BoatError) || error.code === "aborted") throw error;

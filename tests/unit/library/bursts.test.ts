@@ -91,7 +91,9 @@ describe("timeouts", () => {
     await cluster.advance("6s");
     cluster.partition([1], [2], [3]);
     const duration = durationOf(cluster, Promise.all([...calls, lock]));
-    expect(await boat.list({ prefix: "session" }, { linearizable: false })).toHaveLength(1);
+    const stale = times(600, () => boat.count({ prefix: "session" }, { linearizable: false }));
+    expect(await durationOf(cluster, Promise.all(stale))).toBeLessThan(1500);
+    expect(await outcomesOf(stale)).toEqual(["ok"]);
     expect(await duration).toBeWithin(4000, 5100);
     const outcomes = await Promise.all(calls);
     expect([outcomes.at(-1), await lock]).toEqual(["no-leader no", "no-leader no"]);
@@ -138,6 +140,26 @@ describe("timeouts", () => {
 });
 
 describe("order", () => {
+  test.each(["k", { prefix: "k" }])(
+    "a delete of %j does not pass the reads before it",
+    async (keys) => {
+      await using cluster = await clusterBehindLink(20, { nodes: 1 });
+      const boat = await cluster.connect();
+      times(1100, () => boat.put("k", ""));
+      const calls = [boat.get("k"), boat.count({ prefix: "k" }), boat.delete(keys)];
+      expect(await Promise.all(calls)).toMatchObject([{ key: "k" }, 1, 1]);
+    },
+  );
+
+  test("a write to another key does not make a get miss the write before it", async () => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    cluster.simulation.server(1).nextSyncMs = () => 10;
+    const boat = await cluster.connect();
+    times(1000, () => boat.put("k", ""));
+    const pairs = times(50, (at) => Promise.all([boat.put(`k${at}`, ""), boat.get(`k${at}`)]));
+    expect((await Promise.all(pairs)).filter(([, entry]) => entry === null)).toEqual([]);
+  });
+
   test("the writes of a burst are applied in order, whatever their sizes", async () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const boat = await cluster.connect();
@@ -151,9 +173,9 @@ describe("order", () => {
     const { cluster, boat, burst } = world;
     cluster.simulation.server(1).nextSyncMs = () => 100;
     burst();
+    boat.delete({ prefix: "session" });
     boat.put("done", "");
     const reads = [boat.get("done"), boat.count({ prefix: "done" })];
-    boat.delete({ prefix: "session" });
     expect(await Promise.all([...reads, boat.get("session")])).toMatchObject([
       { key: "done" },
       1,
@@ -163,6 +185,22 @@ describe("order", () => {
 });
 
 describe("locks and leases", () => {
+  test("a release does not pass writes that have a longer timeout than the client", async () => {
+    using world = await start({ timeoutMs: 1000 });
+    const lock = await world.boat.lock("l");
+    outcomesOf(world.burst({ timeoutMs: 60_000 }));
+    const next = world.other.lock("l", world.rows);
+    expect(await durationOf(world.cluster, lock.release())).toBeWithin(999, 1001);
+    expect(await next).toBe(200);
+  });
+
+  test("the client's timeout limits a lock's wait and its request together", async () => {
+    using world = await start({ timeoutMs: 3000 });
+    outcomesOf(world.burst({ timeoutMs: 2000 }));
+    world.cluster.pause(1);
+    expect(await durationOf(world.cluster, world.boat.lock("l"))).toBeWithin(2999, 3010);
+  });
+
   test("a lock is renewed until the writes under it have been sent", async () => {
     using world = await start();
     const { boat, other, burst, rows } = world;
@@ -248,6 +286,33 @@ describe("locks and leases", () => {
 });
 
 describe("jobs", () => {
+  test.each([
+    ["has returned", () => {}, { waiting: 0, running: 0 }, "ok"],
+    ["is interrupted", () => new Promise(() => {}), { waiting: 1, running: 0 }, "no-answer no"],
+  ])(
+    "a worker that stops during a burst ends a job whose handler %s",
+    async (_, end, counts, last) => {
+      using world = await start();
+      const { cluster, boat, other, burst } = world;
+      await other.queue("q").add(1);
+      const calls = [];
+      const worker = await boat
+        .queue("q")
+        .work(() => end(calls.push(...burst().map(outcomeOf))), { onError() {} });
+      await cluster.advance("1s");
+      expect(await durationOf(cluster, worker.stop({ timeoutMs: 100 }))).toBeLessThan(2000);
+      expect(await other.queue("q").counts()).toMatchObject(counts);
+      expect(await calls.at(-1)).toBe(last);
+    },
+  );
+
+  test("the queues' metrics do not wait behind a burst", async () => {
+    using world = await start();
+    await world.other.queue("mail").add(1);
+    outcomesOf(world.burst());
+    expect(await world.boat.metrics({ timeoutMs: 5000 })).toContain('queue="mail"');
+  });
+
   test.each(["returns", "throws"])("a job outlasts the burst of a handler that %s", async (how) => {
     using world = await start();
     const { boat, other, burst, rows } = world;

@@ -10,9 +10,8 @@ import { callOnAbort, type Host } from "../../recipes/host.ts";
 export function whenPlaced<T>(
   { window, wait }: Pick<Host, "window" | "wait">,
   send: () => Promise<T>,
-  signal?: AbortSignal,
+  signal: AbortSignal,
 ): Promise<T> {
-  if (!window.hasBacklog) return send();
   let forget = (): void => undefined;
   const result = new Promise<T>((resolve) => {
     const onSend = (): void => resolve(send());

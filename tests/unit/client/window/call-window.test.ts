@@ -92,7 +92,7 @@ const situations = [
   ["a quick cluster", 2, 2],
   ["a slow cluster", 300, 300],
   ["a cluster that becomes slow", 2, 300],
-  ["a cluster that becomes quick", 300, 2],
+  ["a cluster that becomes quick", 150, 2],
 ];
 
 for (const [load, operation, workMs] of loads)
@@ -118,6 +118,19 @@ test("a client that has measured nothing soon finds out that the cluster is far 
   expect(calls.at(-1).ms).toBeLessThanOrEqual(700);
 });
 
+test.each([1500, 3000])(
+  "a burst keeps its pace if each answer suddenly takes %i ms",
+  (latencyMs) => {
+    const { cluster, burst, finish, warmUp } = play();
+    warmUp();
+    cluster.latencyMs = latencyMs;
+    const calls = burst(8000, put);
+    finish();
+    expect(kindsOf(calls)).toEqual(["committed"]);
+    expect(calls.at(-1).ms).toBeLessThan(14 * latencyMs);
+  },
+);
+
 test("a steady burst is not interrupted again and again to measure the latency", () => {
   const { sent, burst, finish, warmUp } = play({ workMs: 20 });
   finish(warmUp(), burst(1500, scan));
@@ -137,6 +150,15 @@ test("a thousand small writes leave at once, even some time after an expensive b
   burst(1000, put);
   expect(window.hasBacklog).toBe(false);
   burst(1, put);
+  expect(window.hasBacklog).toBe(true);
+});
+
+test("a stall that delays two calls at once counts as one slow answer", () => {
+  const { cluster, window, burst, finish, warmUp } = play();
+  warmUp();
+  cluster.latencyMs = 300;
+  finish(burst(2, put));
+  burst(200, scan);
   expect(window.hasBacklog).toBe(true);
 });
 
@@ -195,6 +217,15 @@ test("a call that the cluster ignores times out, and the burst behind it continu
   finish();
   expect(ignored.ms).toBeWithin(5000, 6000);
   expect(kindsOf(calls)).toEqual(["committed"]);
+});
+
+test("a call's own short timeout does not fail the burst beside it, and reports no wait", () => {
+  const { clock, call, burst, finish } = play({ latencyMs: 3300 });
+  clock.after(6601, () => call(get, 3000));
+  const short = call(get, 3000);
+  const calls = burst(3500, put);
+  finish();
+  expect([short.text, kindsOf(calls)]).toEqual(["", ["committed"]]);
 });
 
 test("a fixed timeout includes the wait, whether or not the call has been sent", () => {
