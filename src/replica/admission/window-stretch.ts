@@ -23,8 +23,8 @@ const alone = {
   latencyMsMax: 500,
 } as const;
 
-/** A wider window must not make the link look saturated (failover/saturation-monitor.ts). */
-const deliveryMsMax = 250;
+/** The window is stretched only as far as the network can deliver its entries within this time. */
+export const stretchedDeliveryMsMax = 250;
 
 /** Any usable link delivers this much in that time. If it seems not to, its follower is just busy. */
 const deliverableBytesMin = 32 << 10;
@@ -47,12 +47,15 @@ export type CommitSample = {
   syncingMs: number;
 };
 
-/** Returns the extra work that the network could deliver within `deliveryMsMax`. */
+/** Returns the extra work that the network could deliver within `stretchedDeliveryMsMax`. */
 function deliverableUsOf({ aheadUs, aheadBytes, deliveryMs }: CommitSample): number {
   const { windowUs } = workLimits;
   const deliveredUsPerMs = Math.max(aheadUs, windowUs) / deliveryMs;
   const usPerByte = aheadUs < windowUs / 2 ? 0 : aheadUs / Math.max(1, aheadBytes);
-  const deliverableUs = Math.max(deliveredUsPerMs * deliveryMsMax, usPerByte * deliverableBytesMin);
+  const deliverableUs = Math.max(
+    deliveredUsPerMs * stretchedDeliveryMsMax,
+    usPerByte * deliverableBytesMin,
+  );
   return Math.max(0, deliverableUs - windowUs);
 }
 

@@ -20,6 +20,7 @@ import { quorumValue, tallyVotes } from "../../raft/quorum.ts";
 import type { step } from "../../raft/raft.ts";
 import { isResponsive } from "../../raft/replication.ts";
 import type { Leader, RaftState } from "../../raft/state.ts";
+import { stretchedDeliveryMsMax } from "../admission/window-stretch.ts";
 import type { Applier } from "../applier.ts";
 
 const limits = {
@@ -54,6 +55,7 @@ const limits = {
   backoffResetMs: 60 * 60_000,
 } as const;
 
+assert(limits.delivery.msMin > stretchedDeliveryMsMax, "a stretched window saturates no link");
 assert(limits.backoffResetMs > limits.backoffMs.max, "a lasting overload keeps its backoff");
 
 type SaturationMonitorOptions = {

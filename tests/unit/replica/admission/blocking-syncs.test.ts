@@ -1,5 +1,6 @@
 /** Tests that a burst shares its syncs if each of them blocks the server, as in an embedded node. */
 import { expect, test } from "bun:test";
+import { decodingLimits } from "../../../../src/replica/admission/limits.ts";
 import { putOperation } from "../../../../src/store/operations/command.ts";
 import { SickCluster } from "../../../support/harness/sick-cluster.ts";
 
@@ -49,4 +50,24 @@ test.each([
   const sick = blockedCluster(servers, syncMs);
   sick.request(put);
   expect(sick.leader.replica.applier.budget.scale).toBe(scale);
+});
+
+test("a longer turn decodes more, and lifting the limits lets a turn do any amount of work", () => {
+  const sick = blockedCluster(1, 20);
+  sick.request(put);
+  const { applier, clientService } = sick.leader.replica;
+  const { admission } = clientService;
+  expect(admission.turnBytesMax).toBeGreaterThan(decodingLimits.turnBytesMax);
+  admission.lift();
+  expect(admission.turnBytesMax).toBe(Infinity);
+  for (const budget of [applier.budget, admission.readBudget]) {
+    budget.spend(1e9);
+    expect(budget.admit(1e9)).toBe(true);
+  }
+});
+
+test("an idle leader checks a large write when it arrives", () => {
+  const sick = blockedCluster(1, 1);
+  sick.request(put);
+  expect(sick.leader.replica.clientService.admission.queuesUnchecked).toBe(false);
 });
