@@ -17,8 +17,10 @@ export class Stalls {
   }
 
   onTurn(now: Millis): void {
-    if (now - this.#dueAt >= limits.stallMsMin) this.#recent = this.#including(now);
-    this.#totalMs = this.totalMs(now);
+    if (now - this.#dueAt >= limits.stallMsMin) {
+      this.#recent = this.#including(now);
+      this.#totalMs = this.totalMs(now);
+    }
     this.#dueAt = noDeadline;
   }
 
@@ -26,9 +28,8 @@ export class Stalls {
    * Returns the total length of all stalls so far. The start of each stall is left out, so that some
    * time passes for a process that stalls in every turn.
    */
-  totalMs(now: Millis): number {
-    return this.#totalMs + Math.max(0, now - this.#dueAt - limits.stallMsMin);
-  }
+  readonly totalMs = (now: Millis): number =>
+    this.#totalMs + Math.max(0, now - this.#dueAt - limits.stallMsMin);
 
   /**
    * Returns how long the client has been blocked since `start`. Returns 0 unless the client was

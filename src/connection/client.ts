@@ -108,6 +108,10 @@ type OnResult = (result: RequestResult) => void;
 
 export class Client {
   readonly clock: Clock;
+  /** These run after each batch of results. Their requests leave in the same turn. */
+  readonly deliveryListeners = new Set<() => void>();
+  /** See `Stalls.totalMs`. */
+  readonly totalBlockedMs: (now: Millis) => number;
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
@@ -126,7 +130,6 @@ export class Client {
    */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
-  readonly #deliveryListeners: (() => void)[] = [];
   /**
    * The store that the client knew at the start of the last `#turn` call. The next call checks
    * whether this store has been replaced since.
@@ -140,6 +143,7 @@ export class Client {
     this.clock = clock;
     this.#loop = new EventLoop(clock, (now) => this.#turn(now));
     this.#core = core;
+    this.totalBlockedMs = core.stalls.totalMs;
     this.#socket = socket;
   }
 
@@ -194,11 +198,6 @@ export class Client {
   onStoreReplaced(listener: () => void): () => void {
     this.#storeListeners.add(listener);
     return () => void this.#storeListeners.delete(listener);
-  }
-
-  /** Adds a listener that runs after each batch of results. Its requests leave in the same turn. */
-  onDelivered(listener: () => void): void {
-    this.#deliveryListeners.push(listener);
   }
 
   /** Sets the listener that is told when no node has served a watch for a long time. */
@@ -333,11 +332,6 @@ export class Client {
     return this.#core.stalls.blockedMsSince(start, this.now);
   }
 
-  /** See `Stalls.totalMs`. */
-  totalBlockedMs(now: Millis): number {
-    return this.#core.stalls.totalMs(now);
-  }
-
   counters(): ReturnType<ClientCore["counters"]> {
     return this.#core.counters();
   }
@@ -364,15 +358,16 @@ export class Client {
     this.#store = this.#core.store;
     if (isReplaced) this.#notifyStoreListeners();
     this.#core.tick(now);
-    this.#deliverResults(this.#core.drainCompleted());
+    const ready = this.#core.drainCompleted();
+    if (ready.length > 0) this.#deliverResults(ready);
     if (this.#isClosed) return noDeadline;
     // Deliver watch events first to free buffer space. The acknowledgements sent below can then
     // advertise the freed space to the node.
-    this.#deliverUpdates();
+    if (this.#core.watches.hasUpdates) this.#deliverUpdates();
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
     try {
       this.#socket.send(datagrams);
-      this.#deliverUpdates();
+      if (this.#core.watches.hasUpdates) this.#deliverUpdates();
     } finally {
       // The core has handed these results over, so an exception must not discard them.
       if (completed.length > 0) {
@@ -389,12 +384,10 @@ export class Client {
   }
 
   #deliverUpdates(): void {
-    if (!this.#core.watches.hasUpdates) return;
     for (const watch of this.#core.watches.drainUpdated()) this.#streams.get(watch)?.onUpdate();
   }
 
   #deliverResults(completed: readonly CompletedRequest[]): void {
-    if (completed.length === 0) return;
     this.#lastResultCount = completed.length;
     this.#frozenNow = this.clock.now();
     let started = 0;
@@ -404,7 +397,7 @@ export class Client {
         const hasFailed = result.kind === "rejected" || result.kind === "unknown";
         this.#waiting.remove(handle)?.(hasFailed ? ownFailure(result, this.#keyInfo) : result);
       }
-      for (const listener of this.#deliveryListeners) listener();
+      for (const listener of this.deliveryListeners) listener();
     } finally {
       this.#frozenNow = null;
       // If a callback has thrown, the remaining callers still need their results.

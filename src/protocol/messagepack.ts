@@ -186,7 +186,8 @@ function writeArrayHeader(count: number): void {
 }
 
 function writeNumber(value: number): void {
-  ensureCapacity(headerBytesMax.number);
+  // Most fields of most messages are numbers, so this saves the call of `ensureCapacity`.
+  if (end + headerBytesMax.number > buffer.length) grow(headerBytesMax.number);
   if (value >>> 0 !== value) writeFloat(value);
   else if (value < 0x80) buffer[end++] = value;
   else if (value < 0x100) writeUint8(0xcc, value);

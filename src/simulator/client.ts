@@ -147,7 +147,7 @@ export class SimClient {
   readonly #pending = new Map<RequestHandle, Omit<SimRequest, "operation" | "startedAt">>();
   readonly #consumers = new Map<Watch, SimWatchConsumer & { isReadScheduled: boolean }>();
   #cancelAlarm: () => void = () => {};
-  #onDelivered: () => void = () => {};
+  readonly #deliveryListeners = new Set<() => void>();
   #isClosed = false;
 
   constructor(options: SimClientOptions) {
@@ -216,9 +216,7 @@ export class SimClient {
         this.#pending.set(handle, { onResult, completedAt: null, result: null });
         this.#flushSoon();
       },
-      onDelivered: (listener) => {
-        this.#onDelivered = listener;
-      },
+      deliveryListeners: this.#deliveryListeners,
       totalBlockedMs: () => 0,
       explainTimeout: (submittedAt) => core.explainTimeout(submittedAt, clock.now()),
       report: () => core.report(clock.now()),
@@ -356,6 +354,6 @@ export class SimClient {
       this.#pending.delete(handle);
       request.onResult(result);
     }
-    if (completed.length > 0) this.#onDelivered();
+    if (completed.length > 0) for (const listener of this.#deliveryListeners) listener();
   }
 }

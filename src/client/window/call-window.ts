@@ -17,6 +17,7 @@ import {
   kindOf,
   type Lane,
   type OnResult,
+  quickMs,
 } from "./flight.ts";
 import {
   estimateBytes,
@@ -35,7 +36,7 @@ import type { CallKind } from "./window-size.ts";
 export type WindowHost = FlightHost & {
   readonly clock: Clock;
   readonly store: KnownStore | null;
-  onDelivered(listener: () => void): void;
+  readonly deliveryListeners: Set<() => void>;
   explainTimeout(submittedAt: Millis): Rejection;
   report(): readonly NodeReport[];
 };
@@ -49,7 +50,8 @@ export type Ticket = {
   /** Counts the calls in the order in which they were made. */
   readonly serial: number;
   readonly createdAt: Millis;
-  readonly store: KnownStore | null;
+  /** The store that was current when the call began to wait. */
+  store: KnownStore | null;
   state: "new" | "waiting" | "sent" | "ended";
   timeout: Timeout;
   /** The earliest active time at which a default timeout expires. */
@@ -86,7 +88,8 @@ export class CallWindow {
   #nextSerial = 0;
   /** The writes before this serial number were made before a lock or job was lost. */
   #unguardedBefore = 0;
-  /** The number of writes and places that have not ended. */
+  /** The number of calls that have not ended, and of the writes and places among them. */
+  #callCount = 0;
   #writeCount = 0;
   readonly #flushes: { readonly before: number; count: number; readonly onDone: () => void }[] = [];
   /** True if a default timeout has expired among the results that are being delivered. */
@@ -97,21 +100,21 @@ export class CallWindow {
   /** The first calls of a burst need no place in the line, but belong to the burst all the same. */
   readonly #orderOfFirst = (): SendOrder => (this.hasBacklog ? "in-order" : "any");
   #isTurnOpen = false;
-  /** Set during a backlog. */
   #timer: { readonly at: number; readonly cancel: () => void } | null = null;
 
   /** `consistency` applies to the reads with which the window measures the latency. */
   constructor(host: WindowHost, consistency: ReadConsistency = "linearizable") {
     this.#host = host;
     this.#flight = new Flight(host, this.#progress, consistency);
-    host.onDelivered(() => {
-      // In an outage, the calls in flight time out a little before the waiting ones. If those took
-      // the free space, they would end with an unknown outcome too.
-      if (this.#hasTimedOut) this.#expire(host.now, defaultTimeoutMs / 2);
-      this.#hasTimedOut = false;
-      if (this.#timer !== null) this.#advance(host.now);
-    });
   }
+
+  readonly #onDelivered = (): void => {
+    // In an outage, the calls in flight time out a little before the waiting ones. If those took
+    // the free space, they would end with an unknown outcome too.
+    if (this.#hasTimedOut) this.#expire(this.#host.now, defaultTimeoutMs / 2);
+    this.#hasTimedOut = false;
+    this.#advance(this.#host.now);
+  };
 
   get hasBacklog(): boolean {
     return !this.#waiting.isEmpty;
@@ -119,15 +122,16 @@ export class CallWindow {
 
   /** Sends the call now, or when its turn has come. Its callbacks can run before this returns. */
   submit(call: Call, now: Millis = this.#host.now): Ticket {
+    const blockedMs = this.#host.totalBlockedMs(now);
     const ticket: Ticket = {
       call,
       kind: kindOf(call.operation),
       serial: this.#nextSerial++,
       createdAt: now,
-      store: this.#host.store,
+      store: null,
       state: "new",
       timeout: call.timeout,
-      expiresAt: call.deadline - this.#host.totalBlockedMs(now),
+      expiresAt: call.deadline - blockedMs,
       position: 0,
       bytes: 0,
       writtenKeys: noKeys,
@@ -135,6 +139,13 @@ export class CallWindow {
       cancelTimer: null,
     };
     if (ticket.kind === "write") this.#writeCount += 1;
+    this.#callCount += 1;
+    // A call that a starting watch has held back may need its deadline moved first.
+    const isAlone = this.#callCount === 1 && call.deadline > now;
+    if (isAlone && call.operation !== null && this.#flight.isQuick[ticket.kind]) {
+      this.#sendAlone(ticket, call, now - blockedMs);
+      return ticket;
+    }
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
     else if (!this.hasBacklog && this.#flight.hasSpace("in-order", ticket.kind))
@@ -197,6 +208,7 @@ export class CallWindow {
   #enqueue(ticket: Ticket): void {
     const { call } = ticket;
     ticket.state = "waiting";
+    ticket.store = this.#host.store;
     ticket.bytes = estimateBytes(call.operation);
     ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
     const key = call.operation && overtakingKeyOf(call.operation);
@@ -252,6 +264,8 @@ export class CallWindow {
       this.#isAdvancing = false;
     }
     this.#flight.setBacklog(this.hasBacklog, now);
+    if (this.hasBacklog) this.#host.deliveryListeners.add(this.#onDelivered);
+    else this.#host.deliveryListeners.delete(this.#onDelivered);
     this.#setTimer(now);
   }
 
@@ -310,16 +324,42 @@ export class CallWindow {
     if (ticket.timeout !== "default")
       return { operation, consistency, retryOf, pin, store, order, deadline: call.deadline };
     const sentAt = activeTime(this.#host, now);
-    const { movedAt } = this.#progress;
-    const extendDeadline = (later: Millis): Millis => {
-      if (this.#guards.checkExpiry(later)) this.#onGuardLost();
-      if (ticket.kind === "write" && ticket.serial < this.#unguardedBefore) return later;
-      const answeredAt = Math.max(movedAt, this.#progress.aheadOf(sentAt));
-      const deadline = this.#defaultDeadline(ticket, answeredAt, later);
-      return millis(Math.min(deadline, ticket.createdAt + backlogLimits.waitMsMax));
-    };
-    const deadline = this.#defaultDeadline(ticket, movedAt, now);
+    ticket.expiresAt = Math.max(ticket.expiresAt, this.#progress.movedAt + defaultTimeoutMs);
+    const extendDeadline = (later: Millis): Millis => this.#extendDeadline(ticket, sentAt, later);
+    const deadline = millis(ticket.expiresAt + now - sentAt);
     return { operation, consistency, retryOf, pin, store, order, deadline, extendDeadline };
+  }
+
+  #extendDeadline(ticket: Ticket, sentAt: number, now: Millis): Millis {
+    if (this.#guards.checkExpiry(now)) this.#onGuardLost();
+    if (ticket.kind === "write" && ticket.serial < this.#unguardedBefore) return now;
+    const deadline = this.#defaultDeadline(ticket, this.#progress.aheadOf(sentAt), now);
+    return millis(Math.min(deadline, ticket.createdAt + backlogLimits.waitMsMax));
+  }
+
+  /**
+   * Sends a client's only call without counting its work, which would nearly double the client's
+   * effort for callers that await each result. It is used while the latency is too low to matter.
+   */
+  #sendAlone(ticket: Ticket, call: RequestCall, sentAt: number): void {
+    const host = this.#host;
+    const { operation, consistency, retryOf, pin, deadline } = call;
+    const extendDeadline =
+      ticket.timeout === "default"
+        ? (later: Millis): Millis => this.#extendDeadline(ticket, sentAt, later)
+        : undefined;
+    ticket.state = "sent";
+    call.onSend?.();
+    host.submit({ operation, consistency, retryOf, pin, deadline, extendDeadline }, (result) => {
+      const { now } = host;
+      if (now - ticket.createdAt > quickMs) {
+        this.#flight.isQuick[ticket.kind] = false;
+        if (!isTimeout(result))
+          this.#progress.onAnswer({ sentAt, wasFirst: true }, activeTime(host, now));
+      }
+      this.#end(ticket);
+      call.onResult(result, null);
+    });
   }
 
   #transmit(
@@ -332,15 +372,20 @@ export class CallWindow {
     if (lane === null) return host.submit(request, onResult);
     const sentAt = activeTime(host, now);
     this.#flight.send(request, lane, (result) => {
-      if (isTimeout(result)) this.#hasTimedOut ||= request.extendDeadline !== undefined;
+      if (isTimeout(result))
+        this.#hasTimedOut ||= this.hasBacklog && request.extendDeadline !== undefined;
       else this.#progress.onAnswer({ sentAt, wasFirst }, activeTime(host, host.now));
       onResult(result);
+      // The requests of a place outlive its ticket.
+      if (this.#callCount === 0 && this.#progress.hasSlowAnswers) this.#progress.clear();
     });
   }
 
   #end(ticket: Ticket): void {
     assert(ticket.state !== "ended", "a call ends once");
     ticket.state = "ended";
+    this.#callCount -= 1;
+    if (this.#callCount === 0 && this.#progress.hasSlowAnswers) this.#progress.clear();
     if (ticket.kind === "read") return;
     this.#writeCount -= 1;
     for (const flush of this.#flushes)

@@ -36,6 +36,9 @@ const reservedCalls = 16;
 /** A call shows the latency if it has at most this much work, together with the calls ahead. */
 const timedUsMax = 500;
 
+/** Up to this latency, the size of the window hardly depends on it. */
+export const quickMs = 15;
+
 const probes: Readonly<Record<CallKind, Operation>> = {
   read: readRevisionOperation,
   write: { kind: "noop" },
@@ -57,6 +60,8 @@ export const isTimeout = (result: RequestResult): boolean =>
   (result.kind === "rejected" && timeoutReasons.includes(result.reason.kind));
 
 export class Flight {
+  /** Whether the last latency that was measured was at most `quickMs`. */
+  readonly isQuick: Record<CallKind, boolean> = { read: false, write: false };
   readonly #host: FlightHost;
   readonly #progress: Progress;
   readonly #consistency: ReadConsistency;
@@ -107,6 +112,7 @@ export class Flight {
         const endedAt = activeTime(host, host.now);
         // The probe is ahead of all waiting calls, so its time must not count against them.
         if (!isTimeout(result)) this.#progress.onAnswer({ sentAt, wasFirst: true }, endedAt);
+        this.isQuick[kind] = false;
         this.#size.onProbed(kind, stopTiming(result), endedAt);
       },
     );
@@ -138,7 +144,10 @@ export class Flight {
       assert(load.calls > 0 || load.workUs === 0, "a request leaves the window once");
       if (isTimed) this.#isTiming[kind] = false;
       const latencyMs = stopTiming?.(result) ?? null;
-      if (latencyMs !== null) this.#size.onLatency(kind, latencyMs);
+      if (latencyMs !== null) {
+        this.#size.onLatency(kind, latencyMs);
+        this.isQuick[kind] = latencyMs <= quickMs;
+      }
       if (!isTimeout(result))
         this.#size.onAnswered(workUs, lane === "in-order", activeTime(this.#host, this.#host.now));
       onResult(result);

@@ -10,6 +10,7 @@ const slotMs = 250;
 export class Progress {
   /** The last answer to a call that was sent from the front of the line. */
   movedAt = Number.NEGATIVE_INFINITY;
+  hasSlowAnswers = false;
   readonly #timeoutMs: number;
   /** The time of the last slow answer, by the time slot in which its call was sent. */
   readonly #answeredAt = new Map<number, number>();
@@ -25,7 +26,14 @@ export class Progress {
     if (!this.#answeredAt.has(slot))
       for (const [old, at] of this.#answeredAt)
         if (now - at > this.#timeoutMs) this.#answeredAt.delete(old);
+    this.hasSlowAnswers = true;
     this.#answeredAt.set(slot, now);
+  }
+
+  /** Call it when no call is in flight. Later calls start from `movedAt`. */
+  clear(): void {
+    this.#answeredAt.clear();
+    this.hasSlowAnswers = false;
   }
 
   /** Returns the last time at which a call was answered that was ahead of one sent at `sentAt`. */

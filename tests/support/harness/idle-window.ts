@@ -2,4 +2,4 @@
 import { CallWindow } from "../../../src/client/window/call-window.ts";
 
 export const idleWindow = () =>
-  new CallWindow({ now: 0, store: null, onDelivered() {}, totalBlockedMs: () => 0 });
+  new CallWindow({ now: 0, store: null, deliveryListeners: new Set(), totalBlockedMs: () => 0 });

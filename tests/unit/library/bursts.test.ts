@@ -86,15 +86,16 @@ describe("timeouts", () => {
   test("in an outage, the waiting calls fail within one timeout, and stale reads work", async () => {
     using world = await start({ nodes: 3 });
     const { cluster, boat, burst, rows } = world;
-    const calls = burst().map(outcomeOf);
+    let answeredAt = 0;
+    const calls = burst().map((call) => outcomeOf(call.then(() => (answeredAt = cluster.now))));
     const lock = outcomeOf(boat.lock("l"));
     await cluster.advance("6s");
     cluster.partition([1], [2], [3]);
-    const duration = durationOf(cluster, Promise.all([...calls, lock]));
+    const failedAt = Promise.all([...calls, lock]).then(() => cluster.now);
     const stale = times(600, () => boat.count({ prefix: "session" }, { linearizable: false }));
     expect(await durationOf(cluster, Promise.all(stale))).toBeLessThan(1500);
     expect(await outcomesOf(stale)).toEqual(["ok"]);
-    expect(await duration).toBeWithin(4000, 5100);
+    expect((await failedAt) - answeredAt).toBeWithin(4000, 5010);
     const outcomes = await Promise.all(calls);
     expect([outcomes.at(-1), await lock]).toEqual(["no-leader no", "no-leader no"]);
     cluster.heal();

@@ -16,14 +16,17 @@ function play(settings) {
   const cluster = { latencyMs: 2, workMs: 0, ignores: () => false, ...settings };
   const sent = [];
   let busyUntil = 0;
-  let onDelivered = () => {};
+  const deliveryListeners = new Set();
+  const onDelivered = () => {
+    for (const listener of deliveryListeners) listener();
+  };
   const host = {
     clock,
     get now() {
       return clock.now();
     },
     store: null,
-    onDelivered: (listener) => (onDelivered = listener),
+    deliveryListeners,
     totalBlockedMs: () => 0,
     explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),
     report: () => [],
@@ -153,17 +156,17 @@ test("a thousand small writes leave at once, even some time after an expensive b
   expect(window.hasBacklog).toBe(true);
 });
 
-test("a stall that delays two calls at once counts as one slow answer", () => {
+test("a stall that delays several calls at once counts as one slow answer", () => {
   const { cluster, window, burst, finish, warmUp } = play();
   warmUp();
   cluster.latencyMs = 300;
-  finish(burst(2, put));
+  finish(burst(3, put));
   burst(200, scan);
   expect(window.hasBacklog).toBe(true);
 });
 
-test("one slow answer does not widen the window, but two do", () => {
-  const fitting = [1, 2].map((slowCount) => {
+test("one slow answer does not widen the window, but several do", () => {
+  const fitting = [1, 3].map((slowCount) => {
     const { cluster, sent, call, burst, finish, warmUp } = play();
     warmUp();
     cluster.latencyMs = 300;

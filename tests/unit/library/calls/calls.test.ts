@@ -38,7 +38,7 @@ function play(embedded?) {
     timeOutAll: mock(),
     close: mock(),
     submitToNode: mock(),
-    onDelivered() {},
+    deliveryListeners: new Set(),
     totalBlockedMs: () => 0,
     onStoreReplaced() {},
     onWatchUnserved() {},
