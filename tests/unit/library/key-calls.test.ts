@@ -104,3 +104,7 @@ test("the error for an invalid argument names the call and the field, and nothin
   for (const [start, call] of calls) expect((await errorOf(call())).message).toStartWith(start);
   expect(cluster.now).toBe(now);
 });
+
+test("the error for an invalid key names `expire` and the argument", async () => {
+  expect((await errorOf(boat.expire("", { ttlMs: 1000 }))).message).toStartWith("expire: `key`");
+});

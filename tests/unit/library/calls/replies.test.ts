@@ -40,6 +40,7 @@ test.each([
   ["readClock", (calls) => reads.readClock(calls, "k", {})],
   ["history", (calls) => reads.history(calls, "k", {})],
   ["put", (calls) => writes.put(calls, entry, {})],
+  ["expire", (calls) => writes.expire(calls, "k", { ttlMs: 1000 })],
   ["delete", (calls) => writes.deleteKeys(calls, "k", {})],
   ["a delete with `ifRevision`", (calls) => writes.deleteKeys(calls, "k", { ifRevision: 1 })],
   ["a range delete", (calls) => writes.deleteKeys(calls, { from: "k" }, {})],
