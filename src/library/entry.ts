@@ -187,18 +187,21 @@ export const entryOf = (
     readonly revision: number;
     readonly value: Uint8Array;
   } & KeyTimes,
-): Entry =>
-  dated(
+): Entry => {
+  // The methods refer only to the value, so that an entry does not keep the whole reply in memory.
+  const { value } = stored;
+  return dated(
     {
       key: decodeKey(stored.key),
       revision: stored.revision,
       ...timesOf(stored),
-      bytes: stored.value,
-      text: () => decoder.decode(stored.value),
-      json: <T>() => parseJson(decoder.decode(stored.value)) as T,
+      bytes: value,
+      text: () => decoder.decode(value),
+      json: <T>() => parseJson(decoder.decode(value)) as T,
     },
     stored,
   );
+};
 
 /**
  * @internal Converts a page of keys to the value that `list` returns. If the page includes values,
