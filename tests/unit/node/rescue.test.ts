@@ -272,6 +272,7 @@ posixTest(
     const advice = `cluster recover --dry-run --data ${rescued}`;
     const doctor = `cluster doctor --timeout 20ms --nodes 127.0.0.1:${port}`;
     expect((await run("cluster recover --dry-run")).stderr).toContain(advice);
+    expect((await run("cluster doctor --timeout 20ms")).stderr).toContain(advice);
     expect(await startAndListKeys(folder, 1)).toEqual([]);
     expect(warnings.join()).toContain(advice);
     for (const line of [doctor, "cluster recover --dry-run"]) {
