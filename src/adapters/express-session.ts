@@ -123,10 +123,12 @@ export class BoatStore extends expressSession.Store {
   override touch(id: string, session: StoredSession, callback?: StoreCallback): void {
     reply(callback, async () => {
       const ttlMs = this.#ttlMsOf(session);
+      // express-session waits for `touch` before it responds, and its order does not matter.
+      const { atOnce } = Boat;
       // The key's expiry is on the store's clock, which can differ from ours.
-      const [entry, now] = await Promise.all([this.#sessions.get(id), this.#sessions.now()]);
+      const [entry, now] = await Promise.all([this.#sessions.get(id), this.#sessions.now(atOnce)]);
       const shiftMs = Math.abs(now + ttlMs - (entry?.expiresAt ?? 0));
-      if (shiftMs >= toleranceMs(ttlMs)) await this.#sessions.expire(id, { ttlMs });
+      if (shiftMs >= toleranceMs(ttlMs)) await this.#sessions.expire(id, { ...atOnce, ttlMs });
     });
   }
 

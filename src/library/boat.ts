@@ -13,6 +13,7 @@ import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import {
   abortError,
+  atOnce,
   type CallOptions,
   Calls,
   callOptions,
@@ -171,6 +172,8 @@ export class Boat {
   static readonly checkFields = checkFields;
   /** @internal */
   static readonly keysOfSecret = keysOfSecret;
+  /** @internal */
+  static readonly atOnce = atOnce;
 
   /** @internal */
   static async open(target: ClientTarget, timeoutMs?: number, hint?: Hint): Promise<Boat> {

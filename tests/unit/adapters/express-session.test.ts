@@ -36,6 +36,17 @@ test.each([
   expect(await minutesLeft()).toBe(minutes);
 });
 
+test("`touch` does not wait behind the application's burst", async () => {
+  const store = new BoatStore(t.boat);
+  await call(store, "set", "a", lasting(minuteMs));
+  const burst = Promise.all(times(4000, () => t.boat.put("row", "")));
+  const last = t.boat.put("last", "");
+  await call(store, "touch", "a", lasting(hourMs));
+  await burst;
+  expect(await minutesLeft()).toBe(60);
+  expect((await t.boat.get(key)).revision).toBeLessThan((await last).revision);
+});
+
 test.each([
   [hourMs, 36_000],
   [dayMs, minuteMs],
