@@ -164,6 +164,21 @@ export class CallWindow {
     else this.#transmit({ ...request, order }, fromFront, this.#host.now, onResult);
   };
 
+  /**
+   * For a place that keeps its own clock. The returned function says how far a default timeout that
+   * starts now has moved.
+   */
+  trackExtension(): () => number {
+    const host = this.#host;
+    const startedAt = host.now;
+    const sentAt = activeTime(host, startedAt);
+    let countsFrom = sentAt;
+    return () => {
+      countsFrom = Math.max(countsFrom, this.#progress.aheadOf(sentAt));
+      return countsFrom + host.totalBlockedMs(host.now) - startedAt;
+    };
+  }
+
   /** Removes a waiting call without calling it back. Returns false if it is no longer waiting. */
   cancel(ticket: Ticket): boolean {
     if (ticket.state !== "waiting") return false;

@@ -231,6 +231,16 @@ test("a call's own short timeout does not fail the burst beside it, and reports 
   expect([short.text, kindsOf(calls)]).toEqual(["", ["committed"]]);
 });
 
+test("the clock of a place starts again when a call ahead of it is answered", () => {
+  const { clock, window, burst } = play({ workMs: 1000, latencyMs: 0 });
+  burst(10, put);
+  const extensionMs = window.trackExtension();
+  clock.advance(7500);
+  expect(extensionMs()).toBe(7000);
+  clock.advance(7500);
+  expect(extensionMs()).toBeWithin(7000, 10_001);
+});
+
 test("a fixed timeout includes the wait, whether or not the call has been sent", () => {
   const { burst, finish } = play({ workMs: 10 });
   const calls = burst(500, largePut, 2000);

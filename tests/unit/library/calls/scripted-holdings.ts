@@ -67,7 +67,6 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
         })),
       explainTimeout: () =>
         blockedMs > 0 ? { kind: "no-answer", blockedMs } : { kind: "no-leader" },
-      totalBlockedMs: () => 0,
       blockedMsSince: (start) => (start === 1000 ? blockedMs : 0),
     },
     async send(operation, options, how) {
