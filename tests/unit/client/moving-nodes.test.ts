@@ -161,3 +161,12 @@ test("a response from a name's new address does not count for the node's former 
   expect(nodes.findSender(at("10.0.1.1"), 1, resolve).address.host).toBe("db-1");
   expect(nodes.findSender(at("10.0.1.1"), 2, resolve)).toBeNull();
 });
+
+test("a lookup keeps an address that is only being queried, and never overfills the list", () => {
+  const nodes = new Nodes([member("10.0.0.1")]);
+  const queried = nodes.getOrAdd(at("10.1.0.1"));
+  const addresses = Array.from({ length: 100 }, (_, index) => at(`10.0.${index}.1`));
+  nodes.onResolved(addresses, { isComplete: true });
+  expect(nodes.all).toContain(queried);
+  expect(nodes.all).toHaveLength(clientLimits.nodesMax);
+});
