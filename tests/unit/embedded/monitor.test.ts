@@ -92,7 +92,7 @@ sweepTest(
       );
     const responses = (...patterns) => patterns.map((pattern) => expect.stringMatching(pattern));
     await boat.put("key", "value");
-    expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*serving/s, /^200 .*livez/s));
+    expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*readyz/s, /^200 .*livez/s));
     await boat.dispose();
     expect(await scrape()).toEqual(responses(/^503 .*closed/, /^503 /, /^503 /));
   },
