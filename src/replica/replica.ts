@@ -811,7 +811,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       journal: this.#journal,
       counters,
       waiting,
-      logWindow: admission.describeWindow(),
+      logWindow: this.state.role.kind === "leader" ? admission.describeWindow() : [],
       snapshots: this.snapshots,
       machine: this.#describeMachine(),
       cluster: this.cluster,
