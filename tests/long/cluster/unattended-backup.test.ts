@@ -224,7 +224,8 @@ test.each([[[1]], [[1, 2, 3]]])(
   },
 );
 
-test("a released instance joins a node that awaits its restore, and takes the restore over", async () => {
+// A released instance cannot join, because a single embedded node is at the latest feature level.
+test("a second instance joins a node that awaits its restore, and takes the restore over", async () => {
   const { root, addressOf, startApp, client } = await site();
   const lost = startApp(1);
   await opened(lost);
@@ -238,7 +239,7 @@ test("a released instance joins a node that awaits its restore, and takes the re
   keepWriting(writer);
   // The long election timeout keeps the first node in the lead.
   const options = { join: addressOf(1), restoreIfEmpty: true, electionMs: 10_000 };
-  await opened(startApp(2, options, { release: released }));
+  await opened(startApp(2, options));
   expect(await addOrder(writer)).toBe(41);
 });
 
