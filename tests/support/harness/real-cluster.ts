@@ -292,8 +292,19 @@ export class RealCluster {
   }
 
   async destroy(): Promise<void> {
+    const isSupervised = this.#supervisor.exitCode === null && !this.#supervisor.killed;
     this.#supervisor.kill("SIGKILL");
     await this.#supervisor.exited;
+    // A stopping node that sees its files disappear waits for a second, and keeps its port meanwhile.
+    // A test may have damaged or removed the list of nodes.
+    const nodes = isSupervised ? await Promise.try(() => this.#nodes).catch(() => []) : [];
+    for (const { pid } of nodes) {
+      try {
+        if (pid !== null) process.kill(pid, "SIGKILL");
+      } catch {
+        // The node has already exited.
+      }
+    }
     rmSync(this.folder, { recursive: true, force: true });
   }
 
