@@ -68,6 +68,23 @@ test("`repeat` writes only on a change, missed runs collapse into one, and a sch
   expect([seen.length, await t.boat.count({ prefix: "queue/q/:tick/" })]).toEqual([2, 0]);
 });
 
+test.each([
+  ["cron", { cron: "0 7 * * *" }, { cron: "0 8 * * *" }],
+  ["timeZone", { cron: "0 7 * * *" }, { cron: "0 7 * * *", timeZone: "Europe/Berlin" }],
+  ["everyMs", { everyMs: 3_600_000 }, { everyMs: 7_200_000 }],
+])("changing `%s` drops a missed run, but changing the job does not", async (_, before, after) => {
+  const queue = t.boat.queue("q");
+  await queue.repeat("new-timing", "old", before);
+  await queue.repeat("new-job", "old", before);
+  await t.cluster.skip("2d");
+  await queue.repeat("new-timing", "old", after);
+  await queue.repeat("new-job", "new", { ...before, name: "renamed" });
+  const runs: unknown[] = [];
+  await queue.work(({ data, name }) => void runs.push({ data, name }));
+  await t.cluster.advance(1000);
+  expect(runs).toEqual([{ data: "new", name: "renamed" }]);
+});
+
 sweepTest(
   "a shop runs for a month with confirmations, cancellable reminders, nightly reports and exports",
   async () => {
