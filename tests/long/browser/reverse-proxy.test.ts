@@ -310,14 +310,14 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
 });
 
 test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
-  "the embedding guide's recipe serves a read-only web UI behind HTTP Basic authentication",
+  "the embedding guide's recipe serves the web UI behind a login, with a read-only key and a key for one queue",
   async () => {
     await buildExecutable();
     const cwd = temporaryFolder();
     const recipe = "guides/embedding.md#The web UI in production";
     const adapt = (text: string) =>
       text.replaceAll("https://boat.example", `http://${site}`).replaceAll("/etc/nginx", cwd);
-    const [createKeys, serve, createLogin] = blocksIn(recipe).map(adapt);
+    const [createKeys, serve, createLogin, createQueueKey] = blocksIn(recipe).map(adapt);
     const env = {
       PATH: `${dirname(executable)}:${process.env["PATH"]}`,
       RUSTY_BOAT_HTTP: upstream,
@@ -343,7 +343,7 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
     const browser = await TestBrowser.launch();
     await using _browser = { [Symbol.asyncDispose]: () => browser.close() };
 
-    for (const _ of ["first start", "restart"]) {
+    for (const round of ["first start", "restart"]) {
       await using boat = await open({ ...options, secretFile: join(cwd, "secret") });
       await using _gateway = shell(`exec ${serve}`);
       await eventually(
@@ -387,6 +387,33 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
       );
       expect(await reader.put("color", "red").catch(({ code }) => code)).toBe("not-permitted");
       expect((await boat.get("color"))?.text()).toBe("blue");
+
+      if (round === "first start") {
+        expect(await shell(createQueueKey).exited).toBe(0);
+        continue;
+      }
+      const mail = boat.queue("mail");
+      await mail.add("hello", { id: "welcome", failedWith: { message: "no route" } });
+      for (const name of ["mail-private", "mail/private"]) await boat.queue(name).add(null);
+      await boat.put("mail/private", "");
+      const secret = readFileSync(join(cwd, "support.key"), "utf8").trim();
+      const url = `http://${site}/boat/#key=${secret}`;
+      const queuePage = await browser.open(url, { allowed, credentials });
+      await queuePage.getByRole("link", { name: "Queues", exact: true }).click();
+      const failedJobs = queuePage.getByRole("link", { name: "1 failed" });
+      await failedJobs.waitFor();
+      expect(await queuePage.getByText("private").count()).toBe(0);
+      await failedJobs.click();
+      await button(queuePage, "Pause").click();
+      await button(queuePage, "Retry").click();
+      await eventually("a retried job in a paused queue", async () => {
+        const { isPaused } = await mail.summary();
+        return (isPaused && (await mail.get("welcome"))?.state === "waiting") || null;
+      });
+      await button(queuePage, "Resume").waitFor();
+      await using support = await connect({ nodes, timeoutMs: 60_000, secret });
+      for (const prefix of ["color", "mail/", "queue/mail-private/", "queue/mail/private/"])
+        expect(await support.list({ prefix }).catch(({ code }) => code)).toBe("not-permitted");
     }
   },
 );
