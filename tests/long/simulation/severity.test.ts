@@ -35,6 +35,33 @@ test.each(sweeps.flatMap(([who, fault, values]) => values.map((value) => [who, f
   },
 );
 
+test.each([1000, 2500])(
+  "stopping a leader with a saturated link helps writes of %d bytes",
+  (valueBytes) => {
+    const sick = new SickCluster();
+    sick.load.valueBytes = valueBytes;
+    sick.bandwidth(sick.leader, 250);
+    sick.offer(1000);
+    sick.leader.shutDown();
+    expect(sick.measure(5000)).toEqual(unharmed);
+  },
+);
+
+test("a transfer helps if the leader loses 30 percent of its datagrams", () => {
+  const sick = new SickCluster();
+  sick.loss(sick.leader, 30);
+  sick.offer(1000);
+  const { adminHandler, state } = sick.leader.replica;
+  const command = { kind: "transfer", target: sick.followers[0].id, expectedVersion: state.term };
+  // Like `cluster transfer`, repeat the request while it is pending.
+  for (let attempt = 0; attempt < 20 && sick.cluster.leaders()[0] === sick.leader; attempt++) {
+    adminHandler.handle(sick.cluster.clock.now(), command);
+    sick.offer(250);
+  }
+  expect(sick.cluster.leaders()[0]?.id).toBe(command.target);
+  expect(sick.measure(5000)).toEqual(unharmed);
+});
+
 test.each([
   { kbit: 1000, delayMs: 150, callers: 16, valueBytes: 8000 },
   { kbit: 1000, delayMs: 50, callers: 40, valueBytes: 4000 },
