@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { pagesWithTables, withCurrentTables } from "../scripts/build/generated-tables.ts";
 import { errorCodes } from "./support/harness/error-codes.ts";
 import { libraryPages } from "./support/harness/examples.ts";
 import { findFiles } from "./support/harness/find-files.ts";
@@ -78,10 +79,11 @@ const guides = [...filesOf("docs/guides/*.md"), "docs/deploy/README.md"];
 
 test("every source file that the internals pages mention exists", () => {
   const files = filesOf("{src,scripts,tests}/**/*.ts").map((file) => `/${file}`);
-  const missing = filesOf("docs/internals/*.md", "docs/verification.md").flatMap((page) =>
-    [...proseOf(page).matchAll(/`([\w/.-]+\.ts)`/g)]
-      .filter(([, name]) => !files.some((file) => file.endsWith(`/${name}`)))
-      .map(([, name]) => `${page}: ${name}`),
+  const missing = filesOf("docs/internals/*.md", "docs/verification.md", "tests/README.md").flatMap(
+    (page) =>
+      [...proseOf(page).matchAll(/`([\w/.-]+\.ts)`/g)]
+        .filter(([, name]) => !files.some((file) => file.endsWith(`/${name}`)))
+        .map(([, name]) => `${page}: ${name}`),
   );
   expect(missing).toEqual([]);
 });
@@ -124,6 +126,12 @@ test("every page with TypeScript examples is run by a test", () => {
     (page) => read(page).includes("```ts\n") && !run.includes(page.slice("docs/".length)),
   );
   expect(others).toEqual([]);
+});
+
+test("the generated tables are current (run `bun run build reference`)", () => {
+  const marked = documents.filter((page) => /^<!-- generated: /m.test(read(page)));
+  expect(marked.toSorted()).toEqual(pagesWithTables.toSorted());
+  for (const page of marked) expect(read(page), page).toBe(withCurrentTables(read(page)));
 });
 
 test("docs/reference/errors.md lists every error code once with a remedy, and lists no unknown codes", () => {

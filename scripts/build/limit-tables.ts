@@ -1,9 +1,7 @@
 /**
  * Generates the tables of limits and defaults in the hand-written reference pages, from the
- * constants that the product uses. In a page, the line `<!-- generated: NAME -->` marks the table
- * that follows it as generated.
+ * constants that the product uses.
  */
-import { must } from "../../src/base/assert.ts";
 import { formatBytes } from "../../src/base/byte-size.ts";
 import { formatDuration } from "../../src/base/duration.ts";
 import { idLimits } from "../../src/base/ids.ts";
@@ -81,7 +79,7 @@ function quotaTable(setting: "--memory-max" | "memoryBytes", sizesMib: readonly 
 
 const worker = checkWorkOptions({}).settings;
 
-const tables: Readonly<Record<string, string>> = {
+export const limitTables: Readonly<Record<string, string>> = {
   requests: limitTable([
     ["Key", formatBytes(storeLimits.keyBytesMax), "`key-too-long`"],
     ["Value", formatBytes(storeLimits.valueBytesMax), "`value-too-long`"],
@@ -290,14 +288,3 @@ const tables: Readonly<Record<string, string>> = {
     ["`onCompleted`", "None", "Called after a completed job has been committed."],
   ]),
 };
-
-/** The hand-written pages in docs/reference that contain generated tables. */
-export const pagesWithTables: readonly string[] = ["limits", "jobs"];
-
-/** Returns the text of a page with all its generated tables brought up to date. */
-export const withCurrentTables = (page: string): string =>
-  page.replace(
-    /^(<!-- generated: (\S+) -->\n)(?:\n(?:\|.*\n)+)?/gm,
-    (_, marker: string, name: string) =>
-      `${marker}\n${must(tables[name], `there is no table named ${name}`)}\n`,
-  );

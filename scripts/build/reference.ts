@@ -8,14 +8,14 @@ import { API, type Project, SymbolFlags } from "typescript/unstable/async";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
+import { pagesWithTables, withCurrentTables } from "./generated-tables.ts";
 import { libraryPages, type ReferenceEntry } from "./library-pages.ts";
-import { pagesWithTables, withCurrentTables } from "./limit-tables.ts";
 import { commandsPage, metricsPage } from "./reference-pages.ts";
 
 const { flags } = parseCommandLine({
   name: "build reference",
   description:
-    "Generates the reference of the library, the commands and the metrics, and the tables of limits and defaults, in docs/reference. An export without a doc comment is an error.",
+    "Generates the reference of the library, the commands and the metrics, and the tables of limits, defaults and warnings, in docs/reference. Also copies the README's results from docs/performance.md. An export without a doc comment is an error.",
   flags: {
     check: toggle("write nothing; exit code 1 if a page is outdated"),
   },
@@ -74,6 +74,8 @@ const codeBlock = (code: string): string => `\`\`\`ts\n${shorten(code)}\n\`\`\``
 function describeExport({ name, node }: Export): readonly ReferenceEntry[] {
   const comment = commentOf(node);
   if (comment === null) missing.push(name);
+  // The table in errors.md already lists the codes, with their meanings.
+  if (name === "ErrorCode") return [{ name, isType: true, blocks: [comment ?? ""] }];
   const code = codeOf(node);
   if (!isClassDeclaration(node)) {
     const blocks = [comment ?? "", codeBlock(code)];
@@ -124,15 +126,14 @@ rmSync(folder, { recursive: true });
 
 if (missing.length > 0) throw new Error(`these exports have no comment: ${missing.join(", ")}`);
 
-const pathOf = (name: string): string => `docs/reference/${name}.md`;
-const readPage = (name: string): string => readFileSync(join(root, pathOf(name)), "utf8");
+const readPage = (path: string): string => readFileSync(join(root, path), "utf8");
 
-function updatePage(name: string, text: string): void {
-  if (!flags.check) writeFileSync(join(root, pathOf(name)), text);
-  else if (readPage(name) !== text)
-    throw new Error(`${pathOf(name)} is outdated: bun run build reference`);
+function updatePage(path: string, text: string): void {
+  if (!flags.check) writeFileSync(join(root, path), text);
+  else if (readPage(path) !== text) throw new Error(`${path} is outdated: bun run build reference`);
 }
 
 const pages = { ...libraryPages(entries), commands: await commandsPage(), metrics: metricsPage() };
-for (const [name, blocks] of Object.entries(pages)) updatePage(name, `${blocks.join("\n\n")}\n`);
-for (const name of pagesWithTables) updatePage(name, withCurrentTables(readPage(name)));
+for (const [name, blocks] of Object.entries(pages))
+  updatePage(`docs/reference/${name}.md`, `${blocks.join("\n\n")}\n`);
+for (const path of pagesWithTables) updatePage(path, withCurrentTables(readPage(path)));

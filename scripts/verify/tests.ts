@@ -31,7 +31,7 @@ everything else. "sweeps" runs all cases of the tests of which "quick" runs a sa
   operands: { placeholder: "[TIER…]", choices: ["quick", "cluster", "sweeps", "long"] },
   flags: {
     soak: toggle(
-      "add more faults, more releases and the tests of the checkers, and use the shipped JIT settings everywhere (docs/verification.md)",
+      "add more faults, more releases and the tests of the checkers, and use the shipped JIT settings everywhere (tests/README.md)",
     ),
   },
 });

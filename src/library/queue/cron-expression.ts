@@ -8,7 +8,7 @@
  */
 import { Cron, CronPattern } from "croner";
 import { quote } from "../errors.ts";
-import { warnOnce } from "../recipes/warnings.ts";
+import { type WarningCode, warnOnce } from "../recipes/warnings.ts";
 
 /**
  * The value range of each cron field, from seconds to day of the week. Both 0 and 7 mean Sunday.
@@ -58,7 +58,7 @@ export function toStandardCron(cron: string): string {
 }
 
 function warnOfMeaning(
-  code: string,
+  code: WarningCode,
   { text, meaning }: { readonly text: string; readonly meaning: string },
   reason: string,
 ): void {

@@ -4,11 +4,45 @@
 import type { Clock } from "../../base/clock.ts";
 import { toSafeMessage } from "../../base/safe-message.ts";
 
+/** @internal The codes of the warnings. scripts/build/warning-table.ts must describe each one. */
+export type WarningCode =
+  | "ambiguous-time-zone"
+  | "buffer-in-job"
+  | "cron-days"
+  | "cron-fields"
+  | "cron-step"
+  | "dispose-options"
+  | "ignored-argument"
+  | "job-failed"
+  | "job-name"
+  | "job-not-added"
+  | "limits-removed"
+  | "literal-prefix"
+  | "lock-unanswered"
+  | "mirror-failing"
+  | "move-without-limits"
+  | "nested-lock"
+  | "no-secret"
+  | "other-store"
+  | "queue-options"
+  | "rate-windows"
+  | "result-failing"
+  | "schedule-overlap"
+  | "session-store"
+  | "store-replaced"
+  | "transact-conflicts"
+  | "watch-unserved"
+  | "wide-prefix"
+  | "worker-error";
+
+/** @internal The code of an error that is emitted as a warning. The manual lists it as an error. */
+export type ForwardedErrorCode = string & { readonly isErrorCode: true };
+
 /**
  * @internal Emits a process warning, or logs to the console if the runtime has no process
  * warnings. `more` is printed below the message.
  */
-export function warn(code: string, message: string, more?: string): void {
+export function warn(code: WarningCode | ForwardedErrorCode, message: string, more?: string): void {
   const text = toSafeMessage(message);
   const detail = more && toSafeMessage(more);
   // The Edge runtime of Next.js defines `emitWarning` as a function that throws.
@@ -25,7 +59,7 @@ const printedMax = 1000;
  * programming mistakes, which would otherwise trigger the same warning on every call. If the text
  * varies between those calls, pass a `topic` to compare instead.
  */
-export function warnOnce(code: string, text: string, topic: string = text): void {
+export function warnOnce(code: WarningCode, text: string, topic: string = text): void {
   if (printed.has(topic) || printed.size >= printedMax) return;
   printed.add(topic);
   warn(code, text);

@@ -7,7 +7,7 @@ import { withFlags } from "../../../base/data-flag.ts";
 import { pluralize } from "../../../base/plural.ts";
 import { BoatError } from "../../errors.ts";
 import { type Host, notify } from "../../recipes/host.ts";
-import { limitedWarnings } from "../../recipes/warnings.ts";
+import { type ForwardedErrorCode, limitedWarnings } from "../../recipes/warnings.ts";
 import { describeThrown, formatStack, type JobError } from "../job-errors.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";
@@ -113,7 +113,7 @@ export class Reports {
    */
   onSetback(error: Error & { readonly code: string }, job: TakenJob, consequence: string): void {
     this.#report(error, { taken: job, isLastAttempt: false }, () =>
-      this.#warn(error.code, `${job.name} ${consequence}: ${error.message}`),
+      this.#warn(error.code as ForwardedErrorCode, `${job.name} ${consequence}: ${error.message}`),
     );
   }
 

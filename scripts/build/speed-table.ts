@@ -1,0 +1,44 @@
+/** Generates the README's headline results from the tables in docs/performance.md. */
+import { must } from "../../src/base/assert.ts";
+import { table } from "./reference-pages.ts";
+
+/** The `row` is identified by its first cells. If several rows or columns match, the first is used. */
+type Result = { readonly section: string; readonly row: string; readonly peer: string };
+
+const headlines: Readonly<Record<string, Result>> = {
+  "one client": { section: "Throughput", row: "put | 1 | 1 | 64 B", peer: "etcd" },
+  "64 clients with separate connections": {
+    section: "Throughput",
+    row: "put | 64 | 64 | 64 B",
+    peer: "etcd",
+  },
+  "one embedded node with one caller, on Node.js": {
+    section: "One call",
+    row: "1",
+    peer: "SQLite",
+  },
+  "one embedded node with 64 callers, on Node.js": {
+    section: "One call",
+    row: "64",
+    peer: "SQLite",
+  },
+};
+
+/** Turns a cell such as `1.71 (1.39–2.01)` into `1.39 to 2.01 × etcd`. */
+function formatResult(performance: string, { section, row, peer }: Result): string {
+  const text = performance.split("\n## ").find((part) => part.startsWith(`${section}\n`)) ?? "";
+  const [head = "", ...rows] = text.match(/^\|.*/gm) ?? [];
+  const column = head.split("|").indexOf(` × ${peer} `);
+  const cell = rows.find((line) => line.startsWith(`| ${row} |`))?.split("|")[column] ?? "";
+  const [, low, high] = must(
+    /\(([\d.]+)–([\d.]+)\)/.exec(cell),
+    `"${section}" in docs/performance.md has no range for "${row}" and ${peer}`,
+  );
+  return `${low} to ${high} × ${peer}`;
+}
+
+export const speedTable = (performance: string): string =>
+  table(
+    ["workload", "put throughput"],
+    Object.entries(headlines).map(([name, result]) => [name, formatResult(performance, result)]),
+  );
