@@ -37,7 +37,7 @@ Exit code 1: with this build, a call or a visit failed, the lock was lost or a b
     scale: factor("multiplies the number of calls"),
     release: choice(
       releaseNames.slice(releaseNames.indexOf("d64cebbd")),
-      "interleave the runs with those of this release",
+      "also run each burst with this release",
     ),
     "release-timeout-ms": integer("the release's `timeoutMs`, so that its bursts can complete"),
     "base-port": integer("first port of the servers", { default: usualBasePort }),

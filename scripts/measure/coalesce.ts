@@ -1,4 +1,4 @@
-/** `bun run measure coalesce`: compares the cost of a coalescing `add` with that of a plain one. */
+/** `bun run measure coalesce`: compares a coalescing `add` with a plain one. */
 import { connect, type JobOptions, type Queue } from "../../src/index.ts";
 import { connectOptionsOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";

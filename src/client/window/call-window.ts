@@ -1,7 +1,7 @@
 /**
- * Bounds the work that an application's calls have in flight (flight.ts), so that a burst of any size completes
- * while the cluster keeps answering. The other calls wait unsent (waiting-calls.ts), and their
- * default timeouts do not count that wait (progress.ts). The class performs no I/O.
+ * Bounds the work that an application's calls have in flight (flight.ts), so that a burst of any
+ * size completes while the cluster keeps answering. The other calls wait unsent (waiting-calls.ts),
+ * and their default timeouts do not count that wait (progress.ts). The class performs no I/O.
  */
 import { assert } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";

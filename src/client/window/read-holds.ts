@@ -35,7 +35,7 @@ export class ReadHolds {
     return { onEnd };
   }
 
-  /** Registers a read that must see the writes in flight. Returns null if there are none. */
+  /** Registers a read that must see the writes in flight. Returns null if it need not wait. */
   addRead(key: string | null): Hooks | null {
     if (this.#newWrites.count > 0) {
       this.#oldWrites.push(this.#newWrites);

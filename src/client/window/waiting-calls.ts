@@ -1,7 +1,7 @@
 /**
  * Keeps the calls that wait for space in the window, and decides their order.
  *
- * Every call stands in one line, first in, first out. A call that may overtake also joins a *group*,
+ * Every call waits in one line, first in, first out. A call that may overtake also joins a *group*,
  * normally with the other such calls from the same turn of the event loop. The groups are served
  * round-robin, so one `get` does not wait for a burst of 100,000 others. If an earlier call writes
  * the key, the group is parked until the front of the line has passed that call.

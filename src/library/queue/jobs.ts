@@ -518,7 +518,7 @@ export function newJob(
   return { id, step, bytes: value.length, coalesces: coalescing !== null };
 }
 
-/** @internal Returns whether a job's step added it, and the ID of the job that stands for it. */
+/** @internal Returns whether a job's step added it, and the ID to report to the caller. */
 export function outcomeOfAdd(
   { id, coalesces }: Pick<CheckedJob, "id" | "coalesces">,
   { entries: [entry] }: Scheduled,

@@ -1,8 +1,8 @@
 /**
  * Sends the web UI's HTTP requests with the user's key in the right header.
  *
- * The key belongs in `Authorization`, which proxies keep out of their logs. If a proxy has a login
- * of its own, however, that header could replace the proxy's credentials, and the browser would ask
+ * The key belongs in `Authorization`, which proxies keep out of their logs. If a proxy has its own
+ * login, however, that header could replace the proxy's credentials, and the browser would ask
  * for them again. A probe without a key therefore determines whether `keyHeader` is needed.
  */
 import { keyHeader, keyHeaderNeeded, probeValue } from "../../gateway/key-header.ts";

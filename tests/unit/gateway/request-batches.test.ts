@@ -55,7 +55,7 @@ test.each([1, 2, 3])(
   async (seed) => {
     const random = seededRandom(seed);
     const shared = new SharedReads();
-    // For each ID, the model lists the callers of the read in flight and those of the next read.
+    // For each ID, the model lists the callers of the read in flight and of the next read.
     const models = ["a", "b", "c"].map((id) => ({ id, current: [], next: [], inFlight: [] }));
     const [outcomes, expected] = [[], []];
     for (let step = 0; step < 200; step++) {
