@@ -29,6 +29,7 @@ import {
 import { type Guard, Guards } from "./guards.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
+import { ShortDeadlines } from "./short-deadlines.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
 
@@ -59,7 +60,7 @@ export type Ticket = {
   position: number;
   bytes: number;
   writtenKeys: WrittenKeys;
-  /** True for a read that has waited behind writes that it must see. */
+  /** True for a read that must see the writes that are sent before it. */
   followsWrites: boolean;
   cancelTimer: (() => void) | null;
 };
@@ -73,6 +74,7 @@ type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
 const inOrder = (): SendOrder => "in-order";
 
 const fromFront: Departure = { lane: "in-order", wasFirst: true };
+const skipping: Departure = { lane: "overtaking", wasFirst: false };
 const pastLine: Departure = { lane: null, wasFirst: false };
 
 export class CallWindow {
@@ -82,6 +84,7 @@ export class CallWindow {
   readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
   readonly #waiting = new WaitingCalls<Ticket>();
+  readonly #shortDeadlines = new ShortDeadlines();
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
   readonly #patient = new Set<Ticket>();
   #waitingBytes = 0;
@@ -95,8 +98,8 @@ export class CallWindow {
   /** True if a default timeout has expired among the results that are being delivered. */
   #hasTimedOut = false;
   #isAdvancing = false;
-  /** While a place is sending its requests, this is their order. */
-  #placeOrder: (() => SendOrder) | null = null;
+  /** While a place is sending its requests, this says how they are sent. */
+  #place: (Departure & { readonly order: () => SendOrder }) | null = null;
   /** The first calls of a burst need no place in the line, but belong to the burst all the same. */
   readonly #orderOfFirst = (): SendOrder => (this.hasBacklog ? "in-order" : "any");
   #isTurnOpen = false;
@@ -150,18 +153,15 @@ export class CallWindow {
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
     else if (!this.hasBacklog && this.#flight.hasSpace("in-order", ticket.kind))
       this.#send(ticket, fromFront, now);
-    else {
-      this.#enqueue(ticket);
-      this.#advance(now);
-    }
+    else this.#waitOrSkip(ticket, now);
     return ticket;
   }
 
   /** Sends a request past the line. If a place sends it, it takes up space in the window. */
   readonly submitAtOnce = (request: Request, onResult: OnResult): void => {
-    const order = this.#placeOrder;
-    if (order === null) this.#host.submit(request, onResult);
-    else this.#transmit({ ...request, order }, fromFront, this.#host.now, onResult);
+    const place = this.#place;
+    if (place === null) this.#host.submit(request, onResult);
+    else this.#transmit({ ...request, order: place.order }, place, this.#host.now, onResult);
   };
 
   /**
@@ -220,15 +220,25 @@ export class CallWindow {
         this.#fixDeadline(ticket, "guard-lost");
   }
 
-  #enqueue(ticket: Ticket): void {
+  #waitOrSkip(ticket: Ticket, now: Millis): void {
+    const { call } = ticket;
+    const key = call.operation && overtakingKeyOf(call.operation);
+    ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
+    const followsOwnKey = key !== null && this.#waiting.mayWrite(key);
+    ticket.followsWrites = ticket.kind === "read" && (key === null || followsOwnKey);
+    if (!followsOwnKey && this.#shortDeadlines.maySkip(ticket) && this.#flight.admitsSkipping)
+      return this.#send(ticket, skipping, now);
+    this.#enqueue(ticket, key);
+    this.#advance(now);
+  }
+
+  #enqueue(ticket: Ticket, key: string | null): void {
     const { call } = ticket;
     ticket.state = "waiting";
     ticket.store = this.#host.store;
     ticket.bytes = estimateBytes(call.operation);
-    ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
-    const key = call.operation && overtakingKeyOf(call.operation);
-    ticket.followsWrites = ticket.kind === "read" && (key === null || this.#waiting.mayWrite(key));
     ticket.position = this.#waiting.add(ticket, key);
+    this.#shortDeadlines.count(ticket, 1);
     this.#waitingBytes += ticket.bytes;
     // The release of a lock must not give up before the writes that were made under the lock.
     const isBeyondLimit = this.#waitingBytes > backlogLimits.bytesMax && call.operation !== null;
@@ -253,6 +263,7 @@ export class CallWindow {
     assert(ticket.state === "waiting", "only a waiting call leaves the line");
     this.#waiting.remove(ticket.position);
     this.#patient.delete(ticket);
+    this.#shortDeadlines.count(ticket, -1);
     this.#waitingBytes -= ticket.bytes;
     ticket.cancelTimer?.();
   }
@@ -307,11 +318,11 @@ export class CallWindow {
     const writeOrder = hasWaited ? inOrder : this.#orderOfFirst;
     ticket.state = "sent";
     if (call.operation === null) {
-      this.#placeOrder = writeOrder;
+      this.#place = { ...departure, order: writeOrder };
       try {
         call.onSend();
       } finally {
-        this.#placeOrder = null;
+        this.#place = null;
       }
       return this.#end(ticket);
     }

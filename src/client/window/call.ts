@@ -45,6 +45,8 @@ export type RequestCall = Common &
 export type Place = Common & {
   readonly operation: null;
   readonly writtenKeys: WrittenKeys;
+  /** When the caller cancels the place. Default: `deadline`, which is also the latest time. */
+  readonly givesUpAt?: Millis;
   readonly onSend: () => void;
 };
 

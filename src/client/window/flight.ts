@@ -99,6 +99,11 @@ export class Flight {
     return workUs < sizeUs / 2 && calls < callsMax[kind] / 2 && freeCalls > -reservedCalls;
   }
 
+  /** A call that skips the line cannot wait for space, so only the number of such calls is limited. */
+  get admitsSkipping(): boolean {
+    return this.#overtaking.calls < callsMax.write / 2;
+  }
+
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
   resize(kind: CallKind, now: Millis): void {
     const host = this.#host;

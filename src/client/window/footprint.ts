@@ -66,8 +66,7 @@ export const estimateBytes = (operation: Operation | null): number =>
   overheadBytes.call + (operation === null ? 0 : stepBytes(operation));
 
 function stepBytes(step: Operation): number {
-  if (step.kind !== "txn")
-    return overheadBytes.step + ("key" in step ? step.key.length : 0) + valueBytes(step);
+  if (step.kind !== "txn") return overheadBytes.step + payloadBytes(step);
   const { compare, success, failure } = step;
   return compareBytes(compare) + sumOf(success, stepBytes) + sumOf(failure, stepBytes);
 }
@@ -76,6 +75,12 @@ const compareBytes = (compare: Compare): number =>
   "keys" in compare
     ? overheadBytes.step + valueBytes(compare)
     : sumOf(operandsOf(compare), compareBytes);
+
+/** Returns the size of the keys and values in an operation's steps. */
+export const payloadBytes = (step: Operation): number =>
+  step.kind === "txn"
+    ? sumOf(step.success, payloadBytes) + sumOf(step.failure, payloadBytes)
+    : ("key" in step ? step.key.length : 0) + valueBytes(step);
 
 function sumOf<Part>(parts: readonly Part[], measure: (part: Part) => number): number {
   let sum = 0;

@@ -17,7 +17,7 @@ const outcomesOf = async (calls) => [...new Set(await Promise.all(calls.map(outc
  * Returns a client and a burst of 200 writes that takes 20 s. The writes compare many ranges, and
  * each one delays the responses to that client by 100 ms, as if it were expensive.
  */
-async function start({ nodes = 1, ...options } = {}) {
+async function start({ nodes = 1, value = "", ...options } = {}) {
   const cluster = await clusterBehindLink(2, { nodes });
   const [boat, other] = [await cluster.connect(options), await cluster.connect()];
   for (const client of [boat, boat, other]) await client.put("session", "");
@@ -32,7 +32,7 @@ async function start({ nodes = 1, ...options } = {}) {
   };
   const ranges = times(40, () => ({ prefix: "none/", count: 0 }));
   const write = (at, limits?) =>
-    boat.txn({ if: ranges, do: [{ put: `row/${at}`, value: "" }] }, limits);
+    boat.txn({ if: ranges, do: [{ put: `row/${at}`, value }] }, limits);
   const burst = (limits?) => times(200, (at) => write(at, limits));
   const rows = () => other.count({ prefix: "row/" });
   return { cluster, boat, other, burst, rows, [Symbol.dispose]: () => cluster.close() };
@@ -185,7 +185,62 @@ describe("order", () => {
   });
 });
 
+describe("a call with a shorter timeout than a burst", () => {
+  const value = new Uint8Array(17_000);
+  const soon = { timeoutMs: 3000 };
+
+  test.each([{}, { timeoutMs: 60_000 }])("passes large writes with %j", async (limits) => {
+    using world = await start({ value });
+    const { boat, burst } = world;
+    const released = await boat.lock("released");
+    outcomesOf([...burst(limits), released.release()]);
+    const calls = [
+      boat.put("k", "", soon),
+      boat.queue("q").add(1, soon),
+      boat.lock("l", { waitMs: 3000 }),
+      boat.transact(async (tx) => tx.put("t", `${await tx.get("t")}`), soon),
+    ];
+    expect(await outcomesOf(calls)).toEqual(["ok"]);
+  });
+
+  test("does so with the default timeout too, so a job keeps its `runTimeoutMs`", async () => {
+    using world = await start({ value });
+    const queue = world.boat.queue("q");
+    const { id } = await queue.add(1, { keepIdMs: 60_000 });
+    const handler = async () => {
+      world.burst({ timeoutMs: 60_000 });
+      return (await world.boat.increment("n")) + (await world.boat.count({ prefix: "n" }));
+    };
+    await queue.work(handler, { runTimeoutMs: 3000, attempts: 1 });
+    expect(await world.other.queue("q").result(id)).toBe(2);
+  });
+
+  test("passes small writes only if it is a read", async () => {
+    using world = await start();
+    outcomesOf(world.burst());
+    const calls = [world.boat.list({}, soon), world.boat.put("k", "", soon)];
+    expect(await Promise.all(calls.map(outcomeOf))).toEqual(["ok", "no-answer no"]);
+  });
+});
+
 describe("locks and leases", () => {
+  test("a get follows the release of its lock", async () => {
+    using world = await start();
+    const lock = await world.boat.lock("l");
+    const [{ key }] = await world.boat.list({ prefix: "lock/" });
+    outcomesOf([...world.burst(), lock.release()]);
+    expect(await world.boat.get(key)).toBeNull();
+  });
+
+  test("a lock that times out in the line is `not-acquired`", async () => {
+    using world = await start({ timeoutMs: 2000 });
+    outcomesOf(world.burst({ timeoutMs: 60_000 }));
+    await expect(world.boat.lock("l")).rejects.toMatchObject({
+      code: "not-acquired",
+      message: expect.stringContaining("waited for 2 s behind"),
+    });
+  });
+
   test("a release does not pass writes that have a longer timeout than the client", async () => {
     using world = await start({ timeoutMs: 1000 });
     const lock = await world.boat.lock("l");

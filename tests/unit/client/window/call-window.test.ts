@@ -331,3 +331,58 @@ test("a request belongs to the store that was current when the call was made", (
   finish();
   expect(sent.slice(-2)).toMatchObject([{ store: "old" }, { store: "old" }]);
 });
+
+const otherPut = putOperation("other", new Uint8Array(1));
+const deleteAll = { kind: "delete-range", prefix: "" };
+const txnOf = (success, failure = []) => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success,
+  failure,
+});
+
+test.each([
+  ["a small write", [], otherPut, 1000, "sent"],
+  ["a small write behind a large transaction", [txnOf([put], [largePut])], otherPut, 1000, "sent"],
+  ["a read with the default timeout", [], scan, undefined, "sent"],
+  ["a read with its own timeout, behind a small write", [put], scan, 1000, "sent"],
+  ["a read with the default timeout, behind a small write", [put], scan, undefined, "waiting"],
+  ["a write with the same timeout", [], otherPut, 60_000, "waiting"],
+  ["a read with the same timeout", [], scan, 60_000, "waiting"],
+  ["a write to the same key", [], txnOf([otherPut, put]), 1000, "waiting"],
+  ["a get of the same key", [], getOperation("k"), 1000, "waiting"],
+  ["a write to unknown keys", [], deleteAll, 1000, "waiting"],
+  ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 1000, "waiting"],
+  ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
+  ["a write behind a small write", [put], otherPut, 1000, "waiting"],
+  ["a write behind a read", [scan], otherPut, 1000, "waiting"],
+])("skipping large writes that have a minute: %s", (_, ahead, operation, timeoutMs, state) => {
+  const { call, burst, finish } = play({ workMs: 50 });
+  // The second round shows that the first has left nothing behind.
+  for (const key of ["other", "k"]) {
+    finish();
+    burst(30, { ...largePut, key }, 60_000);
+    if (key === "other") call(put, 60_000);
+  }
+  for (const one of ahead) call(one, 60_000);
+  expect(call(operation, timeoutMs).ticket.state).toBe(state);
+});
+
+test("a burst that may skip the line is still bounded, and keeps its order", () => {
+  const { burst, call, finish, sent } = play({ workMs: 5 });
+  burst(30, largePut, 60_000);
+  const puts = Array.from({ length: 2000 }, (_, at) => putOperation(`${at}`, put.value));
+  const calls = puts.map((one) => call(one));
+  expect(sent.length).toBeWithin(100, 1000);
+  finish();
+  expect(kindsOf(calls)).toEqual(["committed"]);
+  const operations = sent.map(({ operation }) => operation);
+  expect(operations.filter(({ value }) => value === put.value)).toEqual(puts);
+});
+
+test("a write that has left the line lets no read skip it", () => {
+  const { burst, call, finish } = play({ workMs: 5 });
+  finish(burst(30, largePut, 60_000));
+  burst(1000, scan, 30_000);
+  expect(call(scan, 1000).ticket.state).toBe("waiting");
+});
