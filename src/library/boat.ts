@@ -100,8 +100,8 @@ type Origin = {
 };
 
 /**
- * A client of the cluster, returned by `connect`. One client per process is enough, and concurrent
- * calls are batched into shared datagrams.
+ * A client of the cluster, returned by `connect`. One client per process is usually enough, and
+ * concurrent calls are batched into shared datagrams.
  */
 export class Boat {
   readonly #calls: Calls;
@@ -610,9 +610,9 @@ export class Boat {
    * Shuts the client down gracefully. `await using` does the same.
    *
    * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
-   * its locks and waits for those callbacks to return. Finally, the client sends the writes that
-   * are still waiting, releases all locks and leases, and closes its connection. Keys written with
-   * `ttlMs` are kept. An embedded node transfers its leadership and stops.
+   * its locks and waits for those callbacks to return. Finally, the client sends a burst's
+   * queued writes, releases all locks and leases, and closes its connection. Other pending calls
+   * fail. Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
    * again.
