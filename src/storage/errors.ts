@@ -4,6 +4,7 @@
  */
 
 import { unreachable } from "../base/assert.ts";
+import type { SuggestedCommand } from "../base/command-line.ts";
 import { OperatorError, type Suggestion } from "../base/error.ts";
 import { formatClusterId, type NodeId } from "../base/ids.ts";
 import { type Disk, DiskError } from "./disk.ts";
@@ -47,7 +48,7 @@ const rescueCopySuggestion = (location: Parameters<typeof recoverSuggestion>[1])
     location,
   );
 
-const restoreBackupSuggestion: Suggestion = {
+const restoreBackupSuggestion: Suggestion & SuggestedCommand = {
   purpose: "if you have a backup, restore it into a new cluster",
   command: "cluster restore",
   args: ["BACKUP"],
@@ -68,6 +69,12 @@ const withoutFileSuggestion = ({ node, isAlone }: JournalLocation): Suggestion =
   isAlone === true
     ? restoreBackupSuggestion
     : `leave node ${node} stopped: the cluster works without it while a majority is running`;
+
+/** Returns advice for any cluster size, because no log is left that would list the members. */
+const withoutLogSuggestions = ({ node }: JournalLocation): readonly Suggestion[] => [
+  `if the cluster has other nodes and still works, leave node ${node} stopped`,
+  { ...restoreBackupSuggestion, purpose: "otherwise, restore a backup into a new cluster" },
+];
 
 /**
  * Extracts the folder and node ID from a segment's path. Falls back to the placeholder "NODE",
@@ -227,7 +234,7 @@ export const activeSegmentMissingError = (
     reason: `${hasClosedSegments ? "older log files of this node exist" : "a snapshot of this node exists"}, so the active file was removed`,
     suggestions: [
       "restore the file",
-      withoutFileSuggestion(location),
+      ...(hasClosedSegments ? [withoutFileSuggestion(location)] : withoutLogSuggestions(location)),
       hasClosedSegments
         ? rescueCopySuggestion(location)
         : `to discard its data, move the files node${location.node}.* out of the folder`,

@@ -79,6 +79,15 @@ test("the advice for a single-node cluster does not rely on other nodes", async 
   }
 });
 
+test("if only a snapshot is left, the advice does not assume that there are other nodes", () => {
+  const log = logOf([1]);
+  log.disk.remove("node1.log");
+  log.disk.create("node1.000000000000005.snap", new Uint8Array(1));
+  const [, withOthers, alone] = adviceOf(() => open(log));
+  expect(withOthers).toStartWith("if the cluster has other nodes");
+  expect(alone).toMatch(/^otherwise, .*cluster restore BACKUP/);
+});
+
 test.each([
   [[1], /^lost: all writes after entry 8;/m],
   [[1, 2, 3], /^possibly lost: writes after entry 8 /m],
