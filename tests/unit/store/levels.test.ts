@@ -63,6 +63,7 @@ const releasedKinds = [
   "queue-query sweep",
   "",
   "",
+  "",
 ];
 const declaredLevels = [levelTable.operations, levelTable.commands].flatMap(Object.entries);
 
@@ -89,9 +90,9 @@ test("the released levels charge what they were released with", () => {
     authors: 1e12,
   };
   const before = 160 + 2e3 + 1e4 + 40e5 + 512e8;
-  expect([1, 2, 3, 4, 5, 6, 7].map((level) => bytesOf(totals, sizeRulesAt(level)))).toEqual([
+  expect([1, 2, 3, 4, 5, 6, 7, 8].map((level) => bytesOf(totals, sizeRulesAt(level)))).toEqual([
     ...Array(5).fill(before),
-    ...Array(2).fill(72 + 1e3 + 1e4 + 80e5 + 512e8 + 1e11 + 160e12),
+    ...Array(3).fill(72 + 1e3 + 1e4 + 80e5 + 512e8 + 1e11 + 160e12),
   ]);
 });
 
