@@ -30,6 +30,7 @@ const [hostsFile, secretFile] = [join(folder, "hosts"), join(folder, "key")];
 const names = ids.map((id) => `db-${id}:7101`).join(",");
 const addresses = new Map<number, string>();
 const nodes = new Map<number, Bun.Subprocess>();
+let gateway: Bun.Subprocess | null = null;
 let network: Bun.Subprocess | null = null;
 
 /** Spawns a process in the private network namespace. */
@@ -80,6 +81,17 @@ async function waitForWrite(): Promise<void> {
   );
 }
 
+/** Waits until a new client can write through the gateway. */
+async function waitForGateway(): Promise<void> {
+  const flags = ["--nodes=ws://127.0.0.1:7100", "--timeout=1s", `--secret-file=${secretFile}`];
+  await eventually(
+    "a write through the gateway",
+    async () =>
+      (await spawn(executable, "client", "put", "key", "value", ...flags).exited) === 0 || null,
+    30_000,
+  );
+}
+
 beforeAll(async () => {
   if (isSkipped) return;
   await buildExecutable();
@@ -95,6 +107,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   for (const id of nodes.keys()) await kill(id);
+  gateway?.kill("SIGKILL");
   network?.kill("SIGKILL");
   rmSync(folder, { recursive: true, force: true });
 });
@@ -115,3 +128,18 @@ test.skipIf(isSkipped)(
     await moveAndRestart(ids, (id) => `10.77.2.${(id % ids.length) + 1}`);
   },
 );
+
+test.skipIf(isSkipped)("`cluster gateway` follows a host name in --nodes", async () => {
+  // The node advertises only its IP address, so the gateway cannot learn the name from it.
+  const id = 4;
+  const common = [`--secret-file=${secretFile}`];
+  for (const address of ["10.77.3.1", "10.77.3.2"]) {
+    await kill(id);
+    await move(id, address);
+    const flags = [`--listen=${address}:7101`, "--cluster-id=0123456789ab", "--log-level=error"];
+    const data = join(folder, "single");
+    nodes.set(id, spawn(executable, "node", `--id=${id}`, `--data=${data}`, ...flags, ...common));
+    gateway ??= spawn(executable, "cluster", "gateway", `--nodes=db-${id}:7101`, ...common);
+    await waitForGateway();
+  }
+});
