@@ -383,6 +383,16 @@ test("a burst that may skip the line is still bounded, and keeps its order", () 
 test("a write that has left the line lets no read skip it", () => {
   const { burst, call, finish } = play({ workMs: 5 });
   finish(burst(30, largePut, 60_000));
-  burst(1000, scan, 30_000);
+  burst(1000, scan, 60_000);
   expect(call(scan, 1000).ticket.state).toBe("waiting");
+});
+
+test("only the last write in the line decides which reads may skip it", () => {
+  const { burst, call, window } = play({ workMs: 5 });
+  const writes = burst(30, largePut, 2000);
+  call(scan, 60_000);
+  expect(call(scan, 3000).ticket.state).toBe("waiting");
+  call(put, Infinity);
+  window.cancel(writes.at(-1).ticket);
+  expect(call(scan, 3000).ticket.state).toBe("sent");
 });
