@@ -29,7 +29,7 @@ import {
 import { type Guard, Guards } from "./guards.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
-import { ShortDeadlines } from "./short-deadlines.ts";
+import { isUpload, TimeLimits } from "./time-limits.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
 
@@ -66,8 +66,8 @@ export type Ticket = {
 };
 
 /**
- * How a call is sent. `wasFirst` is true if it has not passed any other call. An urgent call has no
- * lane, because it takes up no space.
+ * How a call is sent. `wasFirst` is true if it has not passed any other call. `lane` is null if
+ * the call takes up no space.
  */
 type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
 
@@ -84,7 +84,7 @@ export class CallWindow {
   readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
   readonly #waiting = new WaitingCalls<Ticket>();
-  readonly #shortDeadlines = new ShortDeadlines();
+  readonly #timeLimits = new TimeLimits();
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
   readonly #patient = new Set<Ticket>();
   #waitingBytes = 0;
@@ -151,6 +151,8 @@ export class CallWindow {
     }
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
+    else if (call.timeout === "fixed" && !this.hasBacklog && isUpload(call))
+      this.#send(ticket, pastLine, now);
     else if (!this.hasBacklog && this.#flight.hasSpace("in-order", ticket.kind))
       this.#send(ticket, fromFront, now);
     else this.#waitOrSkip(ticket, now);
@@ -226,7 +228,7 @@ export class CallWindow {
     ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
     const followsOwnKey = key !== null && this.#waiting.mayWrite(key);
     ticket.followsWrites = ticket.kind === "read" && (key === null || followsOwnKey);
-    if (!followsOwnKey && this.#shortDeadlines.maySkip(ticket) && this.#flight.admitsSkipping)
+    if (!followsOwnKey && this.#timeLimits.maySkip(ticket) && this.#flight.admitsSkipping)
       return this.#send(ticket, skipping, now);
     this.#enqueue(ticket, key);
     this.#advance(now);
@@ -238,7 +240,7 @@ export class CallWindow {
     ticket.store = this.#host.store;
     ticket.bytes = estimateBytes(call.operation);
     ticket.position = this.#waiting.add(ticket, key);
-    this.#shortDeadlines.count(ticket, 1);
+    this.#timeLimits.count(ticket, 1);
     this.#waitingBytes += ticket.bytes;
     // The release of a lock must not give up before the writes that were made under the lock.
     const isBeyondLimit = this.#waitingBytes > backlogLimits.bytesMax && call.operation !== null;
@@ -263,7 +265,7 @@ export class CallWindow {
     assert(ticket.state === "waiting", "only a waiting call leaves the line");
     this.#waiting.remove(ticket.position);
     this.#patient.delete(ticket);
-    this.#shortDeadlines.count(ticket, -1);
+    this.#timeLimits.count(ticket, -1);
     this.#waitingBytes -= ticket.bytes;
     ticket.cancelTimer?.();
   }
@@ -327,7 +329,7 @@ export class CallWindow {
       return this.#end(ticket);
     }
     call.onSend?.();
-    const hooks = departure.lane === null ? null : this.#keepOrder(ticket, call);
+    const hooks = call.isUrgent === true ? null : this.#keepOrder(ticket, call);
     const order = ticket.kind === "write" && hooks !== null ? writeOrder : hooks?.order;
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;

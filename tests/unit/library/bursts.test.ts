@@ -189,11 +189,11 @@ describe("a call with a shorter timeout than a burst", () => {
   const value = new Uint8Array(17_000);
   const soon = { timeoutMs: 3000 };
 
-  test.each([{}, { timeoutMs: 60_000 }])("passes large writes with %j", async (limits) => {
+  test("passes large values", async () => {
     using world = await start({ value });
     const { boat, burst } = world;
     const released = await boat.lock("released");
-    outcomesOf([...burst(limits), released.release()]);
+    outcomesOf([...burst(), released.release()]);
     const calls = [
       boat.put("k", "", soon),
       boat.queue("q").add(1, soon),
@@ -203,23 +203,37 @@ describe("a call with a shorter timeout than a burst", () => {
     expect(await outcomesOf(calls)).toEqual(["ok"]);
   });
 
-  test("does so with the default timeout too, so a job keeps its `runTimeoutMs`", async () => {
-    using world = await start({ value });
-    const queue = world.boat.queue("q");
-    const { id } = await queue.add(1, { keepIdMs: 60_000 });
-    const handler = async () => {
-      world.burst({ timeoutMs: 60_000 });
-      return (await world.boat.increment("n")) + (await world.boat.count({ prefix: "n" }));
-    };
-    await queue.work(handler, { runTimeoutMs: 3000, attempts: 1 });
-    expect(await world.other.queue("q").result(id)).toBe(2);
-  });
-
   test("passes small writes only if it is a read", async () => {
     using world = await start();
     outcomesOf(world.burst());
     const calls = [world.boat.list({}, soon), world.boat.put("k", "", soon)];
     expect(await Promise.all(calls.map(outcomeOf))).toEqual(["ok", "no-answer no"]);
+  });
+});
+
+describe("large values with a timeout", () => {
+  const value = new Uint8Array(200_000);
+
+  test.each(["call", "client"])("on the %s hold up no small call", async (where) => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    const limits = { timeoutMs: 60_000 };
+    const boat = await cluster.connect(where === "client" ? limits : {});
+    await boat.put("session", "");
+    const puts = times(150, (at) =>
+      boat.put(`k${at % 10}`, at === 140 ? "" : value, where === "call" ? limits : {}),
+    );
+    const small = await boat.lock("l", () => boat.put("small", ""));
+    const earlier = (await Promise.all(puts)).filter(({ revision }) => revision < small.revision);
+    expect(earlier.length).toBeLessThan(50);
+  });
+
+  test("do not pass the small writes before them", async () => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    const boat = await cluster.connect({ timeoutMs: 60_000 });
+    await boat.put("session", "");
+    const puts = times(1200, (at) => boat.put("k", at % 1100 === 5 ? value : ""));
+    const revisions = (await Promise.all(puts)).map(({ revision }) => revision);
+    expect(revisions).toEqual(revisions.toSorted((a, b) => a - b));
   });
 });
 

@@ -243,7 +243,7 @@ test("the clock of a place starts again when a call ahead of it is answered", ()
 
 test("a fixed timeout includes the wait, whether or not the call has been sent", () => {
   const { burst, finish } = play({ workMs: 10 });
-  const calls = burst(500, largePut, 2000);
+  const calls = burst(500, scan, 2000);
   finish();
   expect(kindsOf(calls)).toEqual(["committed", "unknown", "rejected"]);
   for (const { ms, text } of calls.filter(({ kind }) => kind !== "committed"))
@@ -334,6 +334,13 @@ test("a request belongs to the store that was current when the call was made", (
 
 const otherPut = putOperation("other", new Uint8Array(1));
 const deleteAll = { kind: "delete-range", prefix: "" };
+/** Uploads with a timeout wait only if there is a line already. This leaves only them in it. */
+function queueUploads({ burst, window }, timeoutMs, key = "k") {
+  const earlier = burst(30, largePut);
+  const uploads = burst(30, { ...largePut, key }, timeoutMs);
+  for (const { ticket } of earlier) if (window.cancel(ticket)) ticket.call.onResult({}, null);
+  return uploads;
+}
 const txnOf = (success, failure = []) => ({
   kind: "txn",
   compare: { kind: "and", operands: [] },
@@ -355,13 +362,15 @@ test.each([
   ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 1000, "waiting"],
   ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
   ["a write behind a small write", [put], otherPut, 1000, "waiting"],
+  ["a write behind many small steps", [txnOf(Array(9000).fill(put))], otherPut, 1000, "waiting"],
   ["a write behind a read", [scan], otherPut, 1000, "waiting"],
 ])("skipping large writes that have a minute: %s", (_, ahead, operation, timeoutMs, state) => {
-  const { call, burst, finish } = play({ workMs: 50 });
+  const world = play({ workMs: 50 });
+  const { call, finish } = world;
   // The second round shows that the first has left nothing behind.
   for (const key of ["other", "k"]) {
     finish();
-    burst(30, { ...largePut, key }, 60_000);
+    queueUploads(world, 60_000, key);
     if (key === "other") call(put, 60_000);
   }
   for (const one of ahead) call(one, 60_000);
@@ -369,8 +378,9 @@ test.each([
 });
 
 test("a burst that may skip the line is still bounded, and keeps its order", () => {
-  const { burst, call, finish, sent } = play({ workMs: 5 });
-  burst(30, largePut, 60_000);
+  const world = play({ workMs: 5 });
+  const { call, finish, sent } = world;
+  queueUploads(world, 60_000);
   const puts = Array.from({ length: 2000 }, (_, at) => putOperation(`${at}`, put.value));
   const calls = puts.map((one) => call(one));
   expect(sent.length).toBeWithin(100, 1000);
@@ -381,15 +391,17 @@ test("a burst that may skip the line is still bounded, and keeps its order", () 
 });
 
 test("a write that has left the line lets no read skip it", () => {
-  const { burst, call, finish } = play({ workMs: 5 });
-  finish(burst(30, largePut, 60_000));
+  const world = play({ workMs: 5 });
+  const { burst, call, finish } = world;
+  finish(queueUploads(world, 60_000));
   burst(1000, scan, 60_000);
   expect(call(scan, 1000).ticket.state).toBe("waiting");
 });
 
 test("only the last write in the line decides which reads may skip it", () => {
-  const { burst, call, window } = play({ workMs: 5 });
-  const writes = burst(30, largePut, 2000);
+  const world = play({ workMs: 5 });
+  const { call, window } = world;
+  const writes = queueUploads(world, 2000);
   call(scan, 60_000);
   expect(call(scan, 3000).ticket.state).toBe("waiting");
   call(put, Infinity);
