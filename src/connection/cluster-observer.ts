@@ -3,7 +3,7 @@
  * are discovered through the nodes that respond.
  */
 
-import { formatAddress } from "../base/address.ts";
+import { type Address, formatAddress } from "../base/address.ts";
 import { addMs, idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { formatReachability } from "../client/request.ts";
@@ -30,6 +30,8 @@ export const unresolvedError = "the host name has no address";
 type ClusterObserverOptions = {
   /** The nodes to start with. They do not have to include every member. */
   readonly nodes: readonly NodeAddress[];
+  /** The configured addresses, if `nodes` holds the IP addresses that their host names once had. */
+  readonly namedNodes?: readonly Address[] | undefined;
   /**
    * Gateway URLs from which to get the node addresses if `nodes` is empty. `machine` must then
    * relay datagrams through these gateways.
@@ -128,16 +130,22 @@ export class ClusterObserver {
 
   /**
    * Stops observing the addresses that nodes have left, because each observation would wait for
-   * them. A configured address is dropped only if its node responds elsewhere.
+   * them. A configured address is dropped only if its node responds elsewhere. An IP address from a
+   * host name may never have revealed its node, so it is also dropped once all members respond.
    */
   #forgetMoved(learned: readonly NodeAddress[]): void {
     const statuses = this.messages.flatMap((message) => statusOf(message) ?? []);
     const listed = [...statuses.flatMap(({ addresses }) => addresses), ...learned];
-    const wanted = [...this.#options.nodes, ...listed].map(({ address }) => formatAddress(address));
+    const responds = (node: number | null): boolean => statuses.some(({ id }) => id === node);
+    const { nodes, namedNodes } = this.#options;
+    const allRespond = listed.every(({ id }) => id === null || responds(id));
+    const configured =
+      allRespond && namedNodes !== undefined ? namedNodes : nodes.map(({ address }) => address);
+    const wanted = [...configured, ...listed.map(({ address }) => address)].map(formatAddress);
     for (const [name, node] of this.#nodes) {
       const { last } = node;
       if (last === null || last.activity !== null) continue;
-      const respondsElsewhere = statuses.some(({ id }) => id === last.node);
+      const respondsElsewhere = responds(last.node);
       const isListed = last.node === null || listed.some(({ id }) => id === last.node);
       const isOutdated = statuses.length > 0 && isListed && !wanted.includes(name);
       if (!respondsElsewhere && !isOutdated) continue;

@@ -325,9 +325,10 @@ export class Gateway {
       onMessage?: (m: FeedMessage) => void;
     },
   ): ClusterObserver {
-    const { clusterId, keys, machine = realMachine } = this.#options;
+    const { namedNodes, clusterId, keys, machine = realMachine } = this.#options;
     return new ClusterObserver({
       nodes,
+      namedNodes,
       clusterId,
       keys,
       machine,

@@ -200,3 +200,13 @@ test("a learned address stays while no node responds, or no other address is kno
   delete ports[1];
   expect(await observe([node(2, 12)])).toEqual(["1@1 stopped", "2@2 stopped"]);
 });
+
+test("a host name's former address that never responded is dropped once all members respond", async () => {
+  const ports = { 1: running(1, { addresses: [node(1), node(2, 12)] }) };
+  const namedNodes = [address(1), { host: "db-2", port: 2 }, address(3)];
+  const resolved = [1, 2, 3].map((port) => node(null, port));
+  const { observe } = observing(ports, resolved, { namedNodes });
+  expect(await observe()).toContain("null@2 stopped");
+  ports[12] = running(2);
+  expect(await observe()).toEqual(["1@1 ok", "2@12 ok", "null@3 stopped"]);
+});

@@ -163,6 +163,7 @@ export const etcdCommand = command({
       const observer = new ClusterObserver({
         ...target,
         nodes: endpoint.nodes,
+        namedNodes: endpoint.namedNodes,
         timeoutMs: observeMs,
       });
       // This process shares the machine with a node, so we limit the process to half of the
