@@ -423,7 +423,7 @@ const coreOptions = (target: ClientTarget) => {
 /** Opens a socket that passes incoming datagrams to `core`, and calls `onInput` after each one. */
 const openSocket = (
   target: ClientTarget,
-  core: Pick<ClientCore, "receive" | "onConnectionRefused" | "onChannelLost" | "onOtherSecret">,
+  core: ClientCore,
   onInput: () => void,
 ): Promise<SecureSocket> => {
   const machine = machineOf(target);
@@ -444,6 +444,7 @@ const openSocket = (
       core.onChannelLost(address);
       onInput();
     },
+    onGatewayNodes: (addresses) => core.onGatewayNodes(addresses),
     onConnectionRefused: (address) => {
       core.onConnectionRefused(address ?? null, machine.clock.now());
       onInput();

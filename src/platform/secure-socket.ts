@@ -80,7 +80,7 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
 };
 
 export type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
-  Pick<SocketEvents, "onConnectionRefused"> & {
+  Pick<SocketEvents, "onConnectionRefused" | "onGatewayNodes"> & {
     /**
      * Called for each received datagram. `now` is the arrival time, and is passed only if the
      * socket has already read the clock for another reason.
@@ -105,10 +105,11 @@ export type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transm
 export async function openSecureSocket<Socket extends Network>(
   { clock, random, openSocket, openChannels, openDirectRoute }: Machine<Socket>,
   listen: Address,
-  { onDatagram, onConnectionRefused, links, ...options }: SecureSocketOptions,
+  { onDatagram, onConnectionRefused, onGatewayNodes, links, ...options }: SecureSocketOptions,
 ): Promise<SecureSocket<Socket>> {
   const socket = await openSocket(listen, {
     ...(onConnectionRefused === undefined ? {} : { onConnectionRefused }),
+    onGatewayNodes,
     acceptsJoined: true,
     keepsBytes: false,
     onDatagram: (from, bytes) => {

@@ -49,6 +49,8 @@ export type SocketEvents = {
    * destination is unknown.
    */
   readonly onConnectionRefused?: (address?: Address) => void;
+  /** Called with the nodes' current addresses when a socket has reconnected to a gateway. */
+  readonly onGatewayNodes?: ((addresses: readonly Address[]) => void) | undefined;
 };
 
 /** Opens a UDP socket bound to `listen`. Port 0 selects any free port. */

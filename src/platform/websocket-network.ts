@@ -289,16 +289,22 @@ export class WebSocketNetwork implements Network {
   }
 
   #onMessage(data: unknown): void {
+    if (typeof data === "string") return this.#onGreeting(parseGreeting(data));
     // Avoid `instanceof` here, because under jsdom the buffer is not an instance of the global
     // `ArrayBuffer`.
-    const frame =
-      typeof data === "string" ? null : decodeFrame(new Uint8Array(data as ArrayBuffer));
+    const frame = decodeFrame(new Uint8Array(data as ArrayBuffer));
     const from = frame === null ? null : parseAddress(frame.node);
     if (frame === null || from === null) return;
     this.#failures = 0;
     this.#unansweredSends = 0;
     this.#failsAt = null;
     this.#events.onDatagram(from, frame.datagram);
+  }
+
+  /** The previous connection may have gone silent because all nodes have moved. */
+  #onGreeting(greeting: Greeting | null): void {
+    if (greeting !== null && this.#linkCount > 1)
+      this.#events.onGatewayNodes?.(greeting.nodes.map((text) => parseAddress(text)!));
   }
 
   /**

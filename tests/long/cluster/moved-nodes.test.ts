@@ -31,6 +31,7 @@ const names = ids.map((id) => `db-${id}:7101`).join(",");
 const addresses = new Map<number, string>();
 const nodes = new Map<number, Bun.Subprocess>();
 let gateway: Bun.Subprocess | null = null;
+let client: Bun.Subprocess | null = null;
 let network: Bun.Subprocess | null = null;
 
 /** Spawns a process in the private network namespace. */
@@ -108,6 +109,7 @@ beforeAll(async () => {
 afterAll(async () => {
   for (const id of nodes.keys()) await kill(id);
   gateway?.kill("SIGKILL");
+  client?.kill("SIGKILL");
   network?.kill("SIGKILL");
   rmSync(folder, { recursive: true, force: true });
 });
@@ -129,10 +131,19 @@ test.skipIf(isSkipped)(
   },
 );
 
-test.skipIf(isSkipped)("`cluster gateway` follows a host name in --nodes", async () => {
+test.skipIf(isSkipped)("`cluster gateway` and its clients follow a host name", async () => {
   // The node advertises only its IP address, so the gateway cannot learn the name from it.
   const id = 4;
   const common = [`--secret-file=${secretFile}`];
+  // The client writes once on each SIGUSR2, and once at its start.
+  const program = `
+    const { connect } = await import(${JSON.stringify(join(import.meta.dir, "../../../src/index.ts"))});
+    const boat = await connect({ nodes: "ws://127.0.0.1:7100", secretFile: ${JSON.stringify(secretFile)} });
+    const write = async () => console.log(await boat.increment("n", 1, { timeoutMs: 30_000 }).catch(String));
+    process.on("SIGUSR2", write);
+    setInterval(() => {}, 1000);
+    await write();`;
+  const outputs = [];
   for (const address of ["10.77.3.1", "10.77.3.2"]) {
     await kill(id);
     await move(id, address);
@@ -141,5 +152,11 @@ test.skipIf(isSkipped)("`cluster gateway` follows a host name in --nodes", async
     nodes.set(id, spawn(executable, "node", `--id=${id}`, `--data=${data}`, ...flags, ...common));
     gateway ??= spawn(executable, "cluster", "gateway", `--nodes=db-${id}:7101`, ...common);
     await waitForGateway();
+    client?.kill("SIGUSR2");
+    client ??= spawn(process.execPath, "--eval", program);
+    const reader = client.stdout.getReader();
+    outputs.push(new TextDecoder().decode((await reader.read()).value));
+    reader.releaseLock();
   }
+  expect(outputs).toEqual(["1\n", "2\n"]);
 });

@@ -170,3 +170,12 @@ test("a lookup keeps an address that is only being queried, and never overfills 
   expect(nodes.all).toContain(queried);
   expect(nodes.all).toHaveLength(clientLimits.nodesMax);
 });
+
+test("the addresses from a gateway displace each other, but no member", () => {
+  const addressOf = (port) => ({ host: "10.0.0.1", port });
+  const nodes = new Nodes([{ id: 1, address: addressOf(1), isFromGateway: true }]);
+  for (let port = 2; port <= 1000; port += 2)
+    nodes.addUnconfirmed([1, port, port + 1].map(addressOf));
+  const found = [1, 2, 1000, 1001].map((port) => nodes.findByAddress(addressOf(port))?.isFormer);
+  expect(found).toEqual([false, undefined, true, true]);
+});
