@@ -311,6 +311,16 @@ describe("locks and leases", () => {
     expect([await world.other.get("k"), lease.signal.aborted]).toEqual([null, false]);
   });
 
+  test("a lease expires if its revocation times out in the line", async () => {
+    using world = await start({ timeoutMs: 2000 });
+    const lease = await world.boat.lease({ ttlMs: 4000 });
+    await world.boat.put("k", "", { lease });
+    outcomesOf(world.burst({ timeoutMs: 3000 }));
+    expect(await outcomeOf(lease.revoke())).toBe("no-answer no");
+    await world.cluster.advance("10s");
+    expect(await world.other.get("k")).toBeNull();
+  });
+
   test("if an outage follows the work, the call returns its result after one timeout", async () => {
     using world = await start();
     const { cluster, boat, burst } = world;

@@ -81,3 +81,13 @@ test("a finished call leaves no listener on its signal", async () => {
   await Promise.allSettled(calls.map((call) => untilAborted(call, signal, () => new Error())));
   expect(getEventListeners(signal, "abort")).toEqual([]);
 });
+
+test("a signal still aborts a call after all its earlier calls have ended", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  const { signal, abort } = polyfill();
+  await boat.get("k", { signal });
+  const second = boat.get("k", { signal }).catch(({ code }) => code);
+  abort();
+  expect(await second).toBe("aborted");
+});
