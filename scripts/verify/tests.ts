@@ -27,7 +27,7 @@ import { TestTimings } from "./test-timings.ts";
 const { operands, flags } = parseCommandLine({
   name: "verify tests",
   description: `Runs tiers of tests (default: quick and cluster). "cluster" is tests/cluster, "long" is tests/long, and "quick" is
-everything else. "sweeps" runs all cases of the tests of which "quick" runs a sample.`,
+everything else. "sweeps" runs all cases of the tests of which "quick" and "cluster" run a sample.`,
   operands: { placeholder: "[TIER…]", choices: ["quick", "cluster", "sweeps", "long"] },
   flags: {
     soak: toggle(
@@ -94,21 +94,23 @@ const quick: Suite = {
   environment: shortRunEnvironment,
 };
 
-const sweeps: Suite = {
-  name: "sweeps",
-  flags: inProcess,
-  paths: filesOf(quick).filter((file) =>
-    readFileSync(join(root, "tests", file), "utf8").includes('/harness/sweep.ts"'),
-  ),
-  environment: shortRunEnvironment,
-};
-
 /** The cluster tier. It sets no JIT options, so the executable runs with its shipped settings. */
 const cluster: Suite = {
   name: "cluster",
   flags: withProcesses,
   paths: ["cluster/"],
   environment: {},
+};
+
+const sweeps: Suite = {
+  name: "sweeps",
+  flags: inProcess,
+  paths: [quick, cluster]
+    .flatMap(filesOf)
+    .filter((file) =>
+      readFileSync(join(root, "tests", file), "utf8").includes('/harness/sweep.ts"'),
+    ),
+  environment: shortRunEnvironment,
 };
 
 /** These files test the checkers instead of the product, so only a soak run includes them. */
@@ -171,7 +173,9 @@ function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
     env: {
       ...(flags.soak ? { TEST_SOAK: "1" } : environment),
       ...(suite.timeoutMs === undefined ? {} : { TEST_TIMEOUT_MS: `${suite.timeoutMs}` }),
-      ...(tiers.has("sweeps") && [quick, sweeps].includes(suite) ? { TEST_SWEEPS: "1" } : {}),
+      ...(tiers.has("sweeps") && [quick, cluster, sweeps].includes(suite)
+        ? { TEST_SWEEPS: "1" }
+        : {}),
       ...plainTestEnvironment(),
     },
   });

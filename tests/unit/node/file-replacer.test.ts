@@ -1,4 +1,4 @@
-/** Tests when a node replaces its lost files. rescue.test.ts tests the result with real nodes. */
+/** Tests when a node replaces its lost files. cluster/rescue.test.ts uses real nodes. */
 import { expect, test } from "bun:test";
 import { FileReplacer } from "../../../src/node/file-replacer.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
