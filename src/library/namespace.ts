@@ -17,8 +17,9 @@ const absolute = Symbol("absolute");
  * prefix to them. Used for the keys of locks and queues.
  */
 export const markAbsolute = <Part extends object>(part: Part): Part => ({
-  ...part,
+  // V8 is much slower if a property follows the spread.
   [absolute]: true,
+  ...part,
 });
 
 /** @internal */

@@ -327,7 +327,7 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
   size[name === "if" ? "conditions" : "steps"] += parts.length;
   if (size.conditions > compareNodesMax || size.steps > txnOperationsMax)
     throw invalidError("transaction-too-large");
-  return Array.from(parts, (part: Part, at) => {
+  return [...parts].map((part: Part, at) => {
     checkValue(
       part,
       typeof part === "object" && part !== null,

@@ -21,6 +21,7 @@ import {
 } from "../../store/operations/queues/queue-keys.ts";
 import {
   type CoalesceMode,
+  formatHex,
   groupBytesMax,
   plainRank,
   stampBytesMax,
@@ -494,11 +495,7 @@ export function newJob(
 ): CheckedJob {
   const options = withDefaults(given, defaults);
   const now = host.unixMs();
-  const hex = (): string =>
-    host.random
-      .below(2 ** 48)
-      .toString(16)
-      .padStart(12, "0");
+  const hex = (): string => formatHex(host.random.below(2 ** 48), 12);
   const { id = hex() + hex() } = options;
   checkJobId(keys, id, call);
   const rules = checkJobRules(options, { call, hasId: options.id !== undefined });

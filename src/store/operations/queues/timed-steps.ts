@@ -312,7 +312,7 @@ const lowRange = 16 ** lowDigits;
  * Formats a number as zero-padded hexadecimal. Runtimes format small integers several times faster
  * than other numbers, so a large integer is formatted in two parts.
  */
-function formatHex(number: number, length: number): string {
+export function formatHex(number: number, length: number): string {
   if (number < lowRange || !Number.isInteger(number))
     return number.toString(16).padStart(length, "0");
   const high = Math.floor(number / lowRange);
