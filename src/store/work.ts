@@ -48,7 +48,9 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
   }
 
   get spentUs(): number {
-    return this.#scale * (this.#addedUs + this.#store.keys.lookups * prices.lookup);
+    const { keys, queues } = this.#store;
+    const countedUs = keys.lookups * prices.lookup + queues.advancedLanes * prices.change;
+    return this.#scale * (this.#addedUs + countedUs);
   }
 
   addCommand(bytes: number): void {

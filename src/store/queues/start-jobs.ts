@@ -90,8 +90,13 @@ export function startJobs(
   const time = laterTime(now);
   // Before a job can be chosen, the index must mark every lane whose first delayed job is due. If
   // too many lanes are due for one step, return no jobs and have the caller retry immediately.
-  if (index?.advance(formatDue(time), advancedLanesMax) === false) return { items: [], nextMs: 0 };
+  const hasMoreLanes = index?.advance(formatDue(time), advancedLanesMax) === false;
+  // Each step refreshes its own groups. Otherwise, the last one would block the node for all of them.
   index?.refresh(limits);
+  if (hasMoreLanes) {
+    view.queues.advancedLanes += advancedLanesMax;
+    return { items: [], nextMs: 0 };
+  }
   const hasUnseenChanges = view.jobKeys.length > 0;
   const candidates =
     index === null ? inOrder(view, step, now) : inRoundRobinOrder(view, index, step, now);

@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { workLimits } from "../../../src/replica/admission/limits.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
 import {
@@ -14,6 +15,7 @@ import {
   returnedKey,
   turnPrefix,
 } from "../../../src/store/operations/queues/queue-keys.ts";
+import { StoreWork } from "../../../src/store/work.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 
 const always = { kind: "and", operands: [] };
@@ -164,6 +166,18 @@ test("the highest-priority job starts first even if more lanes become due than o
   expect(queue.take(1)).toMatchObject({ ids: [], nextMs: 0 });
   queue.restart();
   expect(queue.take(1).ids).toEqual([4099]);
+});
+
+test("a take that only marks lanes as due fills a turn, and leaves no work to the next take", () => {
+  const queue = new Queue();
+  queue.add(times(4100, (id) => ({ id, group: `g${id}`, delayMs: 3 })));
+  for (const _ of times(3, String)) queue.write({ kind: "noop" });
+  const work = new StoreWork(queue.store);
+  const beforeUs = work.spentUs;
+  expect(queue.take(1)).toMatchObject({ ids: [], nextMs: 0 });
+  expect(work.spentUs - beforeUs).toBeGreaterThan(workLimits.turnUs);
+  expect(queue.store.queues.indexOf(keys.name).staleCount).toBe(0);
+  expect(queue.take(2).ids).toEqual([0, 1]);
 });
 
 test("a rejected take does not use up a group's turn, and two takes in one transaction share the limit", () => {
