@@ -36,9 +36,9 @@ import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";
 
 /**
- * Maximum number of lanes (see job-index.ts) that one "take" step marks as due. Marking this many
- * lanes takes about 20 ms. If more lanes remain, the step's reply tells the worker to retry
- * immediately.
+ * Maximum number of lanes (see job-index.ts) that one "take" step marks as due. If more lanes
+ * remain, the step's reply tells the worker to retry immediately. On a slow machine, such a step takes
+ * a few hundred milliseconds. A lower limit would change replies, so it needs a feature level.
  */
 const advancedLanesMax = 4000;
 /**
