@@ -327,7 +327,9 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
   size[name === "if" ? "conditions" : "steps"] += parts.length;
   if (size.conditions > compareNodesMax || size.steps > txnOperationsMax)
     throw invalidError("transaction-too-large");
-  return [...parts].map((part: Part, at) => {
+  const all: Encoded[] = [];
+  for (const part of parts) {
+    const at = all.length;
     checkValue(
       part,
       typeof part === "object" && part !== null,
@@ -337,8 +339,9 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
     const encoded = encode(part, `${name}[${at}]`);
     size.bytes += payloadBytes(encoded.kind === "not" ? encoded.operand : encoded, storeLimits);
     if (size.bytes > requestBytesMax) throw invalidError("transaction-too-large");
-    return isAbsolute(part) ? markAbsolute(encoded) : encoded;
-  });
+    all.push(isAbsolute(part) ? markAbsolute(encoded) : encoded);
+  }
+  return all;
 }
 
 function toResult(step: TxnOperation, reply: TxnOperationReply) {
