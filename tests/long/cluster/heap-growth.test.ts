@@ -66,16 +66,22 @@ async function countLive(): Promise<number> {
  * add less than half of what a leak would. A shrinking heap does not count as level, because
  * garbage from an earlier test file could hide a leak. That garbage can also offset a leak exactly,
  * so the entries of this file's collections are checked separately as well.
+ *
+ * That garbage can take any number of windows to go away, so a window in which the heap shrinks
+ * does not count toward `windowsMax`.
  */
 async function levelsOff(round: (number: number) => unknown, windowsMax = 30) {
   const counts = [];
   const entries = [];
-  for (let window = 0; window < windowsMax; window++) {
+  let shrinkingWindows = 0;
+  for (let window = 0; window < windowsMax + shrinkingWindows; window++) {
     for (let at = 0; at < roundsPerWindow; at++) await round(window * roundsPerWindow + at);
     counts.push(await countLive());
     entries.push(countEntries());
     if (window < 2 || entries[window] - entries[window - 2] >= roundsPerWindow) continue;
-    if (Math.abs(counts[window] - counts[window - 2]) < roundsPerWindow) return true;
+    const growth = counts[window] - counts[window - 2];
+    if (Math.abs(growth) < roundsPerWindow) return true;
+    if (growth < 0) shrinkingWindows += 1;
   }
   return `live objects after each ${roundsPerWindow} rounds: ${counts.join(", ")}`;
 }
@@ -134,6 +140,18 @@ describe("the leak check itself", () => {
       garbage.pop();
     };
     expect(await levelsOff(round, 4)).toBeString();
+  });
+
+  test.each([0, 10])("outlasts earlier garbage, beside a leak of %i objects", async (leaked) => {
+    const objects = (length) => Array.from({ length }, () => ({}));
+    const garbage = Array.from({ length: 12 * roundsPerWindow }, () => objects(100));
+    const kept = [];
+    const round = () => {
+      garbage.pop();
+      kept.push(...objects(leaked));
+    };
+    expect(await levelsOff(round, 10)).toEqual(leaked === 0 ? true : expect.any(String));
+    expect(garbage).toBeEmpty();
   });
 
   test("detects a set that grows by one number per round", async () => {
