@@ -84,7 +84,7 @@ export class CallWindow {
   readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
   readonly #waiting = new WaitingCalls<Ticket>();
-  readonly #timeLimits = new TimeLimits();
+  readonly #timeLimits = new TimeLimits<Ticket>();
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
   readonly #patient = new Set<Ticket>();
   #waitingBytes = 0;
@@ -204,6 +204,11 @@ export class CallWindow {
     else this.#flushes.push({ before: this.#nextSerial, count: this.#writeCount, onDone });
   }
 
+  /** See `TimeLimits.addHandler`. */
+  addLimitedHandler(): () => void {
+    return this.#timeLimits.addHandler();
+  }
+
   /** Registers a lock or job, under which the application may be writing. */
   addGuard(guard: Guard): void {
     this.#guards.add(guard);
@@ -228,9 +233,13 @@ export class CallWindow {
     ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
     const followsOwnKey = key !== null && this.#waiting.mayWrite(key);
     ticket.followsWrites = ticket.kind === "read" && (key === null || followsOwnKey);
-    if (!followsOwnKey && this.#timeLimits.maySkip(ticket) && this.#flight.admitsSkipping)
-      return this.#send(ticket, skipping, now);
-    this.#enqueue(ticket, key);
+    const position = key === null ? "in-order" : followsOwnKey ? "behind-own-key" : "overtaking";
+    const earlier = this.#timeLimits.planSkip(ticket, position);
+    if (earlier !== null && this.#flight.admitsSkipping(earlier.size + 1)) {
+      if (this.#guards.checkExpiry(now)) this.#onGuardLost();
+      for (const other of earlier) this.#sendWaiting(other, skipping, now);
+      this.#send(ticket, skipping, now);
+    } else this.#enqueue(ticket, key);
     this.#advance(now);
   }
 
@@ -240,7 +249,7 @@ export class CallWindow {
     ticket.store = this.#host.store;
     ticket.bytes = estimateBytes(call.operation);
     ticket.position = this.#waiting.add(ticket, key);
-    this.#timeLimits.count(ticket, 1);
+    this.#timeLimits.onJoin(ticket);
     this.#waitingBytes += ticket.bytes;
     // The release of a lock must not give up before the writes that were made under the lock.
     const isBeyondLimit = this.#waitingBytes > backlogLimits.bytesMax && call.operation !== null;
@@ -265,7 +274,7 @@ export class CallWindow {
     assert(ticket.state === "waiting", "only a waiting call leaves the line");
     this.#waiting.remove(ticket.position);
     this.#patient.delete(ticket);
-    this.#timeLimits.count(ticket, -1);
+    this.#timeLimits.onLeave(ticket);
     this.#waitingBytes -= ticket.bytes;
     ticket.cancelTimer?.();
   }
@@ -305,13 +314,15 @@ export class CallWindow {
     if (ticket === null || !(overtakes || this.#flight.hasSpace("in-order", ticket.kind)))
       return false;
     if (overtakes) this.#waiting.rotate();
-    if (this.#waitsUntil(ticket, now) <= now) this.#fail([ticket]);
-    else {
-      this.#dequeue(ticket);
-      const lane = overtakes ? "overtaking" : "in-order";
-      this.#send(ticket, { lane, wasFirst: ticket === first }, now);
-    }
+    const lane = overtakes ? "overtaking" : "in-order";
+    this.#sendWaiting(ticket, { lane, wasFirst: ticket === first }, now);
     return true;
+  }
+
+  #sendWaiting(ticket: Ticket, departure: Departure, now: Millis): void {
+    if (this.#waitsUntil(ticket, now) <= now) return this.#fail([ticket]);
+    this.#dequeue(ticket);
+    this.#send(ticket, departure, now);
   }
 
   #send(ticket: Ticket, departure: Departure, now: Millis): void {

@@ -26,6 +26,8 @@ export type Wait = { readonly ms: number; readonly timeout: Timeout };
 type Common = {
   readonly deadline: Millis;
   readonly timeout: "default" | "fixed";
+  /** The caller's abort signal. The window only compares it with those of other calls. */
+  readonly signal?: AbortSignal | undefined;
   /** `wait` is null unless the call has had to wait. */
   readonly onResult: (result: RequestResult, wait: Wait | null) => void;
 };

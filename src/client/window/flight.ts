@@ -100,8 +100,8 @@ export class Flight {
   }
 
   /** A call that skips the line cannot wait for space, so only the number of such calls is limited. */
-  get admitsSkipping(): boolean {
-    return this.#overtaking.calls < callsMax.write / 2;
+  admitsSkipping(calls: number): boolean {
+    return this.#overtaking.calls + calls <= callsMax.write / 2;
   }
 
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */

@@ -6,20 +6,28 @@
  * - Uploads with a `timeoutMs` can take any time, so they do not start a line. The core paces them.
  * - A call skips the line if its deadline is earlier than the deadline of the writes ahead, and it
  *   would pass them without a window too.
+ * - An abort signal may be a timer, and any call may belong to a running handler that has a
+ *   `runTimeoutMs`. Neither can be known here, so both count as an earlier deadline.
  */
 import { assert } from "../../base/assert.ts";
 import { distantPast, type Millis, noDeadline } from "../../base/ids.ts";
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
 import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { Call } from "./call.ts";
-import { payloadBytes, type WrittenKeys } from "./footprint.ts";
+import { overtakingKeyOf, payloadBytes, type WrittenKeys } from "./footprint.ts";
 import type { CallKind } from "./window-size.ts";
 
 type Waiting = {
   readonly call: Call;
   readonly kind: CallKind;
   readonly writtenKeys: WrittenKeys;
+  readonly followsWrites: boolean;
 };
+
+/** How a call would wait in the line (waiting-calls.ts). */
+type Position = "in-order" | "overtaking" | "behind-own-key";
+
+const noCalls: ReadonlySet<never> = new Set();
 
 const isSmall = ({ operation }: Call): boolean =>
   operation === null || payloadBytes(operation) <= smallBatchBytes;
@@ -31,36 +39,95 @@ export function isUpload({ operation }: Call): boolean {
   return payloadBytes(operation) > steps * smallBatchBytes;
 }
 
-export class TimeLimits {
-  /** The deadline of the last write that has joined the line. */
+/** A release, a claim or a job's result waits only so that it follows the calls before it. */
+const onlyFollows = (call: Call): boolean =>
+  call.operation === null && call.givesUpAt === undefined && call.deadline === noDeadline;
+
+/** Returns the keys of a write or a `get`. A read of a range has no keys. */
+function keysOf({ call, writtenKeys }: Waiting): WrittenKeys {
+  const key = call.operation && overtakingKeyOf(call.operation);
+  return key === null ? writtenKeys : [key];
+}
+
+function countKeys(counts: Map<string, number>, keys: WrittenKeys, by: 1 | -1): void {
+  assert(keys !== "unknown", "only known keys are counted");
+  for (const key of keys) {
+    const count = (counts.get(key) ?? 0) + by;
+    if (count === 0) counts.delete(key);
+    else counts.set(key, count);
+  }
+}
+
+export class TimeLimits<Ticket extends Waiting> {
+  /** The deadline and the signal of the last write that has joined the line. */
   #writeDeadline: Millis = distantPast;
+  #writeSignal: Call["signal"];
   #writeCount = 0;
-  /** The number of waiting uploads to each key. */
-  readonly #uploads = new Map<string, number>();
+  /** The number of running job handlers that have a `runTimeoutMs`. */
+  #handlerCount = 0;
+  /** For each key, the number of waiting uploads, and of `get` calls that wait for a write. */
+  readonly #busyKeys = new Map<string, number>();
+  /** The same for releases, claims and results. A write may pass them, but a `get` may not. */
+  readonly #releasedKeys = new Map<string, number>();
+  /** The small calls that wait only for uploads to other keys, in their order. */
+  readonly #behindUploads = new Set<Ticket>();
   /** The number of waiting calls that a small call must not pass. */
   #otherCount = 0;
 
-  /** Reports that a call joins the line (`by` is 1) or leaves it (`by` is -1). */
-  count({ call, kind, writtenKeys }: Waiting, by: 1 | -1): void {
-    // A release, a claim or a job's result waits only so that it follows the calls before it.
-    if (call.operation === null && call.deadline === noDeadline) return;
-    if (kind === "write") this.#writeCount += by;
-    if (kind === "write" && by > 0) this.#writeDeadline = call.deadline;
-    if (writtenKeys === "unknown" || !isUpload(call)) this.#otherCount += by;
-    else
-      for (const key of writtenKeys) {
-        const count = (this.#uploads.get(key) ?? 0) + by;
-        if (count === 0) this.#uploads.delete(key);
-        else this.#uploads.set(key, count);
-      }
-    assert(this.#writeCount > 0 || this.#uploads.size === 0, "only waiting writes have keys");
+  /** Reports that a handler with a time limit starts. Call the returned function when it ends. */
+  addHandler(): () => void {
+    this.#handlerCount += 1;
+    return () => {
+      this.#handlerCount -= 1;
+    };
   }
 
-  maySkip({ call, kind, writtenKeys }: Waiting): boolean {
+  onJoin(ticket: Ticket): void {
+    if (onlyFollows(ticket.call)) return countKeys(this.#releasedKeys, ticket.writtenKeys, 1);
+    if (ticket.kind === "write") {
+      this.#writeCount += 1;
+      this.#writeDeadline = ticket.call.deadline;
+      this.#writeSignal = ticket.call.signal;
+    }
+    if (this.#busyKeys.size > 0 && this.#canPassUploads(ticket)) this.#behindUploads.add(ticket);
+    else this.#count(ticket, 1);
+  }
+
+  onLeave(ticket: Ticket): void {
+    if (onlyFollows(ticket.call)) return countKeys(this.#releasedKeys, ticket.writtenKeys, -1);
+    if (ticket.kind === "write") this.#writeCount -= 1;
+    if (!this.#behindUploads.delete(ticket)) this.#count(ticket, -1);
+    assert(this.#writeCount >= 0 && this.#otherCount >= 0, "a call leaves the line once");
+  }
+
+  /**
+   * Returns null if a new call must join the line. Otherwise it returns the waiting calls that must
+   * be sent just before it, so that small calls keep their order.
+   */
+  planSkip(ticket: Ticket, position: Position): ReadonlySet<Ticket> | null {
+    const { call, kind } = ticket;
+    if (this.#writeCount === 0 || onlyFollows(call)) return null;
     const deadline = call.operation === null ? (call.givesUpAt ?? call.deadline) : call.deadline;
-    if (this.#writeCount === 0 || deadline >= this.#writeDeadline) return false;
-    if (kind === "read" && call.timeout === "fixed") return true;
-    if (this.#otherCount > 0 || writtenKeys === "unknown" || !isSmall(call)) return false;
-    return !writtenKeys.some((key) => this.#uploads.has(key));
+    const hasOwnSignal = call.signal !== undefined && call.signal !== this.#writeSignal;
+    const mayHaveLimit = position !== "overtaking" && (hasOwnSignal || this.#handlerCount > 0);
+    if (deadline >= this.#writeDeadline && !mayHaveLimit) return null;
+    const isLimitedRead = kind === "read" && (call.timeout === "fixed" || mayHaveLimit);
+    if (isLimitedRead && position !== "behind-own-key") return noCalls;
+    return this.#canPassUploads(ticket) ? this.#behindUploads : null;
+  }
+
+  #canPassUploads(ticket: Ticket): boolean {
+    if (this.#otherCount > 0 || !isSmall(ticket.call)) return false;
+    const keys = keysOf(ticket);
+    if (keys === "unknown" || keys.some((key) => this.#busyKeys.has(key))) return false;
+    return ticket.kind === "write" || !keys.some((key) => this.#releasedKeys.has(key));
+  }
+
+  #count(ticket: Ticket, by: 1 | -1): void {
+    const { call, followsWrites } = ticket;
+    const isHeldGet = followsWrites && call.operation?.kind === "get";
+    const keys = isHeldGet || isUpload(call) ? keysOf(ticket) : "unknown";
+    if (keys === "unknown") this.#otherCount += by;
+    else countKeys(this.#busyKeys, keys, by);
   }
 }

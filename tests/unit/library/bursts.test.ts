@@ -203,6 +203,61 @@ describe("a call with a shorter timeout than a burst", () => {
     expect(await outcomesOf(calls)).toEqual(["ok"]);
   });
 
+  test("takes along the small calls that wait for large values, in their order", async () => {
+    using world = await start({ value });
+    const { boat, burst } = world;
+    outcomesOf(burst());
+    const last = boat.get("row/199");
+    const calls = [boat.increment("n"), boat.increment("n"), boat.increment("n", 1, soon)];
+    expect(await Promise.all(calls)).toEqual([1, 2, 3]);
+    boat.put("k", "new");
+    expect((await boat.get("k", soon)).text()).toBe("new");
+    expect(await last).not.toBeNull();
+  });
+
+  test("does not take along a release, or a get that follows it", async () => {
+    using world = await start({ value });
+    const { boat, other, burst, rows } = world;
+    const lock = await boat.lock("l");
+    const [{ key }] = await boat.list({ prefix: "lock/" });
+    outcomesOf([...burst(), lock.release()]);
+    const entry = boat.get(key);
+    await boat.put("k", "", soon);
+    expect([await other.lock("l", rows), await entry]).toEqual([200, null]);
+  });
+
+  const quickCalls = [
+    ["put", value, (boat, limits) => boat.put("k", "", limits)],
+    ["lock", value, (boat, limits) => boat.lock("l", limits)],
+    ["list", "", (boat, limits) => boat.list({ prefix: "none/" }, limits)],
+  ];
+
+  test.each(quickCalls)("can be a %s with a signal of its own", async (_, value, call) => {
+    using world = await start({ value });
+    const { cluster, boat, burst } = world;
+    const [shared, own] = times(2, () => ({ signal: new AbortController().signal }));
+    outcomesOf(burst(shared));
+    expect(await durationOf(cluster, call(boat, own))).toBeLessThan(3000);
+    expect(await boat.count({ prefix: "row/" }, shared)).toBe(200);
+  });
+
+  test.each(quickCalls)("can be a %s in a job with `runTimeoutMs`", async (_, value, call) => {
+    using world = await start({ value });
+    const { boat, other, burst, rows } = world;
+    const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
+    const handler = async () => {
+      outcomesOf(burst());
+      await call(boat, {});
+    };
+    await boat.queue("q").work(handler, { runTimeoutMs: 3000, attempts: 1 });
+    await other.queue("q").result(id);
+    expect(await rows()).toBe(200);
+    // Without a running handler, calls keep their order again.
+    await other.delete({ prefix: "row/" });
+    outcomesOf(burst());
+    expect(await boat.count({ prefix: "row/" })).toBe(200);
+  });
+
   test("passes small writes only if it is a read", async () => {
     using world = await start();
     outcomesOf(world.burst());

@@ -361,9 +361,11 @@ test.each([
   ["a write to unknown keys", [], deleteAll, 1000, "waiting"],
   ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 1000, "waiting"],
   ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
-  ["a write behind a small write", [put], otherPut, 1000, "waiting"],
+  ["a write behind a small write to the same key as theirs", [put], otherPut, 1000, "waiting"],
   ["a write behind many small steps", [txnOf(Array(9000).fill(put))], otherPut, 1000, "waiting"],
-  ["a write behind a read", [scan], otherPut, 1000, "waiting"],
+  ["a write behind a read", [scan], otherPut, 1000, "sent"],
+  ["a write behind a get of a large value", [getOperation("k")], otherPut, 1000, "sent"],
+  ["a write behind a burst of small writes", Array(500).fill(otherPut), otherPut, 1000, "waiting"],
 ])("skipping large writes that have a minute: %s", (_, ahead, operation, timeoutMs, state) => {
   const world = play({ workMs: 50 });
   const { call, finish } = world;
