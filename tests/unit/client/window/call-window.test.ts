@@ -410,3 +410,28 @@ test("only the last write in the line decides which reads may skip it", () => {
   window.cancel(writes.at(-1).ticket);
   expect(call(scan, 3000).ticket.state).toBe("sent");
 });
+
+test("a release that has left the line no longer holds up a get of its key", () => {
+  const world = play({ workMs: 5 });
+  const { call, window } = world;
+  queueUploads(world, 60_000);
+  const release = { operation: null, writtenKeys: ["other"], deadline: Infinity, timeout: "fixed" };
+  window.cancel(window.submit(release));
+  call(otherPut, 60_000);
+  expect(call(get, 1000).ticket.state).toBe("sent");
+});
+
+test("a handler's time limit does not let gets skip their turn", () => {
+  const { burst, call, window } = play({ workMs: 50 });
+  burst(30, largePut);
+  burst(100, { ...scan, revision: 1 });
+  window.addLimitedHandler();
+  expect([get, scan].map((read) => call(read).ticket.state)).toEqual(["waiting", "sent"]);
+});
+
+test("a lock with `waitMs` skips large writes even if its client has no timeout", () => {
+  const world = play({ workMs: 5 });
+  queueUploads(world, Infinity);
+  const place = { operation: null, writtenKeys: [], deadline: Infinity, timeout: "fixed" };
+  expect(world.window.submit({ ...place, givesUpAt: 1000, onSend() {} }).state).toBe("ended");
+});
