@@ -32,6 +32,7 @@ import { type Hooks, ReadHolds } from "./read-holds.ts";
 import { isUpload, TimeLimits } from "./time-limits.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
+import { WriteOrder } from "./write-order.ts";
 
 /** The part of `Client` that the window needs. */
 export type WindowHost = FlightHost & {
@@ -71,8 +72,6 @@ export type Ticket = {
  */
 type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
 
-const inOrder = (): SendOrder => "in-order";
-
 const fromFront: Departure = { lane: "in-order", wasFirst: true };
 const skipping: Departure = { lane: "overtaking", wasFirst: false };
 const pastLine: Departure = { lane: null, wasFirst: false };
@@ -100,8 +99,7 @@ export class CallWindow {
   #isAdvancing = false;
   /** While a place is sending its requests, this says how they are sent. */
   #place: (Departure & { readonly order: () => SendOrder }) | null = null;
-  /** The first calls of a burst need no place in the line, but belong to the burst all the same. */
-  readonly #orderOfFirst = (): SendOrder => (this.hasBacklog ? "in-order" : "any");
+  readonly #writeOrder = new WriteOrder(() => this.hasBacklog);
   #isTurnOpen = false;
   #timer: { readonly at: number; readonly cancel: () => void } | null = null;
 
@@ -236,6 +234,8 @@ export class CallWindow {
     const position = key === null ? "in-order" : followsOwnKey ? "behind-own-key" : "overtaking";
     const earlier = this.#timeLimits.planSkip(ticket, position);
     if (earlier !== null && this.#flight.admitsSkipping(earlier.size + 1)) {
+      // A read that passes the line must not wait for the uploads in flight instead.
+      ticket.followsWrites &&= followsOwnKey;
       if (this.#guards.checkExpiry(now)) this.#onGuardLost();
       for (const other of earlier) this.#sendWaiting(other, skipping, now);
       this.#send(ticket, skipping, now);
@@ -328,10 +328,10 @@ export class CallWindow {
   #send(ticket: Ticket, departure: Departure, now: Millis): void {
     const { call } = ticket;
     const hasWaited = ticket.state === "waiting";
-    const writeOrder = hasWaited ? inOrder : this.#orderOfFirst;
+    const exit = departure.lane === "overtaking" ? "passing" : hasWaited ? "front" : "direct";
     ticket.state = "sent";
     if (call.operation === null) {
-      this.#place = { ...departure, order: writeOrder };
+      this.#place = { ...departure, order: this.#writeOrder.passable[exit] };
       try {
         call.onSend();
       } finally {
@@ -341,10 +341,14 @@ export class CallWindow {
     }
     call.onSend?.();
     const hooks = call.isUrgent === true ? null : this.#keepOrder(ticket, call);
-    const order = ticket.kind === "write" && hooks !== null ? writeOrder : hooks?.order;
+    const isOrderedWrite = ticket.kind === "write" && hooks !== null;
+    const isSmall = isOrderedWrite && !isUpload(call);
+    const writeOrder = isSmall ? this.#writeOrder.addSmall(exit) : this.#writeOrder.passable[exit];
+    const order = isOrderedWrite ? writeOrder : hooks?.order;
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
       hooks?.onEnd();
+      if (isSmall) this.#writeOrder.endSmall();
       this.#end(ticket);
       call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
     });

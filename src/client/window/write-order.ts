@@ -1,0 +1,47 @@
+/**
+ * Decides how a write that leaves the window travels to the leader. The writes of a burst travel in
+ * order. A write that has passed the line also passes the uploads (time-limits.ts) that are still in
+ * transit, unless another small write is traveling among them.
+ *
+ * The client's core calls these functions in the order of the writes, just before it sends each one.
+ */
+import type { SendOrder } from "../request.ts";
+
+/** How a write has left the window: without a wait, from the front of the line, or past the line. */
+export type Exit = "direct" | "front" | "passing";
+
+type Orders = Readonly<Record<Exit, () => SendOrder>>;
+
+export class WriteOrder {
+  /** For uploads and places, which small writes may pass. */
+  readonly passable: Orders;
+  readonly #small: Orders;
+  #smallCount = 0;
+  #hasSmallInOrder = false;
+
+  constructor(hasBacklog: () => boolean) {
+    this.passable = {
+      // The first calls of a burst need no place in the line, but belong to the burst all the same.
+      direct: () => (hasBacklog() ? "in-order" : "any"),
+      front: () => "in-order",
+      passing: () => (this.#hasSmallInOrder ? "in-order" : "any"),
+    };
+    const noted = (exit: Exit) => (): SendOrder => {
+      const order = this.passable[exit]();
+      this.#hasSmallInOrder ||= order === "in-order";
+      return order;
+    };
+    this.#small = { direct: noted("direct"), front: noted("front"), passing: noted("passing") };
+  }
+
+  /** Returns the order of a write that is not an upload. Call `endSmall` when it has its result. */
+  addSmall(exit: Exit): () => SendOrder {
+    this.#smallCount += 1;
+    return this.#small[exit];
+  }
+
+  endSmall(): void {
+    this.#smallCount -= 1;
+    if (this.#smallCount === 0) this.#hasSmallInOrder = false;
+  }
+}
