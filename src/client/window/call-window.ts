@@ -233,7 +233,8 @@ export class CallWindow {
     ticket.followsWrites = ticket.kind === "read" && (key === null || followsOwnKey);
     const position = key === null ? "in-order" : followsOwnKey ? "behind-own-key" : "overtaking";
     const earlier = this.#timeLimits.planSkip(ticket, position);
-    if (earlier !== null && this.#flight.admitsSkipping(earlier.size + 1)) {
+    const kind = earlier?.size === 0 ? ticket.kind : "write";
+    if (earlier !== null && this.#flight.admitsSkipping(kind, earlier.size + 1)) {
       // A read that passes the line must not wait for the uploads in flight instead.
       ticket.followsWrites &&= followsOwnKey;
       if (this.#guards.checkExpiry(now)) this.#onGuardLost();

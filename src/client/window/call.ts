@@ -49,6 +49,8 @@ export type Place = Common & {
   readonly writtenKeys: WrittenKeys;
   /** When the caller cancels the place. Default: `deadline`, which is also the latest time. */
   readonly givesUpAt?: Millis;
+  /** For a release, the serial number of its acquisition. Earlier calls were not made under the lock. */
+  readonly followsFrom?: number;
   readonly onSend: () => void;
 };
 

@@ -31,6 +31,7 @@ const callsMax: Readonly<Record<CallKind, number>> = {
   write: storeLimits.sessionWindow - 24,
   read: 8192,
 };
+export const skippingCallsMax: number = callsMax.write / 2;
 /** Overtaking calls may exceed `callsMax` by this many, so that they need not wait for an answer. */
 const reservedCalls = 16;
 /** A call shows the latency if it has at most this much work, together with the calls ahead. */
@@ -69,6 +70,7 @@ export class Flight {
   readonly #inOrder = { calls: 0, workUs: 0 };
   readonly #overtaking = { calls: 0, workUs: 0 };
   readonly #calls: Record<CallKind, number> = { read: 0, write: 0 };
+  readonly #overtakingCalls: Record<CallKind, number> = { read: 0, write: 0 };
   /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
   readonly #isTiming: Record<CallKind, boolean> = { read: false, write: false };
   #hasBacklog = false;
@@ -100,8 +102,8 @@ export class Flight {
   }
 
   /** A call that skips the line cannot wait for space, so only the number of such calls is limited. */
-  admitsSkipping(calls: number): boolean {
-    return this.#overtaking.calls + calls <= callsMax.write / 2;
+  admitsSkipping(kind: CallKind, calls: number): boolean {
+    return this.#overtakingCalls[kind] + calls <= skippingCallsMax;
   }
 
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
@@ -138,6 +140,7 @@ export class Flight {
     load.calls += 1;
     load.workUs += workUs;
     this.#calls[kind] += 1;
+    if (lane === "overtaking") this.#overtakingCalls[kind] += 1;
     // During a backlog, even the first call shares its batch with many others.
     const isTimed = !this.#hasBacklog && !this.#isTiming[kind] && this.#usedUs <= timedUsMax;
     const stopTiming = isTimed ? this.#startTiming(this.#host.now) : null;
@@ -146,6 +149,7 @@ export class Flight {
       load.calls -= 1;
       load.workUs -= workUs;
       this.#calls[kind] -= 1;
+      if (lane === "overtaking") this.#overtakingCalls[kind] -= 1;
       assert(load.calls > 0 || load.workUs === 0, "a request leaves the window once");
       if (isTimed) this.#isTiming[kind] = false;
       const latencyMs = stopTiming?.(result) ?? null;

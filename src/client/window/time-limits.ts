@@ -8,18 +8,21 @@
  *   would pass them without a window too.
  * - An abort signal may be a timer, and any call may belong to a running handler that has a
  *   `runTimeoutMs`. Neither can be known here, so both count as an earlier deadline.
+ * - If a lock was acquired ahead of the uploads, its release passes them too.
  */
 import { assert } from "../../base/assert.ts";
 import { distantPast, type Millis, noDeadline } from "../../base/ids.ts";
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
 import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { Call } from "./call.ts";
+import { skippingCallsMax } from "./flight.ts";
 import { overtakingKeyOf, payloadBytes, type WrittenKeys } from "./footprint.ts";
 import type { CallKind } from "./window-size.ts";
 
 type Waiting = {
   readonly call: Call;
   readonly kind: CallKind;
+  readonly serial: number;
   readonly writtenKeys: WrittenKeys;
   readonly followsWrites: boolean;
 };
@@ -63,14 +66,16 @@ export class TimeLimits<Ticket extends Waiting> {
   #writeDeadline: Millis = distantPast;
   #writeSignal: Call["signal"];
   #writeCount = 0;
+  /** The serial number of the last upload that has joined the line. */
+  #lastUpload = Number.POSITIVE_INFINITY;
   /** The number of running job handlers that have a `runTimeoutMs`. */
   #handlerCount = 0;
   /** For each key, the number of waiting uploads, and of `get` calls that wait for a write. */
   readonly #busyKeys = new Map<string, number>();
   /** The same for releases, claims and results. A write may pass them, but a `get` may not. */
   readonly #releasedKeys = new Map<string, number>();
-  /** The small calls that wait only for uploads to other keys, in their order. */
-  readonly #behindUploads = new Set<Ticket>();
+  /** The small calls that wait only for each other and for uploads to other keys, in their order. */
+  readonly #smallCalls = new Set<Ticket>();
   /** The number of waiting calls that a small call must not pass. */
   #otherCount = 0;
 
@@ -88,15 +93,17 @@ export class TimeLimits<Ticket extends Waiting> {
       this.#writeCount += 1;
       this.#writeDeadline = ticket.call.deadline;
       this.#writeSignal = ticket.call.signal;
+      if (isUpload(ticket.call)) this.#lastUpload = ticket.serial;
     }
-    if (this.#busyKeys.size > 0 && this.#canPassUploads(ticket)) this.#behindUploads.add(ticket);
+    const hasSpace = this.#smallCalls.size < skippingCallsMax;
+    if (hasSpace && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
     else this.#count(ticket, 1);
   }
 
   onLeave(ticket: Ticket): void {
     if (onlyFollows(ticket.call)) return countKeys(this.#releasedKeys, ticket.writtenKeys, -1);
     if (ticket.kind === "write") this.#writeCount -= 1;
-    if (!this.#behindUploads.delete(ticket)) this.#count(ticket, -1);
+    if (!this.#smallCalls.delete(ticket)) this.#count(ticket, -1);
     assert(this.#writeCount >= 0 && this.#otherCount >= 0, "a call leaves the line once");
   }
 
@@ -106,14 +113,20 @@ export class TimeLimits<Ticket extends Waiting> {
    */
   planSkip(ticket: Ticket, position: Position): ReadonlySet<Ticket> | null {
     const { call, kind } = ticket;
-    if (this.#writeCount === 0 || onlyFollows(call)) return null;
+    if (this.#writeCount === 0) return null;
+    if (call.operation === null && onlyFollows(call))
+      return (call.followsFrom ?? 0) > this.#lastUpload ? this.#planPass(ticket) : null;
     const deadline = call.operation === null ? (call.givesUpAt ?? call.deadline) : call.deadline;
     const hasOwnSignal = call.signal !== undefined && call.signal !== this.#writeSignal;
     const mayHaveLimit = position !== "overtaking" && (hasOwnSignal || this.#handlerCount > 0);
     if (deadline >= this.#writeDeadline && !mayHaveLimit) return null;
     const isLimitedRead = kind === "read" && (call.timeout === "fixed" || mayHaveLimit);
     if (isLimitedRead && position !== "behind-own-key") return noCalls;
-    return this.#canPassUploads(ticket) ? this.#behindUploads : null;
+    return this.#planPass(ticket);
+  }
+
+  #planPass(ticket: Ticket): ReadonlySet<Ticket> | null {
+    return this.#busyKeys.size > 0 && this.#canPassUploads(ticket) ? this.#smallCalls : null;
   }
 
   #canPassUploads(ticket: Ticket): boolean {

@@ -240,6 +240,16 @@ describe("a call with a shorter timeout than a burst", () => {
     expect(Math.max(put.revision, list.revision) - revision).toBeLessThan(4);
   });
 
+  test("can wait for a lock whose holder has passed the large values too", async () => {
+    using world = await start({ value });
+    const { boat, burst } = world;
+    outcomesOf(burst());
+    const work = () => void boat.increment("n");
+    const holds = times(2, () => boat.lock("l", { waitMs: 4500 }, work));
+    expect(await outcomesOf(holds)).toEqual(["ok"]);
+    expect((await world.other.get("n")).json()).toBe(2);
+  });
+
   const quickCalls = [
     ["put", value, (boat, limits) => boat.put("k", "", limits)],
     ["lock", value, (boat, limits) => boat.lock("l", limits)],

@@ -1,5 +1,6 @@
 /** Runs the window against a model of a cluster: one queue with a service time, and a latency. */
 import { expect, test } from "bun:test";
+import { seededRandom } from "../../../../src/base/random.ts";
 import { backlogLimits, explainWait } from "../../../../src/client/window/call.ts";
 import { CallWindow } from "../../../../src/client/window/call-window.ts";
 import { SimClock } from "../../../../src/simulator/clock.ts";
@@ -386,10 +387,13 @@ test("a burst that may skip the line is still bounded, and keeps its order", () 
   const puts = Array.from({ length: 2000 }, (_, at) => putOperation(`${at}`, put.value));
   const calls = puts.map((one) => call(one));
   expect(sent.length).toBeWithin(100, 1000);
+  expect(call(scan, 1000).ticket.state).toBe("sent");
   finish();
   expect(kindsOf(calls)).toEqual(["committed"]);
   const operations = sent.map(({ operation }) => operation);
   expect(operations.filter(({ value }) => value === put.value)).toEqual(puts);
+  queueUploads(world, 60_000);
+  expect(call(otherPut).ticket.state).toBe("sent");
 });
 
 test("a write that has left the line lets no read skip it", () => {
@@ -434,4 +438,43 @@ test("a lock with `waitMs` skips large writes even if its client has no timeout"
   queueUploads(world, Infinity);
   const place = { operation: null, writtenKeys: [], deadline: Infinity, timeout: "fixed" };
   expect(world.window.submit({ ...place, givesUpAt: 1000, onSend() {} }).state).toBe("ended");
+});
+
+test.each([0, 1])("a write skips a mix of sizes, whichever is at the front (%i)", (offset) => {
+  const { burst, call } = play({ workMs: 5 });
+  burst(10, largePut);
+  for (let at = offset; at < 20; at++) call(at % 2 === 0 ? otherPut : largePut);
+  expect(call(otherPut, 1000).ticket.state).toBe("sent");
+});
+
+test.each([1, 2, 3, 4, 5])("skipping keeps the order that matters (seed %i)", (seed) => {
+  const random = seededRandom(seed);
+  const { clock, call, finish, sent, window } = play({ workMs: 3 });
+  const made = [];
+  for (let at = 0; at < 600; at++)
+    clock.after(Math.floor(at / 150) * 400 + random.below(30), () => {
+      const isLarge = random.below(2) === 0;
+      const key = `${random.below(50) === 0 || isLarge}/${random.below(10)}`;
+      const operation = { ...(isLarge ? largePut : [put, get][random.below(2)]), key };
+      const onEnd = random.below(8) === 0 ? window.addLimitedHandler() : null;
+      made.push({ operation, isLarge, result: call(operation) });
+      onEnd?.();
+    });
+  while (made.length < 600) clock.runNext();
+  finish();
+  expect(kindsOf(made.map(({ result }) => result))).toEqual(["committed"]);
+  const positions = new Map(sent.map(({ operation }, at) => [operation, at]));
+  const passes = made.flatMap((later, at) =>
+    made
+      .slice(0, at)
+      .filter(({ operation }) => positions.get(operation) > positions.get(later.operation))
+      .map((earlier) => [earlier, later]),
+  );
+  const isWrite = ({ operation }) => operation.kind === "put";
+  const isAllowed = ([earlier, later]) =>
+    earlier.operation.key === later.operation.key
+      ? !isWrite(earlier) && !isWrite(later)
+      : !isWrite(earlier) || !isWrite(later) || (earlier.isLarge && !later.isLarge);
+  expect(passes.some((pair) => pair.every(isWrite))).toBe(true);
+  expect(passes.filter((pair) => !isAllowed(pair)).length).toBe(0);
 });
