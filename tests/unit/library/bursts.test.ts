@@ -226,20 +226,6 @@ describe("a call with a shorter timeout than a burst", () => {
     expect([await other.lock("l", rows), await entry]).toEqual([200, null]);
   });
 
-  test("passes the large values in transit, but not a small write among them", async () => {
-    await using cluster = await clusterBehindLink(20, { nodes: 1 });
-    const boat = await cluster.connect();
-    await boat.put("session", "");
-    const upload = (count) => times(count, () => boat.put("large", new Uint8Array(1 << 20)));
-    const mixed = [upload(3), boat.increment("n"), upload(25), boat.increment("n", 1, soon)];
-    expect(await Promise.all([mixed[1], mixed[3]])).toEqual([1, 2]);
-    const { revision } = (await Promise.all(mixed[2])).at(-1);
-    outcomesOf(upload(30));
-    const passing = [boat.put("k", "", soon), boat.list({ prefix: "none/" }, soon)];
-    const [put, list] = await Promise.all(passing);
-    expect(Math.max(put.revision, list.revision) - revision).toBeLessThan(4);
-  });
-
   test("can wait for a lock whose holder has passed the large values too", async () => {
     using world = await start({ value });
     const { boat, burst } = world;

@@ -478,3 +478,39 @@ test.each([1, 2, 3, 4, 5])("skipping keeps the order that matters (seed %i)", (s
   expect(passes.some((pair) => pair.every(isWrite))).toBe(true);
   expect(passes.filter((pair) => !isAllowed(pair)).length).toBe(0);
 });
+
+test("a write that skips the line travels in order only while another small write does", () => {
+  const { burst, call, finish, sent } = play({ workMs: 5 });
+  for (const expected of ["in-order", "any", "in-order", "any"]) {
+    sent.length = 0;
+    burst(3, largePut);
+    if (expected === "in-order") call(otherPut);
+    burst(300, largePut);
+    burst(2, otherPut, 1000);
+    const orders = sent.map(({ order }) => order?.());
+    expect(orders.slice(-3)).toEqual(["in-order", expected, expected]);
+    call(scan, 1000);
+    expect(sent.at(-1)).toMatchObject({ operation: scan, order: undefined });
+    finish();
+  }
+});
+
+test("the order holds until the last small write has its result", () => {
+  const { burst, call, clock, sent } = play({ workMs: 5 });
+  const [first] = [call(otherPut), burst(9, largePut), call(otherPut), burst(300, largePut)];
+  for (const { order } of sent) order();
+  while (first.kind === undefined) clock.runNext();
+  call(otherPut, 1000);
+  expect(sent.findLast(({ operation }) => operation === otherPut).order()).toBe("in-order");
+});
+
+test("a call that skips the line takes along no write whose lock has expired", () => {
+  const { burst, call, clock, window } = play({ workMs: 50 });
+  burst(300, largePut);
+  const guarded = call(otherPut);
+  while (clock.now() < 6000) clock.runNext();
+  window.addGuard({ validUntil: clock.now() });
+  window.addLimitedHandler();
+  call(otherPut);
+  expect(guarded).toMatchObject({ kind: "rejected", text: expect.stringContaining("lost a lock") });
+});
