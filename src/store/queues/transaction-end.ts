@@ -117,10 +117,7 @@ function freesSlot(
     if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
     const name = parseWaiting(keys, key)?.group ?? "";
     const group = isGroupOfSchedule(name) ? index.group(name) : undefined;
-    if (group === undefined) return false;
-    // Restarting a delay usually deletes the group's only job, which needs no search.
-    const hasOthers = group.ready + group.later > Number(view.committed.has(key));
-    return hasOthers && keepsQueuedJob(view, group, index);
+    return group !== undefined && keepsQueuedJob(view, group, index);
   });
 }
 

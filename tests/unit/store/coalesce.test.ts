@@ -113,3 +113,16 @@ test("only a coalescing step needs access to the whole queue", () => {
   const prefixesOf = (coalesce) => keysOfTimedStep(step(successor, { coalesce })).prefixes;
   expect([undefined, "restart-delay"].flatMap(prefixesOf)).toEqual([keys.grouped, keys.all]);
 });
+
+test("a malformed key in a schedule's group wakes the workers, as it does in the releases", () => {
+  const queue = new Queue(7);
+  const malformed = `${keys.grouped}ready/${groupOfSchedule("s")}~80000000-x`;
+  queue.run(
+    step(earlier, { delayMs: 1, time: "cluster" }),
+    putOperation(malformed, encodeUtf8("")),
+  );
+  const [delayed] = queue.store.keys.keysFrom(`${keys.grouped}later/`);
+  expect(queue.store.keys.has(keys.wake)).toBe(false);
+  queue.run({ kind: "delete", key: delayed });
+  expect(queue.store.keys.has(keys.wake)).toBe(true);
+});
