@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "../../src/index.ts";
+import { poll } from "../support/harness/poll.ts";
 import { freePorts } from "../support/harness/ports.ts";
 import {
   buildExecutable,
@@ -21,22 +22,16 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.destroy());
 
-const doctor = () => cluster.runClusterCommand("doctor");
+const doctor = (...flags: string[]) => cluster.runClusterCommand("doctor", ...flags);
 
 /**
- * Runs `doctor` until `isSettled` accepts its result. On a busy machine, it may briefly report a
- * silent node, a slow disk or an election, and the leader may change.
+ * Runs `doctor` until one result meets all expectations in `check`. On a busy machine, it may briefly
+ * report a silent node, a slow disk, a slow leader or an election, and the leader may change.
  */
-const settledDoctor = (isSettled: (result: ExecutableResult, leader: number) => boolean) =>
-  eventually(
-    "doctor reports the expected state",
-    async () => {
-      const result = await doctor();
-      const leader = await cluster.leader();
-      return isSettled(result, leader) ? { ...result, leader } : null;
-    },
-    60_000,
-  );
+const expectDoctor = (
+  check: (result: ExecutableResult, leader: number) => void,
+  ...flags: string[]
+) => poll(async () => check(await doctor(...flags), await cluster.leader()));
 
 test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, or is stopped", async () => {
   await step(
@@ -65,14 +60,13 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
   );
 
   await step("all nodes are healthy and follow the leader", async () => {
-    // Right after startup, a node may not have received a probe yet.
-    const { stdout, leader } = await settledDoctor(
-      ({ exit, stdout }, leader) => exit === 0 && stdout.startsWith(`Node ${leader} `),
-    );
-    const others = [1, 2, 3].filter((id) => id !== leader);
-    expect(stdout).toBe(
-      `Node ${leader} is the leader, and nodes ${others.join(" and ")} follow.\n`,
-    );
+    await expectDoctor(({ exit, stdout }, leader) => {
+      const others = [1, 2, 3].filter((id) => id !== leader);
+      expect([exit, stdout]).toEqual([
+        0,
+        `Node ${leader} is the leader, and nodes ${others.join(" and ")} follow.\n`,
+      ]);
+    });
   });
 
   await step("a suspect job is named, without changing the exit code", async () => {
@@ -95,17 +89,12 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
       await started.promise;
       await worker.stop({ timeoutMs: 0 });
     }
-    const { stdout } = await eventually(
-      "doctor exits with 0",
-      async () => {
-        const result = await cluster.runClusterCommand("doctor", "--timeout=10s");
-        return result.exit === 0 ? result : null;
-      },
-      60_000,
-    );
-    expect(stdout.split("\n")[1]).toBe(
-      '  job "`rusty-boat client`" in queue "q" may be a poison job: 2 interruptions',
-    );
+    await expectDoctor(({ exit, stdout }) => {
+      expect([exit, stdout.split("\n")[1]]).toEqual([
+        0,
+        '  job "`rusty-boat client`" in queue "q" may be a poison job: 2 interruptions',
+      ]);
+    }, "--timeout=10s");
     await queue.remove();
     boat.close();
   });
@@ -114,24 +103,27 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
     const leader = await cluster.leader();
     const [victim] = [1, 2, 3].filter((id) => id !== leader) as [number];
     await cluster.runClusterCommand("kill", `${victim}`);
-    const namesOnlyVictim = ({ stdout }: ExecutableResult, current: number) =>
-      stdout.startsWith(
-        `Node ${current} is the leader, but node ${victim} does not respond (stopped).\n`,
+    const expectOnlyVictim = ({ exit, stdout }: ExecutableResult, current: number) =>
+      expect([exit, stdout.split("\n")[0]]).toEqual([
+        1,
+        `Node ${current} is the leader, but node ${victim} does not respond (stopped).`,
+      ]);
+    await expectDoctor((killed, current) => {
+      expectOnlyVictim(killed, current);
+      expect(killed.stdout.split("\n")[1]).toMatch(
+        new RegExp(`^  node ${victim} can start from its files: they are intact up to entry \\d+`),
       );
-    const killed = await settledDoctor(namesOnlyVictim);
-    expect(killed.exit).toBe(1);
-    expect(killed.stdout.split("\n")[1]).toMatch(
-      new RegExp(`^  node ${victim} can start from its files: they are intact up to entry \\d+`),
-    );
+    });
 
     const bytes = readFileSync(cluster.file(victim));
     bytes[100]! ^= 0xff;
     writeFileSync(cluster.file(victim), bytes);
-    const damaged = await settledDoctor(namesOnlyVictim);
-    expect(damaged.exit).toBe(1);
-    expect(damaged.stdout).toContain(
-      `node ${victim} cannot start: ${cluster.file(victim)} is damaged`,
-    );
+    await expectDoctor((damaged, current) => {
+      expectOnlyVictim(damaged, current);
+      expect(damaged.stdout).toContain(
+        `node ${victim} cannot start: ${cluster.file(victim)} is damaged`,
+      );
+    });
   });
 
   await step("all nodes are stopped", async () => {

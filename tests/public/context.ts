@@ -3,9 +3,10 @@ import { expect } from "bun:test";
 import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat, DisposeOptions } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
+import { poll } from "../support/harness/poll.ts";
 import { type CommandResult, isOwnBuild, release, run } from "./build.ts";
 import type { Mark } from "./results.ts";
-import { poll, type Setup } from "./setups.ts";
+import type { Setup } from "./setups.ts";
 import type { Warnings } from "./warnings.ts";
 
 const never = new Promise<never>(() => undefined);

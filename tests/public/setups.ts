@@ -7,6 +7,7 @@ import type { OpenOptions } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 import { Hosts } from "../support/harness/hosts/hosts.ts";
+import { poll } from "../support/harness/poll.ts";
 import { freePorts } from "../support/harness/ports.ts";
 import { executable, library, open, pathOf, run, testCluster } from "./build.ts";
 import type { SetupName } from "./results.ts";
@@ -31,22 +32,6 @@ export type Setup = {
 /** The timeout of real clients, which is long because the machine may be busy. */
 const timeoutMs = 60_000;
 export const quiet = { timeoutMs, log: (): void => undefined } as const;
-
-/** How long `poll` waits. It is below a test's time limit, so that the failed check is reported. */
-const pollMs = 100_000;
-
-/** Retries `check` until it no longer throws. Rethrows its error if that takes too long. */
-export async function poll<T>(check: () => T | Promise<T>, signal?: AbortSignal): Promise<T> {
-  const deadline = performance.now() + pollMs;
-  for (let pauseMs = 2; ; pauseMs = Math.min(2 * pauseMs, 100)) {
-    try {
-      return await check();
-    } catch (error) {
-      if (performance.now() > deadline || signal?.aborted === true) throw error;
-    }
-    await Bun.sleep(pauseMs);
-  }
-}
 
 async function leaderOf(boat: Boat): Promise<number> {
   return await poll(async () => {

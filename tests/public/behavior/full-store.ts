@@ -2,10 +2,11 @@
 import { expect } from "bun:test";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import type { Boat } from "../../../src/index.ts";
+import { poll } from "../../support/harness/poll.ts";
 import { open } from "../build.ts";
 import type { Context } from "../context.ts";
 import { none } from "../jobs.ts";
-import { poll, quiet } from "../setups.ts";
+import { quiet } from "../setups.ts";
 import { errorOf, test, times } from "../suite.ts";
 
 /** A client whose writes count toward a quota, and the number of bytes that are in use. */

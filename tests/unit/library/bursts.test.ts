@@ -242,7 +242,7 @@ describe("a call with a shorter timeout than a burst", () => {
     ["list", "", (boat, limits) => boat.list({ prefix: "none/" }, limits)],
   ];
 
-  test.each(quickCalls)("can be a %s with a signal of its own", async (_, value, call) => {
+  test.each(quickCalls)("can be a %s with its own signal", async (_, value, call) => {
     using world = await start({ value });
     const { cluster, boat, burst } = world;
     const [shared, own] = times(2, () => ({ signal: new AbortController().signal }));
