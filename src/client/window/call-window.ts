@@ -6,6 +6,7 @@
 import { assert } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";
 import { type Millis, millis, noDeadline } from "../../base/ids.ts";
+import { storeLimits } from "../../store/operations/command.ts";
 import type { NodeReport, ReadConsistency, Rejection, Request, SendOrder } from "../request.ts";
 import type { KnownStore } from "../stores/known-store.ts";
 import { backlogLimits, type Call, type RequestCall, type Timeout } from "./call.ts";
@@ -24,15 +25,17 @@ import {
   keysWrittenBy,
   noKeys,
   overtakingKeyOf,
+  separateQueues,
+  unwrittenKey,
   type WrittenKeys,
 } from "./footprint.ts";
 import { type Guard, Guards } from "./guards.ts";
+import { isUpload, Passing } from "./passing.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
-import { isUpload, TimeLimits } from "./time-limits.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
-import { WriteOrder } from "./write-order.ts";
+import { type Exit, WriteOrder } from "./write-order.ts";
 
 /** The part of `Client` that the window needs. */
 export type WindowHost = FlightHost & {
@@ -83,7 +86,7 @@ export class CallWindow {
   readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
   readonly #waiting = new WaitingCalls<Ticket>();
-  readonly #timeLimits = new TimeLimits<Ticket>();
+  readonly #passing = new Passing<Ticket>();
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
   readonly #patient = new Set<Ticket>();
   #waitingBytes = 0;
@@ -119,6 +122,11 @@ export class CallWindow {
 
   get hasBacklog(): boolean {
     return !this.#waiting.isEmpty;
+  }
+
+  /** The serial number that the next call will get. */
+  get nextSerial(): number {
+    return this.#nextSerial;
   }
 
   /** Sends the call now, or when its turn has come. Its callbacks can run before this returns. */
@@ -202,9 +210,9 @@ export class CallWindow {
     else this.#flushes.push({ before: this.#nextSerial, count: this.#writeCount, onDone });
   }
 
-  /** See `TimeLimits.addHandler`. */
+  /** See `Passing.addHandler`. */
   addLimitedHandler(): () => void {
-    return this.#timeLimits.addHandler();
+    return this.#passing.addHandler();
   }
 
   /** Registers a lock or job, under which the application may be writing. */
@@ -232,7 +240,7 @@ export class CallWindow {
     const followsOwnKey = key !== null && this.#waiting.mayWrite(key);
     ticket.followsWrites = ticket.kind === "read" && (key === null || followsOwnKey);
     const position = key === null ? "in-order" : followsOwnKey ? "behind-own-key" : "overtaking";
-    const earlier = this.#timeLimits.planSkip(ticket, position);
+    const earlier = this.#passing.planSkip(ticket, position);
     const kind = earlier?.size === 0 ? ticket.kind : "write";
     if (earlier !== null && this.#flight.admitsSkipping(kind, earlier.size + 1)) {
       // A read that passes the line must not wait for the uploads in flight instead.
@@ -240,7 +248,10 @@ export class CallWindow {
       if (this.#guards.checkExpiry(now)) this.#onGuardLost();
       for (const other of earlier) this.#sendWaiting(other, skipping, now);
       this.#send(ticket, skipping, now);
-    } else this.#enqueue(ticket, key);
+    } else {
+      const passesWrites = ticket.kind === "read" && this.#writeCount > storeLimits.sessionWindow;
+      this.#enqueue(ticket, key ?? (passesWrites ? unwrittenKey : null));
+    }
     this.#advance(now);
   }
 
@@ -250,7 +261,7 @@ export class CallWindow {
     ticket.store = this.#host.store;
     ticket.bytes = estimateBytes(call.operation);
     ticket.position = this.#waiting.add(ticket, key);
-    this.#timeLimits.onJoin(ticket);
+    this.#passing.onJoin(ticket);
     this.#waitingBytes += ticket.bytes;
     // The release of a lock must not give up before the writes that were made under the lock.
     const isBeyondLimit = this.#waitingBytes > backlogLimits.bytesMax && call.operation !== null;
@@ -275,7 +286,7 @@ export class CallWindow {
     assert(ticket.state === "waiting", "only a waiting call leaves the line");
     this.#waiting.remove(ticket.position);
     this.#patient.delete(ticket);
-    this.#timeLimits.onLeave(ticket);
+    this.#passing.onLeave(ticket);
     this.#waitingBytes -= ticket.bytes;
     ticket.cancelTimer?.();
   }
@@ -286,6 +297,7 @@ export class CallWindow {
     this.#host.clock.defer(() => {
       this.#isTurnOpen = false;
       this.#waiting.endTurn();
+      this.#passing.endTurn();
       this.#advance(this.#host.now);
     });
   }
@@ -308,13 +320,17 @@ export class CallWindow {
   }
 
   #sendNext(now: Millis): boolean {
-    const overtaker = this.#waiting.nextOvertaker();
+    const inTurn = this.#waiting.nextOvertaker();
+    const overtaker = inTurn ?? (this.#writeOrder.hasUploads ? this.#passing.firstSmallCall : null);
     const { first } = this.#waiting;
     const overtakes = overtaker !== null && this.#flight.hasSpace("overtaking", overtaker.kind);
     const ticket = overtakes ? overtaker : first;
     if (ticket === null || !(overtakes || this.#flight.hasSpace("in-order", ticket.kind)))
       return false;
-    if (overtakes) this.#waiting.rotate();
+    if (overtakes && inTurn !== null) this.#waiting.rotate();
+    // A read of a range that overtakes must not wait for the uploads in flight instead.
+    if (overtakes && this.#writeOrder.hasUploads)
+      ticket.followsWrites &&= ticket.call.operation?.kind === "get";
     const lane = overtakes ? "overtaking" : "in-order";
     this.#sendWaiting(ticket, { lane, wasFirst: ticket === first }, now);
     return true;
@@ -329,7 +345,7 @@ export class CallWindow {
   #send(ticket: Ticket, departure: Departure, now: Millis): void {
     const { call } = ticket;
     const hasWaited = ticket.state === "waiting";
-    const exit = departure.lane === "overtaking" ? "passing" : hasWaited ? "front" : "direct";
+    const exit = this.#exitOf(ticket, departure);
     ticket.state = "sent";
     if (call.operation === null) {
       this.#place = { ...departure, order: this.#writeOrder.passable[exit] };
@@ -346,13 +362,26 @@ export class CallWindow {
     const isSmall = isOrderedWrite && !isUpload(call);
     const writeOrder = isSmall ? this.#writeOrder.addSmall(exit) : this.#writeOrder.passable[exit];
     const order = isOrderedWrite ? writeOrder : hooks?.order;
+    const uploadKeys =
+      isOrderedWrite && !isSmall
+        ? separateQueues(call.operation, keysWrittenBy(call.operation))
+        : noKeys;
+    this.#writeOrder.countUpload(uploadKeys, 1);
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
       hooks?.onEnd();
       if (isSmall) this.#writeOrder.endSmall();
+      this.#writeOrder.countUpload(uploadKeys, -1);
       this.#end(ticket);
       call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
     });
+  }
+
+  #exitOf({ call, state, writtenKeys }: Ticket, { lane }: Departure): Exit {
+    if (state !== "waiting") return lane === "overtaking" ? "passing" : "direct";
+    if (lane !== "overtaking") return "front";
+    const keys = separateQueues(call.operation, writtenKeys);
+    return this.#writeOrder.mayUpload(keys) ? "front" : "passing";
   }
 
   #keepOrder({ kind, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {
@@ -415,6 +444,7 @@ export class CallWindow {
     const host = this.#host;
     if (lane === null) return host.submit(request, onResult);
     const sentAt = activeTime(host, now);
+    if (wasFirst) this.#progress.aheadUntil = sentAt;
     this.#flight.send(request, lane, (result) => {
       if (isTimeout(result))
         this.#hasTimedOut ||= this.hasBacklog && request.extendDeadline !== undefined;

@@ -49,7 +49,7 @@ export type Place = Common & {
   readonly writtenKeys: WrittenKeys;
   /** When the caller cancels the place. Default: `deadline`, which is also the latest time. */
   readonly givesUpAt?: Millis;
-  /** For a release, the serial number of its acquisition. Earlier calls were not made under the lock. */
+  /** The calls before this serial number were not made under the lock or job. */
   readonly followsFrom?: number;
   readonly onSend: () => void;
 };

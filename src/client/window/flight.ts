@@ -110,7 +110,11 @@ export class Flight {
   resize(kind: CallKind, now: Millis): void {
     const host = this.#host;
     const sentAt = activeTime(host, now);
-    if (this.#size.advance(this.#usedUs, sentAt) !== "probe") return;
+    const wasOpen = this.closedUntil === null;
+    const step = this.#size.advance(this.#usedUs, sentAt);
+    // A drain makes the line wait for all calls in flight.
+    if (wasOpen && this.closedUntil !== null) this.#progress.aheadUntil = sentAt;
+    if (step !== "probe") return;
     const deadline = addMs(now, backlogLimits.defaultTimeoutMs);
     const stopTiming = this.#startTiming(now);
     host.submit(

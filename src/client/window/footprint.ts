@@ -1,4 +1,5 @@
 /** Derives from an operation what the window must know: its work, its memory and its keys. */
+import { assert } from "../../base/assert.ts";
 import { noRevision } from "../../base/ids.ts";
 import type { Compare, Operation } from "../../store/operations/command.ts";
 import { canChangeStore, isReadOperation } from "../../store/operations/declarations.ts";
@@ -92,10 +93,21 @@ function sumOf<Part>(parts: readonly Part[], measure: (part: Part) => number): n
 export type WrittenKeys = readonly string[] | "unknown";
 
 export const noKeys: WrittenKeys = [];
+/** No call can write this key, so a read that waits under it can overtake writes to any key. */
+export const unwrittenKey = "";
 export const keysOfQueues: WrittenKeys = [queuesPrefix];
 
+export function countKeys(counts: Map<string, number>, keys: WrittenKeys, by: 1 | -1): void {
+  assert(keys !== "unknown", "only known keys are counted");
+  for (const key of keys) {
+    const count = (counts.get(key) ?? 0) + by;
+    if (count === 0) counts.delete(key);
+    else counts.set(key, count);
+  }
+}
+
 const isInQueue = (key: string): boolean => key.startsWith(queuesPrefix);
-const countedKey = (key: string): string => (isInQueue(key) ? queuesPrefix : key);
+export const countedKey = (key: string): string => (isInQueue(key) ? queuesPrefix : key);
 
 export function keysWrittenBy(operation: Operation): WrittenKeys {
   if (isReadOperation(operation)) return noKeys;
@@ -127,15 +139,29 @@ function keysWrittenByAll(steps: readonly Operation[]): WrittenKeys {
   return all;
 }
 
+/** Replaces `queue/` among an operation's keys with the prefix of each queue that it uses. */
+export function separateQueues(operation: Operation | null, keys: WrittenKeys): WrittenKeys {
+  if (operation === null || keys === "unknown" || !keys.includes(queuesPrefix)) return keys;
+  const prefixes = targetsOf(operation)
+    .filter(isInQueue)
+    .map((key) => key.slice(0, key.indexOf("/:", queuesPrefix.length) + 1));
+  return prefixes.includes("") ? "unknown" : keys.filter((key) => !isInQueue(key)).concat(prefixes);
+}
+
+function targetsOf(step: Operation): readonly string[] {
+  if (step.kind === "txn") return step.success.concat(step.failure).flatMap(targetsOf);
+  return "key" in step ? [step.key] : "prefix" in step ? [step.prefix] : [];
+}
+
 /**
  * Returns the key of a `get` or `rateLimit` call, or null for a call that must not overtake.
  *
- * A read at a fixed revision overtakes too, under a key that no call can write. Its result does not
- * depend on its order, and a burst ahead of it could compact the revision.
+ * A read at a fixed revision overtakes too. Its result does not depend on its order, and a burst
+ * ahead of it could compact the revision.
  */
 export function overtakingKeyOf(operation: Operation): string | null {
   if (isReadOperation(operation) && "revision" in operation && operation.revision !== noRevision)
-    return "";
+    return unwrittenKey;
   if (operation.kind === "get") return countedKey(operation.key);
   if (operation.kind !== "txn" || operation.success.length !== 1) return null;
   const { compare, success } = operation;

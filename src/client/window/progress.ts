@@ -8,8 +8,10 @@
 const slotMs = 250;
 
 export class Progress {
-  /** The last answer to a call that was sent from the front of the line. */
+  /** The last answer to a call that was sent from the front of the line, or that holds it up. */
   movedAt = Number.NEGATIVE_INFINITY;
+  /** The calls that were sent until this time hold up the line, even if they have overtaken it. */
+  aheadUntil = Number.NEGATIVE_INFINITY;
   hasSlowAnswers = false;
   readonly #timeoutMs: number;
   /** The time of the last slow answer, by the time slot in which its call was sent. */
@@ -20,7 +22,7 @@ export class Progress {
   }
 
   onAnswer(call: { readonly sentAt: number; readonly wasFirst: boolean }, now: number): void {
-    if (call.wasFirst) this.movedAt = now;
+    if (call.wasFirst || call.sentAt <= this.aheadUntil) this.movedAt = now;
     if (now - call.sentAt < slotMs) return;
     const slot = Math.floor(call.sentAt / slotMs);
     if (!this.#answeredAt.has(slot))

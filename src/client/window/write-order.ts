@@ -1,11 +1,12 @@
 /**
  * Decides how a write that leaves the window travels to the leader. The writes of a burst travel in
- * order. A write that has passed the line also passes the uploads (time-limits.ts) that are still in
+ * order. A write that has passed the line also passes the uploads (passing.ts) that are still in
  * transit, unless another small write is traveling among them.
  *
  * The client's core calls these functions in the order of the writes, just before it sends each one.
  */
 import type { SendOrder } from "../request.ts";
+import { countKeys, type WrittenKeys } from "./footprint.ts";
 
 /** How a write has left the window: without a wait, from the front of the line, or past the line. */
 export type Exit = "direct" | "front" | "passing";
@@ -18,6 +19,9 @@ export class WriteOrder {
   readonly #small: Orders;
   #smallCount = 0;
   #hasSmallInOrder = false;
+  /** For each key, the number of uploads in flight. Uploads to unknown keys are counted apart. */
+  readonly #uploadKeys = new Map<string, number>();
+  #unknownUploadCount = 0;
 
   constructor(hasBacklog: () => boolean) {
     this.passable = {
@@ -32,6 +36,22 @@ export class WriteOrder {
       return order;
     };
     this.#small = { direct: noted("direct"), front: noted("front"), passing: noted("passing") };
+  }
+
+  get hasUploads(): boolean {
+    return this.#uploadKeys.size + this.#unknownUploadCount > 0;
+  }
+
+  /** Reports that an upload is being sent (1), or that it has its result (-1). */
+  countUpload(keys: WrittenKeys, by: 1 | -1): void {
+    if (keys === "unknown") this.#unknownUploadCount += by;
+    else countKeys(this.#uploadKeys, keys, by);
+  }
+
+  /** Returns whether an upload in flight may change one of these keys. */
+  mayUpload(keys: WrittenKeys): boolean {
+    if (keys === "unknown") return this.hasUploads;
+    return this.#unknownUploadCount > 0 || keys.some((key) => this.#uploadKeys.has(key));
   }
 
   /** Returns the order of a write that is not an upload. Call `endSmall` when it has its result. */

@@ -248,7 +248,7 @@ describe("a call with a shorter timeout than a burst", () => {
     const [shared, own] = times(2, () => ({ signal: new AbortController().signal }));
     outcomesOf(burst(shared));
     expect(await durationOf(cluster, call(boat, own))).toBeLessThan(3000);
-    expect(await boat.count({ prefix: "row/" }, shared)).toBe(200);
+    if (value === "") expect(await boat.count({ prefix: "row/" }, shared)).toBe(200);
   });
 
   test.each(quickCalls)("can be a %s in a job with `runTimeoutMs`", async (_, value, call) => {
@@ -261,8 +261,9 @@ describe("a call with a shorter timeout than a burst", () => {
     };
     await boat.queue("q").work(handler, { runTimeoutMs: 3000, attempts: 1 });
     await other.queue("q").result(id);
+    if (value !== "") return expect(await rows()).toBeLessThan(200);
     expect(await rows()).toBe(200);
-    // Without a running handler, calls keep their order again.
+    // Without a running handler, a read waits for the small writes again.
     await other.delete({ prefix: "row/" });
     outcomesOf(burst());
     expect(await boat.count({ prefix: "row/" })).toBe(200);
@@ -273,6 +274,62 @@ describe("a call with a shorter timeout than a burst", () => {
     outcomesOf(world.burst());
     const calls = [world.boat.list({}, soon), world.boat.put("k", "", soon)];
     expect(await Promise.all(calls.map(outcomeOf))).toEqual(["ok", "no-answer no"]);
+  });
+});
+
+describe("with default options", () => {
+  const value = new Uint8Array(17_000);
+
+  test("small calls, locks and jobs do not wait for a burst of large values", async () => {
+    using world = await start({ value });
+    const { boat, burst, rows } = world;
+    const queue = boat.queue("q");
+    await queue.work((_, { progress }) => progress(1));
+    const held = await boat.lock("held");
+    const all = outcomesOf(burst());
+    await world.cluster.advance(10);
+    await Promise.all([
+      held.release(),
+      boat.put("k", ""),
+      boat.list({ prefix: "none/" }),
+      boat.lock("l", () => boat.increment("n")),
+      boat.transact(async (tx) => tx.put("t", `${await tx.get("t")}`)),
+      queue.add(1, { keepIdMs: 60_000 }).then(({ id }) => queue.result(id)),
+    ]);
+    expect(await rows()).toBeLessThan(100);
+    expect(await all).toEqual(["ok"]);
+  });
+
+  test.each(["lock", "job"])(
+    "a %s that has overtaken large values waits for its own",
+    async (kind) => {
+      using world = await start({ value });
+      const { boat, other, burst } = world;
+      const work = () => void outcomeOf(boat.put("own", value));
+      await boat.queue("q").work(work);
+      outcomesOf(burst());
+      if (kind === "lock") await boat.lock("l", work);
+      else await other.queue("q").result((await other.queue("q").add(1, { keepIdMs: 60_000 })).id);
+      expect(await world.rows()).toBeGreaterThan(190);
+    },
+  );
+
+  test("a small job overtakes large jobs only in other queues", async () => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    const boat = await cluster.connect();
+    for (const key of ["a", "b", "c"]) await boat.put(key, "");
+    let added = 0;
+    const data = "x".repeat(200_000);
+    times(160, () =>
+      boat
+        .queue("large")
+        .add(data)
+        .then(() => added++),
+    );
+    await boat.queue("small").add(1);
+    expect(added).toBeLessThan(50);
+    await boat.queue("large").add(1);
+    expect(added).toBe(160);
   });
 });
 
@@ -495,7 +552,7 @@ describe("closing", () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const boat = await cluster.connect();
     const writes = outcomesOf(times(2500, (at) => boat.put(`k${at}`, "")));
-    const read = outcomeOf(boat.list());
+    const read = outcomeOf(boat.get("k2499"));
     expect(await durationOf(cluster, boat.dispose())).toBeLessThan(1000);
     expect([await writes, await read]).toEqual([["ok"], "closed no"]);
   });

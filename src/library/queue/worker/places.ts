@@ -6,11 +6,12 @@ import { callOnAbort, type Host } from "../../recipes/host.ts";
 /**
  * @internal Calls `send` once the calls that the client has made so far have been sent. It stops
  * waiting, and calls `send` anyway, if `signal` is aborted or the client discards those calls.
+ * See `Place` for `followsFrom`.
  */
 export function whenPlaced<T>(
   { window, wait }: Pick<Host, "window" | "wait">,
   send: () => Promise<T>,
-  signal: AbortSignal,
+  { signal, followsFrom }: { readonly signal: AbortSignal; readonly followsFrom: number },
 ): Promise<T> {
   let forget = (): void => undefined;
   const result = new Promise<T>((resolve) => {
@@ -20,6 +21,7 @@ export function whenPlaced<T>(
       writtenKeys: keysOfQueues,
       deadline: noDeadline,
       timeout: "fixed",
+      followsFrom,
       onSend,
       onResult: onSend,
     });

@@ -445,7 +445,8 @@ export class Worker {
       const { dueAt } = this.#due;
       if (count > 0 && dueAt <= host.clock.now()) {
         if (host.window.hasBacklog) {
-          await whenPlaced(host, async () => undefined, this.#stopping.signal);
+          const place = { signal: this.#stopping.signal, followsFrom: host.window.nextSerial };
+          await whenPlaced(host, async () => undefined, place);
           count = jobsToTake(this.#state);
           if (count === 0) continue;
         }

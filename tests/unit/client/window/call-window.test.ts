@@ -288,7 +288,7 @@ test.each(["lost", "expired", "released"])(
     window.addGuard({ validUntil: 60_000 });
     guard.validUntil = how === "expired" ? 1000 : 3000;
     const calls = burst(1000, largePut);
-    const reads = burst(500, scan);
+    const reads = burst(500, getOperation("k"));
     clock.advance(1500);
     if (how !== "expired") window.removeGuard(guard, how);
     const later = call(put);
@@ -355,8 +355,8 @@ test.each([
   ["a read with the default timeout", [], scan, undefined, "sent"],
   ["a read with its own timeout, behind a small write", [put], scan, 1000, "sent"],
   ["a read with the default timeout, behind a small write", [put], scan, undefined, "waiting"],
-  ["a write with the same timeout", [], otherPut, 60_000, "waiting"],
-  ["a read with the same timeout", [], scan, 60_000, "waiting"],
+  ["a write with the same timeout", [], otherPut, 60_000, "sent"],
+  ["a read with the same timeout", [], scan, 60_000, "sent"],
   ["a write to the same key", [], txnOf([otherPut, put]), 1000, "waiting"],
   ["a get of the same key", [], getOperation("k"), 1000, "waiting"],
   ["a write to unknown keys", [], deleteAll, 1000, "waiting"],
@@ -408,6 +408,7 @@ test("only the last write in the line decides which reads may skip it", () => {
   const world = play({ workMs: 5 });
   const { call, window } = world;
   const writes = queueUploads(world, 2000);
+  call(put, 2000);
   call(scan, 60_000);
   expect(call(scan, 3000).ticket.state).toBe("waiting");
   call(put, Infinity);
@@ -507,6 +508,7 @@ test("the order holds until the last small write has its result", () => {
 test("a call that skips the line takes along no write whose lock has expired", () => {
   const { burst, call, clock, window } = play({ workMs: 50 });
   burst(300, largePut);
+  burst(300, scan);
   const guarded = call(otherPut);
   while (clock.now() < 6000) clock.runNext();
   window.addGuard({ validUntil: clock.now() });
@@ -514,3 +516,56 @@ test("a call that skips the line takes along no write whose lock has expired", (
   call(otherPut);
   expect(guarded).toMatchObject({ kind: "rejected", text: expect.stringContaining("lost a lock") });
 });
+
+test.each([
+  [1024, false],
+  [1025, true],
+])("a scan behind %i writes overtakes them: %p", (count, overtakes) => {
+  const { burst, call } = play({ workMs: 5 });
+  burst(count, put);
+  const states = [scan, otherPut].map((operation) => call(operation).ticket.state);
+  expect(states).toEqual([overtakes ? "sent" : "waiting", "waiting"]);
+});
+
+test.each([
+  ["an upload to another key", largePut, "any"],
+  ["an upload to its key", { ...largePut, key: "other" }, "in-order"],
+  ["an upload to unknown keys", txnOf([largePut, deleteAll]), "in-order"],
+])("how a write with default options travels behind %s", (_, first, expected) => {
+  const { burst, call, finish, sent } = play({ workMs: 5 });
+  // The second round shows that the first has left nothing behind.
+  for (const [upload, order] of [
+    [first, expected],
+    [largePut, "any"],
+  ]) {
+    burst(2, upload);
+    burst(300, largePut);
+    call(otherPut);
+    expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([otherPut, order]);
+    call(scan);
+    expect(sent.at(-1)).toMatchObject({ operation: scan, order: undefined });
+    finish();
+  }
+});
+
+for (const [ahead, write, count, passing] of [
+  ["small writes", put, 30_000, scan],
+  ["uploads", largePut, 1000, otherPut],
+])
+  test.each([0, 300, 1000, 2500])(
+    `expensive calls that overtake ${ahead} after %i ms fail none`,
+    (ms) => {
+      const { burst, clock, cluster, finish, host, warmUp } = play();
+      warmUp();
+      const { submit } = host;
+      host.submit = (request, onResult) => {
+        cluster.workMs = request.operation === passing ? 300 : 3000 / count;
+        submit(request, onResult);
+      };
+      const writes = burst(count, write);
+      clock.advance(ms);
+      const others = burst(300, passing);
+      finish();
+      expect(kindsOf([...writes, ...others])).toEqual(["committed"]);
+    },
+  );

@@ -1,14 +1,21 @@
 /**
- * The exceptions to the order of the line, for applications that set time limits. Without a window,
- * as in the libraries up to 0.8.0, a read does not wait for unsent writes, and a small call does not
- * wait for *uploads*, which are writes of large values. Time limits that rely on this must still hold:
+ * The exceptions to the order of the line. Without a window, as in the libraries up to 0.8.0, a read
+ * does not wait for unsent writes, and a small call does not wait for *uploads*, which are writes of
+ * large values. Any call may be racing a timer that relies on this, so:
+ *
+ * - Small calls overtake the uploads to other keys, in their own order, as the window has space.
+ * - A read of a range overtakes the writes if there are more than a session can have in flight.
+ * - A release, a claim or a job's result passes the uploads too, because they may be unrelated
+ *   work. It follows those that were made under its lock or job in the same turn of the event loop,
+ *   as by a callback that returns without awaiting them.
+ *
+ * A call with a known time limit does not wait for space either:
  *
  * - Uploads with a `timeoutMs` can take any time, so they do not start a line. The core paces them.
  * - A call skips the line if its deadline is earlier than the deadline of the writes ahead, and it
  *   would pass them without a window too.
  * - An abort signal may be a timer, and any call may belong to a running handler that has a
- *   `runTimeoutMs`. Neither can be known here, so both count as an earlier deadline.
- * - If a lock was acquired ahead of the uploads, its release passes them too.
+ *   `runTimeoutMs`. Both count as an earlier deadline.
  */
 import { assert } from "../../base/assert.ts";
 import { distantPast, type Millis, noDeadline } from "../../base/ids.ts";
@@ -16,7 +23,14 @@ import { smallBatchBytes } from "../../protocol/stream/status.ts";
 import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { Call } from "./call.ts";
 import { skippingCallsMax } from "./flight.ts";
-import { overtakingKeyOf, payloadBytes, type WrittenKeys } from "./footprint.ts";
+import {
+  countedKey,
+  countKeys,
+  overtakingKeyOf,
+  payloadBytes,
+  separateQueues,
+  type WrittenKeys,
+} from "./footprint.ts";
 import type { CallKind } from "./window-size.ts";
 
 type Waiting = {
@@ -49,25 +63,16 @@ const onlyFollows = (call: Call): boolean =>
 /** Returns the keys of a write or a `get`. A read of a range has no keys. */
 function keysOf({ call, writtenKeys }: Waiting): WrittenKeys {
   const key = call.operation && overtakingKeyOf(call.operation);
-  return key === null ? writtenKeys : [key];
+  return separateQueues(call.operation, key === null ? writtenKeys : [key]);
 }
 
-function countKeys(counts: Map<string, number>, keys: WrittenKeys, by: 1 | -1): void {
-  assert(keys !== "unknown", "only known keys are counted");
-  for (const key of keys) {
-    const count = (counts.get(key) ?? 0) + by;
-    if (count === 0) counts.delete(key);
-    else counts.set(key, count);
-  }
-}
-
-export class TimeLimits<Ticket extends Waiting> {
+export class Passing<Ticket extends Waiting> {
   /** The deadline and the signal of the last write that has joined the line. */
   #writeDeadline: Millis = distantPast;
   #writeSignal: Call["signal"];
   #writeCount = 0;
-  /** The serial number of the last upload that has joined the line. */
-  #lastUpload = Number.POSITIVE_INFINITY;
+  /** The serial number of the last upload that has joined the line in this turn, or -1. */
+  #lastUpload = -1;
   /** The number of running job handlers that have a `runTimeoutMs`. */
   #handlerCount = 0;
   /** For each key, the number of waiting uploads, and of `get` calls that wait for a write. */
@@ -79,6 +84,11 @@ export class TimeLimits<Ticket extends Waiting> {
   /** The number of waiting calls that a small call must not pass. */
   #otherCount = 0;
 
+  /** The oldest waiting call that may overtake the uploads. */
+  get firstSmallCall(): Ticket | null {
+    return this.#smallCalls.values().next().value ?? null;
+  }
+
   /** Reports that a handler with a time limit starts. Call the returned function when it ends. */
   addHandler(): () => void {
     this.#handlerCount += 1;
@@ -87,23 +97,33 @@ export class TimeLimits<Ticket extends Waiting> {
     };
   }
 
+  endTurn(): void {
+    this.#lastUpload = -1;
+  }
+
   onJoin(ticket: Ticket): void {
-    if (onlyFollows(ticket.call)) return countKeys(this.#releasedKeys, ticket.writtenKeys, 1);
+    const hasSpace = this.#smallCalls.size < skippingCallsMax;
+    if (ticket.call.operation === null && onlyFollows(ticket.call)) {
+      // Without a waiting upload, the lock's or job's own uploads may be in flight.
+      const mayPass = this.#busyKeys.size > 0 && (ticket.call.followsFrom ?? 0) > this.#lastUpload;
+      if (hasSpace && mayPass && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
+      return countKeys(this.#releasedKeys, ticket.writtenKeys, 1);
+    }
     if (ticket.kind === "write") {
       this.#writeCount += 1;
       this.#writeDeadline = ticket.call.deadline;
       this.#writeSignal = ticket.call.signal;
       if (isUpload(ticket.call)) this.#lastUpload = ticket.serial;
     }
-    const hasSpace = this.#smallCalls.size < skippingCallsMax;
     if (hasSpace && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
     else this.#count(ticket, 1);
   }
 
   onLeave(ticket: Ticket): void {
+    const wasSmall = this.#smallCalls.delete(ticket);
     if (onlyFollows(ticket.call)) return countKeys(this.#releasedKeys, ticket.writtenKeys, -1);
     if (ticket.kind === "write") this.#writeCount -= 1;
-    if (!this.#smallCalls.delete(ticket)) this.#count(ticket, -1);
+    if (!wasSmall) this.#count(ticket, -1);
     assert(this.#writeCount >= 0 && this.#otherCount >= 0, "a call leaves the line once");
   }
 
@@ -113,19 +133,13 @@ export class TimeLimits<Ticket extends Waiting> {
    */
   planSkip(ticket: Ticket, position: Position): ReadonlySet<Ticket> | null {
     const { call, kind } = ticket;
-    if (this.#writeCount === 0) return null;
-    if (call.operation === null && onlyFollows(call))
-      return (call.followsFrom ?? 0) > this.#lastUpload ? this.#planPass(ticket) : null;
+    if (this.#writeCount === 0 || onlyFollows(call)) return null;
     const deadline = call.operation === null ? (call.givesUpAt ?? call.deadline) : call.deadline;
     const hasOwnSignal = call.signal !== undefined && call.signal !== this.#writeSignal;
     const mayHaveLimit = position !== "overtaking" && (hasOwnSignal || this.#handlerCount > 0);
     if (deadline >= this.#writeDeadline && !mayHaveLimit) return null;
     const isLimitedRead = kind === "read" && (call.timeout === "fixed" || mayHaveLimit);
     if (isLimitedRead && position !== "behind-own-key") return noCalls;
-    return this.#planPass(ticket);
-  }
-
-  #planPass(ticket: Ticket): ReadonlySet<Ticket> | null {
     return this.#busyKeys.size > 0 && this.#canPassUploads(ticket) ? this.#smallCalls : null;
   }
 
@@ -133,7 +147,7 @@ export class TimeLimits<Ticket extends Waiting> {
     if (this.#otherCount > 0 || !isSmall(ticket.call)) return false;
     const keys = keysOf(ticket);
     if (keys === "unknown" || keys.some((key) => this.#busyKeys.has(key))) return false;
-    return ticket.kind === "write" || !keys.some((key) => this.#releasedKeys.has(key));
+    return ticket.kind === "write" || !keys.some((key) => this.#releasedKeys.has(countedKey(key)));
   }
 
   #count(ticket: Ticket, by: 1 | -1): void {
