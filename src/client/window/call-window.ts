@@ -30,7 +30,7 @@ import {
   type WrittenKeys,
 } from "./footprint.ts";
 import { type Guard, Guards } from "./guards.ts";
-import { isUpload, Passing } from "./passing.ts";
+import { Passing, type Size, sizeOf } from "./passing.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
@@ -52,6 +52,7 @@ const { defaultTimeoutMs } = backlogLimits;
 export type Ticket = {
   readonly call: Call;
   readonly kind: CallKind;
+  readonly size: Size;
   /** Counts the calls in the order in which they were made. */
   readonly serial: number;
   readonly createdAt: Millis;
@@ -80,6 +81,8 @@ const skipping: Departure = { lane: "overtaking", wasFirst: false };
 const pastLine: Departure = { lane: null, wasFirst: false };
 
 export class CallWindow {
+  /** Writes up to this size arrive in order without a window, so small writes must not pass them. */
+  orderedBytes = 0;
   readonly #host: WindowHost;
   readonly #flight: Flight;
   readonly #progress = new Progress(defaultTimeoutMs);
@@ -135,6 +138,7 @@ export class CallWindow {
     const ticket: Ticket = {
       call,
       kind: kindOf(call.operation),
+      size: sizeOf(call, this.orderedBytes),
       serial: this.#nextSerial++,
       createdAt: now,
       store: null,
@@ -157,7 +161,7 @@ export class CallWindow {
     }
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
-    else if (call.timeout === "fixed" && !this.hasBacklog && isUpload(call))
+    else if (call.timeout === "fixed" && !this.hasBacklog && ticket.size === "upload")
       this.#send(ticket, pastLine, now);
     else if (!this.hasBacklog && this.#flight.hasSpace("in-order", ticket.kind))
       this.#send(ticket, fromFront, now);
@@ -359,7 +363,7 @@ export class CallWindow {
     call.onSend?.();
     const hooks = call.isUrgent === true ? null : this.#keepOrder(ticket, call);
     const isOrderedWrite = ticket.kind === "write" && hooks !== null;
-    const isSmall = isOrderedWrite && !isUpload(call);
+    const isSmall = isOrderedWrite && ticket.size !== "upload";
     const writeOrder = isSmall ? this.#writeOrder.addSmall(exit) : this.#writeOrder.passable[exit];
     const order = isOrderedWrite ? writeOrder : hooks?.order;
     const uploadKeys =

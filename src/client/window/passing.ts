@@ -36,6 +36,7 @@ import type { CallKind } from "./window-size.ts";
 type Waiting = {
   readonly call: Call;
   readonly kind: CallKind;
+  readonly size: Size;
   readonly serial: number;
   readonly writtenKeys: WrittenKeys;
   readonly followsWrites: boolean;
@@ -46,14 +47,16 @@ type Position = "in-order" | "overtaking" | "behind-own-key";
 
 const noCalls: ReadonlySet<never> = new Set();
 
-const isSmall = ({ operation }: Call): boolean =>
-  operation === null || payloadBytes(operation) <= smallBatchBytes;
-
 /** Many small steps are not an upload. They wait at the leader, where later calls cannot pass them. */
-export function isUpload({ operation }: Call): boolean {
-  if (operation === null || isReadOperation(operation)) return false;
+export type Size = "small" | "upload" | "many-steps";
+
+/** See `CallWindow.orderedBytes` for the second parameter. */
+export function sizeOf({ operation }: Call, orderedBytes: number): Size {
+  if (operation === null) return "small";
+  const bytes = payloadBytes(operation);
+  if (bytes <= Math.max(smallBatchBytes, orderedBytes)) return "small";
   const steps = operation.kind === "txn" ? operation.success.length + operation.failure.length : 1;
-  return payloadBytes(operation) > steps * smallBatchBytes;
+  return bytes > steps * smallBatchBytes && !isReadOperation(operation) ? "upload" : "many-steps";
 }
 
 /** A release, a claim or a job's result waits only so that it follows the calls before it. */
@@ -113,7 +116,7 @@ export class Passing<Ticket extends Waiting> {
       this.#writeCount += 1;
       this.#writeDeadline = ticket.call.deadline;
       this.#writeSignal = ticket.call.signal;
-      if (isUpload(ticket.call)) this.#lastUpload = ticket.serial;
+      if (ticket.size === "upload") this.#lastUpload = ticket.serial;
     }
     if (hasSpace && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
     else this.#count(ticket, 1);
@@ -144,7 +147,7 @@ export class Passing<Ticket extends Waiting> {
   }
 
   #canPassUploads(ticket: Ticket): boolean {
-    if (this.#otherCount > 0 || !isSmall(ticket.call)) return false;
+    if (this.#otherCount > 0 || ticket.size !== "small") return false;
     const keys = keysOf(ticket);
     if (keys === "unknown" || keys.some((key) => this.#busyKeys.has(key))) return false;
     return ticket.kind === "write" || !keys.some((key) => this.#releasedKeys.has(countedKey(key)));
@@ -153,7 +156,7 @@ export class Passing<Ticket extends Waiting> {
   #count(ticket: Ticket, by: 1 | -1): void {
     const { call, followsWrites } = ticket;
     const isHeldGet = followsWrites && call.operation?.kind === "get";
-    const keys = isHeldGet || isUpload(call) ? keysOf(ticket) : "unknown";
+    const keys = isHeldGet || ticket.size === "upload" ? keysOf(ticket) : "unknown";
     if (keys === "unknown") this.#otherCount += by;
     else countKeys(this.#busyKeys, keys, by);
   }

@@ -569,3 +569,19 @@ for (const [ahead, write, count, passing] of [
       expect(kindsOf([...writes, ...others])).toEqual(["committed"]);
     },
   );
+
+test.each([
+  [1400, "sent"],
+  [65_000, "waiting"],
+])(
+  "with ordered datagrams of %i bytes, a write behind values of 20 kB is %s",
+  (datagramBytes, state) => {
+    const { burst, call, window } = play({ workMs: 5 });
+    window.orderedBytes = datagramBytes;
+    burst(800, putOperation("k", new Uint8Array(20_000)));
+    expect([call(otherPut), call(otherPut, 1000)].map(({ ticket }) => ticket.state)).toEqual([
+      state,
+      state,
+    ]);
+  },
+);
