@@ -208,3 +208,15 @@ test("the worker thread's bundle uses no APIs that are missing in Node.js 20", a
   );
   expect((await outputs[0]!.text()).match(missing)).toBeNull();
 });
+
+test("a small write does not overtake a burst of values that each fit in a datagram", async () => {
+  await using boat = await open({ data: at("order"), timeoutMs });
+  const value = new Uint8Array(20_000);
+  // The first 1,000 writes fill the window, so that the others wait in the client.
+  const puts = Array.from({ length: 1100 }, (_, n) => boat.put(`k${n}`, n < 1000 ? "" : value));
+  const [last, ...earlier] = await Promise.all([
+    boat.put("done", "", { timeoutMs: timeoutMs / 2 }),
+    ...puts,
+  ]);
+  expect(last.revision).toBeGreaterThan(earlier[1000].revision);
+});

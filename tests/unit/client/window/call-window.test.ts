@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
 import { backlogLimits, explainWait } from "../../../../src/client/window/call.ts";
 import { CallWindow } from "../../../../src/client/window/call-window.ts";
+import { WriteOrder } from "../../../../src/client/window/write-order.ts";
 import { SimClock } from "../../../../src/simulator/clock.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 
@@ -585,3 +586,37 @@ test.each([
     ]);
   },
 );
+
+const releaseOf = (followsFrom) => ({
+  operation: null,
+  writtenKeys: ["lock"],
+  deadline: Infinity,
+  timeout: "fixed",
+  followsFrom,
+  onSend() {},
+});
+
+test("a handler's time limit does not let a release pass its own uploads", () => {
+  const { burst, window } = play({ workMs: 5 });
+  burst(30, largePut);
+  window.addLimitedHandler();
+  expect([0, 30].map((from) => window.submit(releaseOf(from)).state)).toEqual(["waiting", "ended"]);
+});
+
+test("a small write to unknown keys does not pass the uploads in flight", () => {
+  const order = new WriteOrder(() => true);
+  expect(order.mayUpload("unknown")).toBe(false);
+  order.countUpload(["k"], 1);
+  expect(order.mayUpload("unknown")).toBe(true);
+});
+
+test("at most 500 calls wait to overtake the uploads, including releases", () => {
+  const { burst, finish, sent, window } = play({ workMs: 5 });
+  burst(1000, largePut);
+  const firstWaiting = burst(400, scan).findIndex(({ ticket }) => ticket.state === "waiting");
+  let earlyCount = 0;
+  const onSend = () => (earlyCount += Number(sent.length < 1400));
+  for (let at = 0; at < 600; at++) window.submit({ ...releaseOf(1000), onSend });
+  finish();
+  expect(400 - firstWaiting + earlyCount).toBe(500);
+});
