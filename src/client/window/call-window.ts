@@ -127,11 +127,6 @@ export class CallWindow {
     return !this.#waiting.isEmpty;
   }
 
-  /** The serial number that the next call will get. */
-  get nextSerial(): number {
-    return this.#nextSerial;
-  }
-
   /** Sends the call now, or when its turn has come. Its callbacks can run before this returns. */
   submit(call: Call, now: Millis = this.#host.now): Ticket {
     const blockedMs = this.#host.totalBlockedMs(now);
@@ -301,7 +296,6 @@ export class CallWindow {
     this.#host.clock.defer(() => {
       this.#isTurnOpen = false;
       this.#waiting.endTurn();
-      this.#passing.endTurn();
       this.#advance(this.#host.now);
     });
   }
@@ -325,16 +319,20 @@ export class CallWindow {
 
   #sendNext(now: Millis): boolean {
     const inTurn = this.#waiting.nextOvertaker();
-    const overtaker = inTurn ?? (this.#writeOrder.hasUploads ? this.#passing.firstSmallCall : null);
+    const { hasUploads } = this.#writeOrder;
+    const overtaker = inTurn ?? (hasUploads ? this.#passing.firstSmallCall : null);
     const { first } = this.#waiting;
+    // Uploads can take seconds to drain, so calls keep overtaking until the last one is answered.
+    const isDraining = this.#flight.closedUntil !== null;
+    if (isDraining && !hasUploads) return false;
     const overtakes = overtaker !== null && this.#flight.hasSpace("overtaking", overtaker.kind);
+    if (overtakes && isDraining) this.#progress.aheadUntil = activeTime(this.#host, now);
     const ticket = overtakes ? overtaker : first;
     if (ticket === null || !(overtakes || this.#flight.hasSpace("in-order", ticket.kind)))
       return false;
     if (overtakes && inTurn !== null) this.#waiting.rotate();
     // A read of a range that overtakes must not wait for the uploads in flight instead.
-    if (overtakes && this.#writeOrder.hasUploads)
-      ticket.followsWrites &&= ticket.call.operation?.kind === "get";
+    if (overtakes && hasUploads) ticket.followsWrites &&= ticket.call.operation?.kind === "get";
     const lane = overtakes ? "overtaking" : "in-order";
     this.#sendWaiting(ticket, { lane, wasFirst: ticket === first }, now);
     return true;

@@ -49,8 +49,6 @@ export type Place = Common & {
   readonly writtenKeys: WrittenKeys;
   /** When the caller cancels the place. Default: `deadline`, which is also the latest time. */
   readonly givesUpAt?: Millis;
-  /** The calls before this serial number were not made under the lock or job. */
-  readonly followsFrom?: number;
   readonly onSend: () => void;
 };
 

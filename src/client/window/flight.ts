@@ -92,7 +92,7 @@ export class Flight {
 
   /** Overtaking calls always have half of the window, even if a few large calls overfill it. */
   hasSpace(lane: Lane, kind: CallKind): boolean {
-    if (this.closedUntil !== null) return false;
+    if (lane === "in-order" && this.closedUntil !== null) return false;
     const { sizeUs } = this.#size;
     const freeCalls = callsMax[kind] - this.#calls[kind];
     if (lane === "in-order")

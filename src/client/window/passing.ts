@@ -5,9 +5,8 @@
  *
  * - Small calls overtake the uploads to other keys, in their own order, as the window has space.
  * - A read of a range overtakes the writes if there are more than a session can have in flight.
- * - A release, a claim or a job's result passes the uploads too, because they may be unrelated
- *   work. It follows those that were made under its lock or job in the same turn of the event loop,
- *   as by a callback that returns without awaiting them.
+ * - A release, a claim or a job's result is a small call too. The window cannot tell whether an
+ *   upload was made under its lock or job, or by unrelated code.
  *
  * A call with a known time limit does not wait for space either:
  *
@@ -37,7 +36,6 @@ type Waiting = {
   readonly call: Call;
   readonly kind: CallKind;
   readonly size: Size;
-  readonly serial: number;
   readonly writtenKeys: WrittenKeys;
   readonly followsWrites: boolean;
 };
@@ -74,8 +72,6 @@ export class Passing<Ticket extends Waiting> {
   #writeDeadline: Millis = distantPast;
   #writeSignal: Call["signal"];
   #writeCount = 0;
-  /** The serial number of the last upload that has joined the line in this turn, or -1. */
-  #lastUpload = -1;
   /** The number of running job handlers that have a `runTimeoutMs`. */
   #handlerCount = 0;
   /** For each key, the number of waiting uploads, and of `get` calls that wait for a write. */
@@ -100,23 +96,16 @@ export class Passing<Ticket extends Waiting> {
     };
   }
 
-  endTurn(): void {
-    this.#lastUpload = -1;
-  }
-
   onJoin(ticket: Ticket): void {
     const hasSpace = this.#smallCalls.size < skippingCallsMax;
-    if (ticket.call.operation === null && onlyFollows(ticket.call)) {
-      // Without a waiting upload, the lock's or job's own uploads may be in flight.
-      const mayPass = this.#busyKeys.size > 0 && (ticket.call.followsFrom ?? 0) > this.#lastUpload;
-      if (hasSpace && mayPass && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
+    if (onlyFollows(ticket.call)) {
+      if (hasSpace && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
       return countKeys(this.#releasedKeys, ticket.writtenKeys, 1);
     }
     if (ticket.kind === "write") {
       this.#writeCount += 1;
       this.#writeDeadline = ticket.call.deadline;
       this.#writeSignal = ticket.call.signal;
-      if (ticket.size === "upload") this.#lastUpload = ticket.serial;
     }
     if (hasSpace && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
     else this.#count(ticket, 1);
@@ -136,7 +125,7 @@ export class Passing<Ticket extends Waiting> {
    */
   planSkip(ticket: Ticket, position: Position): ReadonlySet<Ticket> | null {
     const { call, kind } = ticket;
-    if (this.#writeCount === 0 || onlyFollows(call)) return null;
+    if (this.#writeCount === 0) return null;
     const deadline = call.operation === null ? (call.givesUpAt ?? call.deadline) : call.deadline;
     const hasOwnSignal = call.signal !== undefined && call.signal !== this.#writeSignal;
     const mayHaveLimit = position !== "overtaking" && (hasOwnSignal || this.#handlerCount > 0);

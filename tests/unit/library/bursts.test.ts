@@ -161,12 +161,14 @@ describe("order", () => {
     expect((await Promise.all(pairs)).filter(([, entry]) => entry === null)).toEqual([]);
   });
 
-  test("the writes of a burst are applied in order, whatever their sizes", async () => {
+  test("in a burst of mixed sizes, the writes of each key and of each size are applied in order", async () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const boat = await cluster.connect();
     const puts = times(1500, (at) => boat.put(`k${at % 3}`, new Uint8Array(at % 97 ? 1 : 400_000)));
     const revisions = (await Promise.all(puts)).map(({ revision }) => revision);
-    expect(revisions).toEqual(revisions.toSorted((a, b) => a - b));
+    for (const groupOf of [(_, at) => at % 3, (_, at) => at % 97 === 0])
+      for (const group of Map.groupBy(revisions, groupOf).values())
+        expect(group).toEqual(group.toSorted((a, b) => a - b));
   });
 
   test("a read sees the writes behind which it has waited", async () => {
@@ -188,6 +190,8 @@ describe("order", () => {
 describe("a call with a shorter timeout than a burst", () => {
   const value = new Uint8Array(17_000);
   const soon = { timeoutMs: 3000 };
+  /** Uses up the space for overtaking, so that the next small calls have to wait. */
+  const fillWindow = (boat) => times(200, () => boat.count({ prefix: "none/" }));
 
   test("passes large values", async () => {
     using world = await start({ value });
@@ -208,22 +212,23 @@ describe("a call with a shorter timeout than a burst", () => {
     const { boat, burst } = world;
     outcomesOf(burst());
     const last = boat.get("row/199");
+    outcomesOf(fillWindow(boat));
     const calls = [boat.increment("n"), boat.increment("n"), boat.increment("n", 1, soon)];
     expect(await Promise.all(calls)).toEqual([1, 2, 3]);
-    boat.put("k", "new");
+    outcomesOf([...fillWindow(boat), boat.put("k", "new")]);
     expect((await boat.get("k", soon)).text()).toBe("new");
     expect(await last).not.toBeNull();
   });
 
-  test("does not take along a release, or a get that follows it", async () => {
+  test("does not let a get pass the release before it", async () => {
     using world = await start({ value });
-    const { boat, other, burst, rows } = world;
+    const { boat, burst } = world;
     const lock = await boat.lock("l");
     const [{ key }] = await boat.list({ prefix: "lock/" });
-    outcomesOf([...burst(), lock.release()]);
+    outcomesOf([...burst(), ...fillWindow(boat), lock.release()]);
     const entry = boat.get(key);
     await boat.put("k", "", soon);
-    expect([await other.lock("l", rows), await entry]).toEqual([200, null]);
+    expect(await entry).toBeNull();
   });
 
   test("can wait for a lock whose holder has passed the large values too", async () => {
@@ -287,7 +292,6 @@ describe("with default options", () => {
     await queue.work((_, { progress }) => progress(1));
     const held = await boat.lock("held");
     const all = outcomesOf(burst());
-    await world.cluster.advance(10);
     await Promise.all([
       held.release(),
       boat.put("k", ""),
@@ -299,20 +303,6 @@ describe("with default options", () => {
     expect(await rows()).toBeLessThan(100);
     expect(await all).toEqual(["ok"]);
   });
-
-  test.each(["lock", "job"])(
-    "a %s that has overtaken large values waits for its own",
-    async (kind) => {
-      using world = await start({ value });
-      const { boat, other, burst } = world;
-      const work = () => void outcomeOf(boat.put("own", value));
-      await boat.queue("q").work(work);
-      outcomesOf(burst());
-      if (kind === "lock") await boat.lock("l", work);
-      else await other.queue("q").result((await other.queue("q").add(1, { keepIdMs: 60_000 })).id);
-      expect(await world.rows()).toBeGreaterThan(190);
-    },
-  );
 
   test("a small job overtakes large jobs only in other queues", async () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });

@@ -4,14 +4,13 @@ import { keysOfQueues } from "../../../client/window/footprint.ts";
 import { callOnAbort, type Host } from "../../recipes/host.ts";
 
 /**
- * @internal Calls `send` once the calls that the client has made so far have been sent. It stops
+ * @internal Calls `send` once the client's earlier calls, except for uploads, have been sent. It stops
  * waiting, and calls `send` anyway, if `signal` is aborted or the client discards those calls.
- * See `Place` for `followsFrom`.
  */
 export function whenPlaced<T>(
   { window, wait }: Pick<Host, "window" | "wait">,
   send: () => Promise<T>,
-  { signal, followsFrom }: { readonly signal: AbortSignal; readonly followsFrom: number },
+  signal: AbortSignal,
 ): Promise<T> {
   let forget = (): void => undefined;
   const result = new Promise<T>((resolve) => {
@@ -21,7 +20,6 @@ export function whenPlaced<T>(
       writtenKeys: keysOfQueues,
       deadline: noDeadline,
       timeout: "fixed",
-      followsFrom,
       onSend,
       onResult: onSend,
     });

@@ -445,8 +445,7 @@ export class Worker {
       const { dueAt } = this.#due;
       if (count > 0 && dueAt <= host.clock.now()) {
         if (host.window.hasBacklog) {
-          const place = { signal: this.#stopping.signal, followsFrom: host.window.nextSerial };
-          await whenPlaced(host, async () => undefined, place);
+          await whenPlaced(host, async () => undefined, this.#stopping.signal);
           count = jobsToTake(this.#state);
           if (count === 0) continue;
         }

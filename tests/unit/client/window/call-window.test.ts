@@ -422,7 +422,9 @@ test("a release that has left the line no longer holds up a get of its key", () 
   const { call, window } = world;
   queueUploads(world, 60_000);
   const release = { operation: null, writtenKeys: ["other"], deadline: Infinity, timeout: "fixed" };
+  const { ticket } = call(put, 60_000);
   window.cancel(window.submit(release));
+  window.cancel(ticket);
   call(otherPut, 60_000);
   expect(call(get, 1000).ticket.state).toBe("sent");
 });
@@ -587,22 +589,6 @@ test.each([
   },
 );
 
-const releaseOf = (followsFrom) => ({
-  operation: null,
-  writtenKeys: ["lock"],
-  deadline: Infinity,
-  timeout: "fixed",
-  followsFrom,
-  onSend() {},
-});
-
-test("a handler's time limit does not let a release pass its own uploads", () => {
-  const { burst, window } = play({ workMs: 5 });
-  burst(30, largePut);
-  window.addLimitedHandler();
-  expect([0, 30].map((from) => window.submit(releaseOf(from)).state)).toEqual(["waiting", "ended"]);
-});
-
 test("a small write to unknown keys does not pass the uploads in flight", () => {
   const order = new WriteOrder(() => true);
   expect(order.mayUpload("unknown")).toBe(false);
@@ -614,9 +600,22 @@ test("at most 500 calls wait to overtake the uploads, including releases", () =>
   const { burst, finish, sent, window } = play({ workMs: 5 });
   burst(1000, largePut);
   const firstWaiting = burst(400, scan).findIndex(({ ticket }) => ticket.state === "waiting");
+  const release = { operation: null, writtenKeys: ["lock"], deadline: Infinity, timeout: "fixed" };
   let earlyCount = 0;
   const onSend = () => (earlyCount += Number(sent.length < 1400));
-  for (let at = 0; at < 600; at++) window.submit({ ...releaseOf(1000), onSend });
+  for (let at = 0; at < 600; at++) window.submit({ ...release, onSend });
   finish();
   expect(400 - firstWaiting + earlyCount).toBe(500);
+});
+
+test("calls keep overtaking while uploads drain, and the drain still ends", () => {
+  const { burst, call, clock, cluster, finish, sent } = play({ workMs: 100 });
+  burst(100, largePut);
+  // No latency has been measured, so the window drains after the third answer.
+  clock.advance(450);
+  cluster.workMs = 1;
+  const count = sent.length;
+  expect([get, otherPut].map((one) => call(one).ticket.state)).toEqual(["sent", "sent"]);
+  finish();
+  expect(sent[count + 2].operation.kind).toBe("noop");
 });
