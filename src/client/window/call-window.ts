@@ -52,7 +52,8 @@ const { defaultTimeoutMs } = backlogLimits;
 export type Ticket = {
   readonly call: Call;
   readonly kind: CallKind;
-  readonly size: Size;
+  /** Not measured for a call that is sent alone. */
+  size: Size;
   /** Counts the calls in the order in which they were made. */
   readonly serial: number;
   readonly createdAt: Millis;
@@ -133,7 +134,7 @@ export class CallWindow {
     const ticket: Ticket = {
       call,
       kind: kindOf(call.operation),
-      size: sizeOf(call, this.orderedBytes),
+      size: "small",
       serial: this.#nextSerial++,
       createdAt: now,
       store: null,
@@ -154,6 +155,7 @@ export class CallWindow {
       this.#sendAlone(ticket, call, now - blockedMs);
       return ticket;
     }
+    ticket.size = sizeOf(call, this.orderedBytes);
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
     else if (call.timeout === "fixed" && !this.hasBacklog && ticket.size === "upload")
@@ -367,13 +369,13 @@ export class CallWindow {
     const uploadKeys =
       isOrderedWrite && !isSmall
         ? separateQueues(call.operation, keysWrittenBy(call.operation))
-        : noKeys;
-    this.#writeOrder.countUpload(uploadKeys, 1);
+        : null;
+    if (uploadKeys !== null) this.#writeOrder.countUpload(uploadKeys, 1);
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
       hooks?.onEnd();
       if (isSmall) this.#writeOrder.endSmall();
-      this.#writeOrder.countUpload(uploadKeys, -1);
+      if (uploadKeys !== null) this.#writeOrder.countUpload(uploadKeys, -1);
       this.#end(ticket);
       call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
     });

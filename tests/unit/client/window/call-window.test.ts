@@ -619,3 +619,12 @@ test("calls keep overtaking while uploads drain, and the drain still ends", () =
   finish();
   expect(sent[count + 2].operation.kind).toBe("noop");
 });
+
+test("a scan that could not overtake the uploads is held until they are answered", () => {
+  const { burst, call, clock, sent } = play({ workMs: 5 });
+  burst(30, largePut);
+  call(put);
+  call(scan);
+  while (sent.at(-1).operation !== scan) clock.runNext();
+  expect(sent.at(-1).order()).toBe("later");
+});
