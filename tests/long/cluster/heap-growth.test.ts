@@ -80,7 +80,9 @@ async function levelsOff(round: (number: number) => unknown, windowsMax = 30) {
     entries.push(countEntries());
     if (window < 2 || entries[window] - entries[window - 2] >= roundsPerWindow) continue;
     const growth = counts[window] - counts[window - 2];
-    if (Math.abs(growth) < roundsPerWindow) return true;
+    // A window that frees garbage can cancel out a window that leaks.
+    const isSteady = Math.abs(counts[window] - counts[window - 1]) < 4 * roundsPerWindow;
+    if (isSteady && Math.abs(growth) < roundsPerWindow) return true;
     if (growth < 0) shrinkingWindows += 1;
   }
   return `live objects after each ${roundsPerWindow} rounds: ${counts.join(", ")}`;
