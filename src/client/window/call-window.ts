@@ -22,10 +22,10 @@ import {
 } from "./flight.ts";
 import {
   estimateBytes,
+  keysOfUpload,
   keysWrittenBy,
   noKeys,
   overtakingKeyOf,
-  separateQueues,
   unwrittenKey,
   type WrittenKeys,
 } from "./footprint.ts";
@@ -367,9 +367,7 @@ export class CallWindow {
     const writeOrder = isSmall ? this.#writeOrder.addSmall(exit) : this.#writeOrder.passable[exit];
     const order = isOrderedWrite ? writeOrder : hooks?.order;
     const uploadKeys =
-      isOrderedWrite && !isSmall
-        ? separateQueues(call.operation, keysWrittenBy(call.operation))
-        : null;
+      isOrderedWrite && !isSmall ? keysOfUpload(keysWrittenBy(call.operation)) : null;
     if (uploadKeys !== null) this.#writeOrder.countUpload(uploadKeys, 1);
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
@@ -381,11 +379,10 @@ export class CallWindow {
     });
   }
 
-  #exitOf({ call, state, writtenKeys }: Ticket, { lane }: Departure): Exit {
+  #exitOf({ size, state, writtenKeys }: Ticket, { lane }: Departure): Exit {
     if (state !== "waiting") return lane === "overtaking" ? "passing" : "direct";
-    if (lane !== "overtaking") return "front";
-    const keys = separateQueues(call.operation, writtenKeys);
-    return this.#writeOrder.mayUpload(keys) ? "front" : "passing";
+    if (lane !== "overtaking" || size !== "small") return "front";
+    return this.#writeOrder.mayUpload(writtenKeys) ? "front" : "passing";
   }
 
   #keepOrder({ kind, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {

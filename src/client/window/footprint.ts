@@ -107,7 +107,7 @@ export function countKeys(counts: Map<string, number>, keys: WrittenKeys, by: 1 
 }
 
 const isInQueue = (key: string): boolean => key.startsWith(queuesPrefix);
-export const countedKey = (key: string): string => (isInQueue(key) ? queuesPrefix : key);
+const countedKey = (key: string): string => (isInQueue(key) ? queuesPrefix : key);
 
 export function keysWrittenBy(operation: Operation): WrittenKeys {
   if (isReadOperation(operation)) return noKeys;
@@ -139,19 +139,11 @@ function keysWrittenByAll(steps: readonly Operation[]): WrittenKeys {
   return all;
 }
 
-/** Replaces `queue/` among an operation's keys with the prefix of each queue that it uses. */
-export function separateQueues(operation: Operation | null, keys: WrittenKeys): WrittenKeys {
-  if (operation === null || keys === "unknown" || !keys.includes(queuesPrefix)) return keys;
-  const prefixes = targetsOf(operation)
-    .filter(isInQueue)
-    .map((key) => key.slice(0, key.indexOf("/:", queuesPrefix.length) + 1));
-  return prefixes.includes("") ? "unknown" : keys.filter((key) => !isInQueue(key)).concat(prefixes);
-}
+const largeJobsKey = `${queuesPrefix}large`;
 
-function targetsOf(step: Operation): readonly string[] {
-  if (step.kind === "txn") return step.success.concat(step.failure).flatMap(targetsOf);
-  return "key" in step ? [step.key] : "prefix" in step ? [step.prefix] : [];
-}
+/** Returns the keys of an upload. Large jobs have a key of their own, so that small jobs pass them. */
+export const keysOfUpload = (keys: WrittenKeys): WrittenKeys =>
+  keys === "unknown" ? keys : keys.map((key) => (key === queuesPrefix ? largeJobsKey : key));
 
 /**
  * Returns the key of a `get` or `rateLimit` call, or null for a call that must not overtake.

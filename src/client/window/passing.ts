@@ -16,18 +16,19 @@
  * - An abort signal may be a timer, and any call may belong to a running handler that has a
  *   `runTimeoutMs`. Both count as an earlier deadline.
  */
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import { distantPast, type Millis, noDeadline } from "../../base/ids.ts";
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
+import type { Operation } from "../../store/operations/command.ts";
 import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { Call } from "./call.ts";
 import { skippingCallsMax } from "./flight.ts";
 import {
-  countedKey,
   countKeys,
+  keysOfUpload,
+  keysWrittenBy,
   overtakingKeyOf,
   payloadBytes,
-  separateQueues,
   type WrittenKeys,
 } from "./footprint.ts";
 import type { CallKind } from "./window-size.ts";
@@ -62,9 +63,10 @@ const onlyFollows = (call: Call): boolean =>
   call.operation === null && call.givesUpAt === undefined && call.deadline === noDeadline;
 
 /** Returns the keys of a write or a `get`. A read of a range has no keys. */
-function keysOf({ call, writtenKeys }: Waiting): WrittenKeys {
+function keysOf({ call, size, writtenKeys }: Waiting): WrittenKeys {
+  if (size === "upload") return keysOfUpload(writtenKeys);
   const key = call.operation && overtakingKeyOf(call.operation);
-  return separateQueues(call.operation, key === null ? writtenKeys : [key]);
+  return key === null ? writtenKeys : [key];
 }
 
 export class Passing<Ticket extends Waiting> {
@@ -76,8 +78,6 @@ export class Passing<Ticket extends Waiting> {
   #handlerCount = 0;
   /** For each key, the number of waiting uploads, and of `get` calls that wait for a write. */
   readonly #busyKeys = new Map<string, number>();
-  /** The same for releases, claims and results. A write may pass them, but a `get` may not. */
-  readonly #releasedKeys = new Map<string, number>();
   /** The small calls that wait only for each other and for uploads to other keys, in their order. */
   readonly #smallCalls = new Set<Ticket>();
   /** The number of waiting calls that a small call must not pass. */
@@ -98,11 +98,7 @@ export class Passing<Ticket extends Waiting> {
 
   onJoin(ticket: Ticket): void {
     const hasSpace = this.#smallCalls.size < skippingCallsMax;
-    if (onlyFollows(ticket.call)) {
-      if (hasSpace && this.#canPassUploads(ticket)) this.#smallCalls.add(ticket);
-      return countKeys(this.#releasedKeys, ticket.writtenKeys, 1);
-    }
-    if (ticket.kind === "write") {
+    if (ticket.kind === "write" && !onlyFollows(ticket.call)) {
       this.#writeCount += 1;
       this.#writeDeadline = ticket.call.deadline;
       this.#writeSignal = ticket.call.signal;
@@ -112,10 +108,8 @@ export class Passing<Ticket extends Waiting> {
   }
 
   onLeave(ticket: Ticket): void {
-    const wasSmall = this.#smallCalls.delete(ticket);
-    if (onlyFollows(ticket.call)) return countKeys(this.#releasedKeys, ticket.writtenKeys, -1);
-    if (ticket.kind === "write") this.#writeCount -= 1;
-    if (!wasSmall) this.#count(ticket, -1);
+    if (ticket.kind === "write" && !onlyFollows(ticket.call)) this.#writeCount -= 1;
+    if (!this.#smallCalls.delete(ticket)) this.#count(ticket, -1);
     assert(this.#writeCount >= 0 && this.#otherCount >= 0, "a call leaves the line once");
   }
 
@@ -132,14 +126,32 @@ export class Passing<Ticket extends Waiting> {
     if (deadline >= this.#writeDeadline && !mayHaveLimit) return null;
     const isLimitedRead = kind === "read" && (call.timeout === "fixed" || mayHaveLimit);
     if (isLimitedRead && position !== "behind-own-key") return noCalls;
+    if (ticket.size !== "small") return null;
     return this.#busyKeys.size > 0 && this.#canPassUploads(ticket) ? this.#smallCalls : null;
   }
 
   #canPassUploads(ticket: Ticket): boolean {
-    if (this.#otherCount > 0 || ticket.size !== "small") return false;
+    if (this.#otherCount > 0 || ticket.size === "upload") return false;
     const keys = keysOf(ticket);
-    if (keys === "unknown" || keys.some((key) => this.#busyKeys.has(key))) return false;
-    return ticket.kind === "write" || !keys.some((key) => this.#releasedKeys.has(countedKey(key)));
+    if (keys !== "unknown") return !keys.some((key) => this.#busyKeys.has(key));
+    return !this.#mayWriteBusyKey(must(ticket.call.operation, "a place knows its keys"));
+  }
+
+  #mayWriteBusyKey(step: Operation): boolean {
+    switch (step.kind) {
+      case "txn":
+        return step.success.concat(step.failure).some((one) => this.#mayWriteBusyKey(one));
+      case "delete-range":
+        for (const key of this.#busyKeys.keys()) if (key.startsWith(step.prefix)) return true;
+        return false;
+      // Like the release of a lock, a revocation does not wait for uploads.
+      case "lease-revoke":
+        return false;
+      default: {
+        const keys = keysWrittenBy(step);
+        return keys === "unknown" || keys.some((key) => this.#busyKeys.has(key));
+      }
+    }
   }
 
   #count(ticket: Ticket, by: 1 | -1): void {

@@ -294,6 +294,9 @@ describe("with default options", () => {
     const all = outcomesOf(burst());
     await Promise.all([
       held.release(),
+      boat.delete({ prefix: "cache/" }),
+      boat.lease({ ttlMs: 10_000 }).then((lease) => lease.revoke()),
+      boat.queue("many").addMany(times(100, () => ({ data: "x".repeat(200) }))),
       boat.put("k", ""),
       boat.list({ prefix: "none/" }),
       boat.lock("l", () => boat.increment("n")),
@@ -304,22 +307,21 @@ describe("with default options", () => {
     expect(await all).toEqual(["ok"]);
   });
 
-  test("a small job overtakes large jobs only in other queues", async () => {
+  test("a small job overtakes large jobs in its queue", async () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const boat = await cluster.connect();
     for (const key of ["a", "b", "c"]) await boat.put(key, "");
     let added = 0;
     const data = "x".repeat(200_000);
-    times(160, () =>
+    const adds = times(160, () =>
       boat
         .queue("large")
         .add(data)
         .then(() => added++),
     );
-    await boat.queue("small").add(1);
-    expect(added).toBeLessThan(50);
     await boat.queue("large").add(1);
-    expect(added).toBe(160);
+    expect(added).toBeLessThan(50);
+    await Promise.all(adds);
   });
 });
 

@@ -4,7 +4,6 @@ import {
   estimateWorkUs,
   keysWrittenBy,
   overtakingKeyOf,
-  separateQueues,
 } from "../../../../src/client/window/footprint.ts";
 import {
   getOperation,
@@ -97,15 +96,4 @@ test("a call's memory includes its keys and every value", () => {
       large.length + estimateBytes(null),
       1.01 * large.length,
     );
-});
-
-test.each([
-  [
-    txn([put("k"), put("queue/a/:id/1")], [put("queue/a/b/:id/1")]),
-    ["k", "queue/a/", "queue/a/b/"],
-  ],
-  [txn([{ kind: "noop" }, { kind: "delete-range", prefix: "queue/a/:failed/" }]), ["queue/a/"]],
-  [{ kind: "delete-range", prefix: "queue/a/" }, "unknown"],
-])("the queues that an operation uses (%#)", (operation, expected) => {
-  expect(separateQueues(operation, keysWrittenBy(operation))).toEqual(expected);
 });
