@@ -379,10 +379,12 @@ export class CallWindow {
     });
   }
 
-  #exitOf({ size, state, writtenKeys }: Ticket, { lane }: Departure): Exit {
+  #exitOf({ call: { operation }, size, state }: Ticket, { lane }: Departure): Exit {
     if (state !== "waiting") return lane === "overtaking" ? "passing" : "direct";
     if (lane !== "overtaking" || size !== "small") return "front";
-    return this.#writeOrder.mayUpload(writtenKeys) ? "front" : "passing";
+    return operation !== null && this.#writeOrder.conflictsWithUpload(operation)
+      ? "front"
+      : "passing";
   }
 
   #keepOrder({ kind, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {

@@ -139,6 +139,24 @@ function keysWrittenByAll(steps: readonly Operation[]): WrittenKeys {
   return all;
 }
 
+/** Returns whether a write must follow the uploads whose keys are in `counts`. */
+export function mayWriteAny(step: Operation, counts: ReadonlyMap<string, number>): boolean {
+  switch (step.kind) {
+    case "txn":
+      return step.success.concat(step.failure).some((one) => mayWriteAny(one, counts));
+    case "delete-range":
+      for (const key of counts.keys()) if (key.startsWith(step.prefix)) return true;
+      return false;
+    // Like the release of a lock, a revocation does not wait for uploads.
+    case "lease-revoke":
+      return false;
+    default: {
+      const keys = keysWrittenBy(step);
+      return keys === "unknown" || keys.some((key) => counts.has(key));
+    }
+  }
+}
+
 const largeJobsKey = `${queuesPrefix}large`;
 
 /** Returns the keys of an upload. Large jobs have a key of their own, so that small jobs pass them. */

@@ -19,14 +19,13 @@
 import { assert, must } from "../../base/assert.ts";
 import { distantPast, type Millis, noDeadline } from "../../base/ids.ts";
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
-import type { Operation } from "../../store/operations/command.ts";
 import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { Call } from "./call.ts";
 import { skippingCallsMax } from "./flight.ts";
 import {
   countKeys,
   keysOfUpload,
-  keysWrittenBy,
+  mayWriteAny,
   overtakingKeyOf,
   payloadBytes,
   type WrittenKeys,
@@ -134,24 +133,7 @@ export class Passing<Ticket extends Waiting> {
     if (this.#otherCount > 0 || ticket.size === "upload") return false;
     const keys = keysOf(ticket);
     if (keys !== "unknown") return !keys.some((key) => this.#busyKeys.has(key));
-    return !this.#mayWriteBusyKey(must(ticket.call.operation, "a place knows its keys"));
-  }
-
-  #mayWriteBusyKey(step: Operation): boolean {
-    switch (step.kind) {
-      case "txn":
-        return step.success.concat(step.failure).some((one) => this.#mayWriteBusyKey(one));
-      case "delete-range":
-        for (const key of this.#busyKeys.keys()) if (key.startsWith(step.prefix)) return true;
-        return false;
-      // Like the release of a lock, a revocation does not wait for uploads.
-      case "lease-revoke":
-        return false;
-      default: {
-        const keys = keysWrittenBy(step);
-        return keys === "unknown" || keys.some((key) => this.#busyKeys.has(key));
-      }
-    }
+    return !mayWriteAny(must(ticket.call.operation, "a place knows its keys"), this.#busyKeys);
   }
 
   #count(ticket: Ticket, by: 1 | -1): void {

@@ -5,8 +5,9 @@
  *
  * The client's core calls these functions in the order of the writes, just before it sends each one.
  */
+import type { Operation } from "../../store/operations/command.ts";
 import type { SendOrder } from "../request.ts";
-import { countKeys, type WrittenKeys } from "./footprint.ts";
+import { countKeys, mayWriteAny, type WrittenKeys } from "./footprint.ts";
 
 /** How a write has left the window: without a wait, from the front of the line, or past the line. */
 export type Exit = "direct" | "front" | "passing";
@@ -48,10 +49,9 @@ export class WriteOrder {
     else countKeys(this.#uploadKeys, keys, by);
   }
 
-  /** Returns whether an upload in flight may change one of these keys. */
-  mayUpload(keys: WrittenKeys): boolean {
-    if (keys === "unknown") return this.hasUploads;
-    return this.#unknownUploadCount > 0 || keys.some((key) => this.#uploadKeys.has(key));
+  /** Returns whether the operation may change the same key as an upload in flight. */
+  conflictsWithUpload(operation: Operation): boolean {
+    return this.#unknownUploadCount > 0 || mayWriteAny(operation, this.#uploadKeys);
   }
 
   /** Returns the order of a write that is not an upload. Call `endSmall` when it has its result. */

@@ -3,7 +3,6 @@ import { expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
 import { backlogLimits, explainWait } from "../../../../src/client/window/call.ts";
 import { CallWindow } from "../../../../src/client/window/call-window.ts";
-import { WriteOrder } from "../../../../src/client/window/write-order.ts";
 import { SimClock } from "../../../../src/simulator/clock.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 
@@ -603,11 +602,17 @@ test.each([
   },
 );
 
-test("a small write to unknown keys does not pass the uploads in flight", () => {
-  const order = new WriteOrder(() => true);
-  expect(order.mayUpload("unknown")).toBe(false);
-  order.countUpload(["k"], 1);
-  expect(order.mayUpload("unknown")).toBe(true);
+test.each([
+  ["a delete of another prefix", { ...deleteAll, prefix: "x" }, "any"],
+  ["a delete of a key in flight", { ...deleteAll, prefix: "fir" }, "in-order"],
+  ["many small steps", txnOf(Array(9000).fill(otherPut)), "in-order"],
+  ["a write to unknown keys", { kind: "take", prefix: "x", limit: 1 }, undefined],
+])("how %s travels when it overtakes uploads", (_, write, expected) => {
+  const { burst, call, sent } = play({ workMs: 5 });
+  call({ ...largePut, key: "first" });
+  burst(30, largePut);
+  call(write);
+  expect(sent.find(({ operation }) => operation === write)?.order()).toBe(expected);
 });
 
 test("at most 500 calls wait to overtake the uploads, including releases", () => {
