@@ -3,7 +3,7 @@
  * size completes while the cluster keeps answering. The other calls wait unsent (waiting-calls.ts),
  * and their default timeouts do not count that wait (progress.ts). The class performs no I/O.
  */
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";
 import { type Millis, millis, noDeadline } from "../../base/ids.ts";
 import { storeLimits } from "../../store/operations/command.ts";
@@ -22,7 +22,6 @@ import {
 } from "./flight.ts";
 import {
   estimateBytes,
-  keysOfUpload,
   keysWrittenBy,
   noKeys,
   overtakingKeyOf,
@@ -30,7 +29,7 @@ import {
   type WrittenKeys,
 } from "./footprint.ts";
 import { type Guard, Guards } from "./guards.ts";
-import { Passing, type Size, sizeOf } from "./passing.ts";
+import { isSmallSize, Passing, type Size, sizeOf } from "./passing.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
@@ -52,7 +51,7 @@ const { defaultTimeoutMs } = backlogLimits;
 export type Ticket = {
   readonly call: Call;
   readonly kind: CallKind;
-  /** Not measured for a call that is sent alone. */
+  /** For a call that is sent alone, this is only measured when another call is made. */
   size: Size;
   /** Counts the calls in the order in which they were made. */
   readonly serial: number;
@@ -106,7 +105,10 @@ export class CallWindow {
   #isAdvancing = false;
   /** While a place is sending its requests, this says how they are sent. */
   #place: (Departure & { readonly order: () => SendOrder }) | null = null;
-  readonly #writeOrder = new WriteOrder(() => this.hasBacklog);
+  readonly #isSessionFull = (): boolean => this.#writeCount > storeLimits.sessionWindow;
+  readonly #writeOrder = new WriteOrder(() => this.hasBacklog, this.#isSessionFull);
+  /** The call that has been sent alone, until it ends or another call is made. */
+  #alone: Ticket | null = null;
   #isTurnOpen = false;
   #timer: { readonly at: number; readonly cancel: () => void } | null = null;
 
@@ -134,7 +136,7 @@ export class CallWindow {
     const ticket: Ticket = {
       call,
       kind: kindOf(call.operation),
-      size: "small",
+      size: "tiny",
       serial: this.#nextSerial++,
       createdAt: now,
       store: null,
@@ -155,6 +157,7 @@ export class CallWindow {
       this.#sendAlone(ticket, call, now - blockedMs);
       return ticket;
     }
+    if (this.#alone !== null) this.#measureAlone(this.#alone);
     ticket.size = sizeOf(call, this.orderedBytes);
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
@@ -238,19 +241,19 @@ export class CallWindow {
     const { call } = ticket;
     const key = call.operation && overtakingKeyOf(call.operation);
     ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
-    const followsOwnKey = key !== null && this.#waiting.mayWrite(key);
-    ticket.followsWrites = ticket.kind === "read" && (key === null || followsOwnKey);
-    const position = key === null ? "in-order" : followsOwnKey ? "behind-own-key" : "overtaking";
-    const earlier = this.#passing.planSkip(ticket, position);
-    const kind = earlier?.size === 0 ? ticket.kind : "write";
+    const callsAhead = key === null ? null : this.#waiting.countUntilWritten(key);
+    ticket.followsWrites = ticket.kind === "read" && callsAhead !== 0;
+    const earlier = this.#passing.planSkip(ticket, callsAhead);
+    const ownKind = key !== null && ticket.followsWrites ? "held-get" : ticket.kind;
+    const kind = earlier?.size === 0 ? ownKind : "write";
     if (earlier !== null && this.#flight.admitsSkipping(kind, earlier.size + 1)) {
       // A read that passes the line must not wait for the uploads in flight instead.
-      ticket.followsWrites &&= followsOwnKey;
+      ticket.followsWrites &&= key !== null && earlier.size > 0;
       if (this.#guards.checkExpiry(now)) this.#onGuardLost();
       for (const other of earlier) this.#sendWaiting(other, skipping, now);
       this.#send(ticket, skipping, now);
     } else {
-      const passesWrites = ticket.kind === "read" && this.#writeCount > storeLimits.sessionWindow;
+      const passesWrites = ticket.kind === "read" && this.#isSessionFull();
       this.#enqueue(ticket, key ?? (passesWrites ? unwrittenKey : null));
     }
     this.#advance(now);
@@ -364,27 +367,31 @@ export class CallWindow {
     const hooks = call.isUrgent === true ? null : this.#keepOrder(ticket, call);
     const isOrderedWrite = ticket.kind === "write" && hooks !== null;
     const isSmall = isOrderedWrite && ticket.size !== "upload";
-    const writeOrder = isSmall ? this.#writeOrder.addSmall(exit) : this.#writeOrder.passable[exit];
+    const writeOrder = isSmall
+      ? this.#writeOrder.addSmall(exit, this.#canPassUploads(ticket))
+      : this.#writeOrder.passable[exit];
     const order = isOrderedWrite ? writeOrder : hooks?.order;
-    const uploadKeys =
-      isOrderedWrite && !isSmall ? keysOfUpload(keysWrittenBy(call.operation)) : null;
-    if (uploadKeys !== null) this.#writeOrder.countUpload(uploadKeys, 1);
+    const isStreamed = isOrderedWrite && ticket.size !== "tiny";
+    if (isStreamed) this.#writeOrder.countStreamed(call.operation, ticket.size, 1);
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
       hooks?.onEnd();
       if (isSmall) this.#writeOrder.endSmall();
-      if (uploadKeys !== null) this.#writeOrder.countUpload(uploadKeys, -1);
+      if (isStreamed) this.#writeOrder.countStreamed(call.operation, ticket.size, -1);
       this.#end(ticket);
       call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
     });
   }
 
-  #exitOf({ call: { operation }, size, state }: Ticket, { lane }: Departure): Exit {
-    if (state !== "waiting") return lane === "overtaking" ? "passing" : "direct";
-    if (lane !== "overtaking" || size !== "small") return "front";
-    return operation !== null && this.#writeOrder.conflictsWithUpload(operation)
-      ? "front"
-      : "passing";
+  #exitOf(ticket: Ticket, { lane }: Departure): Exit {
+    if (ticket.state !== "waiting") return lane === "overtaking" ? "passing" : "direct";
+    return lane === "overtaking" && this.#canPassUploads(ticket) ? "passing" : "front";
+  }
+
+  #canPassUploads({ call: { operation }, size }: Ticket): boolean {
+    return (
+      isSmallSize[size] && (operation === null || !this.#writeOrder.conflictsWithStream(operation))
+    );
   }
 
   #keepOrder({ kind, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {
@@ -425,9 +432,12 @@ export class CallWindow {
         ? (later: Millis): Millis => this.#extendDeadline(ticket, sentAt, later)
         : undefined;
     ticket.state = "sent";
+    this.#alone = ticket;
     call.onSend?.();
     host.submit({ operation, consistency, retryOf, pin, deadline, extendDeadline }, (result) => {
       const { now } = host;
+      this.#alone = null;
+      if (ticket.size !== "tiny") this.#writeOrder.countStreamed(operation, ticket.size, -1);
       if (now - ticket.createdAt > quickMs) {
         this.#flight.isQuick[ticket.kind] = false;
         if (!isTimeout(result))
@@ -436,6 +446,14 @@ export class CallWindow {
       this.#end(ticket);
       call.onResult(result, null);
     });
+  }
+
+  /** If the call is a large write, other writes to its key must not pass it. */
+  #measureAlone(ticket: Ticket): void {
+    const operation = must(ticket.call.operation, "a place is never sent alone");
+    this.#alone = null;
+    ticket.size = sizeOf(ticket.call, this.orderedBytes);
+    if (ticket.size !== "tiny") this.#writeOrder.countStreamed(operation, ticket.size, 1);
   }
 
   #transmit(

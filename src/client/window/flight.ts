@@ -31,7 +31,7 @@ const callsMax: Readonly<Record<CallKind, number>> = {
   write: storeLimits.sessionWindow - 24,
   read: 8192,
 };
-export const skippingCallsMax: number = callsMax.write / 2;
+const skippingCallsMax: number = callsMax.write / 2;
 /** Overtaking calls may exceed `callsMax` by this many, so that they need not wait for an answer. */
 const reservedCalls = 16;
 /** A call shows the latency if it has at most this much work, together with the calls ahead. */
@@ -101,8 +101,12 @@ export class Flight {
     return workUs < sizeUs / 2 && calls < callsMax[kind] / 2 && freeCalls > -reservedCalls;
   }
 
-  /** A call that skips the line cannot wait for space, so only the number of such calls is limited. */
-  admitsSkipping(kind: CallKind, calls: number): boolean {
+  /**
+   * A call that skips the line cannot wait for space, so only the number of such calls is limited.
+   * A `get` behind a write to its key has a higher limit, because it has no other way to overtake.
+   */
+  admitsSkipping(kind: CallKind | "held-get", calls: number): boolean {
+    if (kind === "held-get") return this.#overtakingCalls.read < callsMax.read;
     return this.#overtakingCalls[kind] + calls <= skippingCallsMax;
   }
 

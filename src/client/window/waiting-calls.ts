@@ -64,9 +64,10 @@ export class WaitingCalls<Call extends Waiting> {
     return position;
   }
 
-  /** Returns true if a waiting call may write the key. */
-  mayWrite(key: string): boolean {
-    return this.#barrier >= this.#front || this.#writers.has(key);
+  /** Counts the positions in the line up to the last call that may write the key, if there is one. */
+  countUntilWritten(key: string): number {
+    const last = Math.max(this.#barrier, this.#writers.get(key)?.position ?? -1);
+    return Math.max(0, last + 1 - this.#front);
   }
 
   #groupFor(key: string): Group {

@@ -161,15 +161,22 @@ describe("order", () => {
     expect((await Promise.all(pairs)).filter(([, entry]) => entry === null)).toEqual([]);
   });
 
-  test("in a burst of mixed sizes, the writes of each key and of each size are applied in order", async () => {
-    await using cluster = await clusterBehindLink(20, { nodes: 1 });
-    const boat = await cluster.connect();
-    const puts = times(1500, (at) => boat.put(`k${at % 3}`, new Uint8Array(at % 97 ? 1 : 400_000)));
-    const revisions = (await Promise.all(puts)).map(({ revision }) => revision);
-    for (const groupOf of [(_, at) => at % 3, (_, at) => at % 97 === 0])
-      for (const group of Map.groupBy(revisions, groupOf).values())
+  test.each([
+    ["key", (at) => at % 3, (at) => at % 3],
+    ["size", (at) => at, (at) => at % 97 === 0],
+  ])(
+    "in a burst of mixed sizes, the writes of each %s are applied in order",
+    async (_, keyOf, groupOf) => {
+      await using cluster = await clusterBehindLink(20, { nodes: 1 });
+      const boat = await cluster.connect();
+      const puts = times(1500, (at) =>
+        boat.put(`k${keyOf(at)}`, new Uint8Array(at % 97 ? 1 : 400_000)),
+      );
+      const revisions = (await Promise.all(puts)).map(({ revision }) => revision);
+      for (const group of Map.groupBy(revisions, (_, at) => groupOf(at)).values())
         expect(group).toEqual(group.toSorted((a, b) => a - b));
-  });
+    },
+  );
 
   test("a read sees the writes behind which it has waited", async () => {
     using world = await start();

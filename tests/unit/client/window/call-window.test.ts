@@ -348,17 +348,27 @@ const txnOf = (success, failure = []) => ({
   success,
   failure,
 });
+/** This must follow the uploads, and later writes must follow its change to the other key. */
+const tiedWrite = txnOf([put, putOperation("third", put.value)]);
 
 test.each([
   ["a small write", [], otherPut, 1000, "sent"],
   ["a small write behind a large transaction", [txnOf([put], [largePut])], otherPut, 1000, "sent"],
   ["a read with the default timeout", [], scan, undefined, "sent"],
-  ["a read with its own timeout, behind a small write", [put], scan, 1000, "sent"],
-  ["a read with the default timeout, behind a small write", [put], scan, undefined, "waiting"],
+  ["a read with its own timeout, behind a small write", [tiedWrite], scan, 1000, "sent"],
+  [
+    "a read with the default timeout, behind a small write",
+    [tiedWrite],
+    scan,
+    undefined,
+    "waiting",
+  ],
   ["a write with the same timeout", [], otherPut, 60_000, "sent"],
   ["a read with the same timeout", [], scan, 60_000, "sent"],
   ["a write to the same key", [], txnOf([otherPut, put]), 1000, "waiting"],
-  ["a get of the same key", [], getOperation("k"), 1000, "waiting"],
+  ["a get of the same key", [], getOperation("k"), 1000, "sent"],
+  ["a get of the same key with the default timeout", [], getOperation("k"), undefined, "waiting"],
+  ["a get of the same key with the same timeout", [], getOperation("k"), 60_000, "waiting"],
   [
     "a delete of another prefix",
     [],
@@ -376,7 +386,8 @@ test.each([
   ["a write to unknown keys", [], deleteAll, 1000, "waiting"],
   ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 1000, "waiting"],
   ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
-  ["a write behind a small write to the same key as theirs", [put], otherPut, 1000, "waiting"],
+  ["a write behind a small write to the same key as theirs", [put], otherPut, 1000, "sent"],
+  ["a write behind a transaction that includes their key", [tiedWrite], otherPut, 1000, "waiting"],
   ["a write behind many small steps", [txnOf(Array(9000).fill(put))], otherPut, 1000, "waiting"],
   ["a write behind a read", [scan], otherPut, 1000, "sent"],
   ["a write behind a get of a large value", [getOperation("k")], otherPut, 1000, "sent"],
@@ -422,7 +433,7 @@ test("only the last write in the line decides which reads may skip it", () => {
   const world = play({ workMs: 5 });
   const { call, window } = world;
   const writes = queueUploads(world, 2000);
-  call(put, 2000);
+  call(tiedWrite, 2000);
   call(scan, 60_000);
   expect(call(scan, 3000).ticket.state).toBe("waiting");
   call(put, Infinity);
@@ -435,7 +446,7 @@ test("a release that has left the line no longer holds up a get of its key", () 
   const { call, window } = world;
   queueUploads(world, 60_000);
   const release = { operation: null, writtenKeys: ["other"], deadline: Infinity, timeout: "fixed" };
-  const { ticket } = call(put, 60_000);
+  const { ticket } = call(tiedWrite, 60_000);
   window.cancel(window.submit(release));
   window.cancel(ticket);
   call(otherPut, 60_000);
@@ -488,10 +499,11 @@ test.each([1, 2, 3, 4, 5])("skipping keeps the order that matters (seed %i)", (s
       .map((earlier) => [earlier, later]),
   );
   const isWrite = ({ operation }) => operation.kind === "put";
+  const hasUploadKey = ({ operation }) => operation.key.startsWith("true/");
   const isAllowed = ([earlier, later]) =>
     earlier.operation.key === later.operation.key
       ? !isWrite(earlier) && !isWrite(later)
-      : !isWrite(earlier) || !isWrite(later) || (earlier.isLarge && !later.isLarge);
+      : !isWrite(earlier) || !isWrite(later) || (hasUploadKey(earlier) && !later.isLarge);
   expect(passes.some((pair) => pair.every(isWrite))).toBe(true);
   expect(passes.filter((pair) => !isAllowed(pair)).length).toBe(0);
 });
@@ -501,7 +513,7 @@ test("a write that skips the line travels in order only while another small writ
   for (const expected of ["in-order", "any", "in-order", "any"]) {
     sent.length = 0;
     burst(3, largePut);
-    if (expected === "in-order") call(otherPut);
+    if (expected === "in-order") call(put);
     burst(300, largePut);
     burst(2, otherPut, 1000);
     const orders = sent.map(({ order }) => order?.());
@@ -514,7 +526,7 @@ test("a write that skips the line travels in order only while another small writ
 
 test("the order holds until the last small write has its result", () => {
   const { burst, call, clock, sent } = play({ workMs: 5 });
-  const [first] = [call(otherPut), burst(9, largePut), call(otherPut), burst(300, largePut)];
+  const [first] = [call(otherPut), burst(9, largePut), call(put), burst(300, largePut)];
   for (const { order } of sent) order();
   while (first.kind === undefined) clock.runNext();
   call(otherPut, 1000);
@@ -615,16 +627,16 @@ test.each([
   expect(sent.find(({ operation }) => operation === write)?.order()).toBe(expected);
 });
 
-test("at most 500 calls wait to overtake the uploads, including releases", () => {
+test("any number of calls can wait to overtake the uploads, including releases", () => {
   const { burst, finish, sent, window } = play({ workMs: 5 });
   burst(1000, largePut);
-  const firstWaiting = burst(400, scan).findIndex(({ ticket }) => ticket.state === "waiting");
+  burst(400, scan);
   const release = { operation: null, writtenKeys: ["lock"], deadline: Infinity, timeout: "fixed" };
   let earlyCount = 0;
   const onSend = () => (earlyCount += Number(sent.length < 1400));
   for (let at = 0; at < 600; at++) window.submit({ ...release, onSend });
   finish();
-  expect(400 - firstWaiting + earlyCount).toBe(500);
+  expect(earlyCount).toBe(600);
 });
 
 test("calls keep overtaking while uploads drain, and the drain still ends", () => {
@@ -642,8 +654,110 @@ test("calls keep overtaking while uploads drain, and the drain still ends", () =
 test("a scan that could not overtake the uploads is held until they are answered", () => {
   const { burst, call, clock, sent } = play({ workMs: 5 });
   burst(30, largePut);
-  call(put);
+  call(tiedWrite);
   call(scan);
   while (sent.at(-1).operation !== scan) clock.runNext();
   expect(sent.at(-1).order()).toBe("later");
 });
+
+test.each([
+  [1023, 1000, "waiting"],
+  [1024, 1000, "sent"],
+  [1024, undefined, "waiting"],
+])(
+  "a get whose write is behind %i others, with the timeout %p, is %s",
+  (count, timeoutMs, state) => {
+    const { burst, call } = play({ workMs: 5 });
+    while (call(put).ticket.state === "sent");
+    burst(count - 1, put);
+    call(otherPut);
+    burst(2000, put);
+    expect(call(get, timeoutMs).ticket.state).toBe(state);
+  },
+);
+
+test("up to 8,192 gets with a timeout skip the uploads to their key, and are not held", () => {
+  const { burst, sent } = play({ workMs: 5 });
+  burst(30, largePut);
+  const gets = burst(9000, getOperation("k"), 1000);
+  expect(gets.findIndex(({ ticket }) => ticket.state === "waiting")).toBe(8192);
+  expect(sent.at(-1).order).toBeUndefined();
+});
+
+for (const isAlone of [false, true])
+  test.each([
+    [1, "any"],
+    [3000, "in-order"],
+    [1 << 20, "in-order"],
+  ])(
+    `a write behind %i bytes for its key travels as %p (sent alone: ${isAlone})`,
+    (bytes, expected) => {
+      const { burst, call, finish, sent, warmUp } = play({ workMs: 5 });
+      // The second round shows that the first has left nothing behind.
+      for (const [size, order] of [
+        [bytes, expected],
+        [1, "any"],
+      ]) {
+        warmUp();
+        sent.length = 0;
+        if (!isAlone) call(largePut);
+        call(putOperation("other", new Uint8Array(size)));
+        call(otherPut);
+        burst(300, largePut);
+        const orders = sent.map((request) => request.order?.());
+        expect(orders[isAlone ? 1 : 2]).toBe(order);
+        finish();
+      }
+    },
+  );
+
+test.each([
+  [1023, "any"],
+  [1024, "in-order"],
+])("a small write ahead of %i uploads travels as %p", (count, order) => {
+  const { burst, call, sent } = play({ workMs: 5 });
+  call(otherPut);
+  burst(count, largePut);
+  expect(sent[0].order()).toBe(order);
+});
+
+test("an upload that was sent alone is forgotten once it has its result", () => {
+  const { burst, call, finish, sent, warmUp, window } = play();
+  warmUp();
+  finish(call({ ...largePut, key: "other" }));
+  const onSend = () => window.submitAtOnce({ operation: otherPut, deadline: 5000 }, () => {});
+  const release = {
+    operation: null,
+    writtenKeys: [],
+    deadline: Infinity,
+    timeout: "fixed",
+    onSend,
+  };
+  window.submit(release);
+  burst(300, largePut);
+  call(otherPut);
+  window.submit(release);
+  expect(sent.slice(-2).map(({ order }) => order())).toEqual(["any", "any"]);
+});
+
+test("a get of another key overtakes without being held for the writes in flight", () => {
+  const { burst, call, sent } = play({ workMs: 5 });
+  burst(300, largePut);
+  call(get);
+  expect(sent.at(-1)).toMatchObject({ operation: get, order: undefined });
+});
+
+test.each([
+  [1, "later"],
+  [600, undefined],
+])(
+  "a get that skips takes along the %i writes to its key only within the limit",
+  (count, order) => {
+    const { burst, call, sent } = play({ workMs: 5 });
+    burst(300, largePut);
+    burst(100, scan);
+    burst(count, otherPut);
+    call(get, 1000);
+    expect(sent.find(({ operation }) => operation === get)?.order()).toBe(order);
+  },
+);

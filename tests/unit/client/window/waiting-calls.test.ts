@@ -26,7 +26,8 @@ test.each([false, true])(
             { key: null, writtenKeys: [key, anyKey()] },
             { key: null, writtenKeys: random.below(4) === 0 ? "unknown" : [] },
           ][random.below(4)];
-          if (!cancels) expect(line.mayWrite(key)).toBe(model.some((one) => writes(one, key)));
+          if (!cancels)
+            expect(line.countUntilWritten(key) > 0).toBe(model.some((one) => writes(one, key)));
           call.position = line.add(call, call.key);
           model.push(call);
         } else if (choice === 11) line.endTurn();
