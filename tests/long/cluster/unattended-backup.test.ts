@@ -284,9 +284,11 @@ test("followers keep the backup current under a standalone leader, also beside a
   await command.logs("following the changes");
   // Each writer merges its files after 56 of these writes.
   const { revision } = await boat.put("marker", "both");
-  await until("both writers have merged files that have expired since", () =>
-    files().every(({ kind, to }) => kind === "access" || to > revision + 120),
-  );
+  // A busy machine commits only a few of them per second, so each stage has its own timeout.
+  for (const writes of [40, 80, 120])
+    await until(`both writers' files with the first ${writes} writes have expired`, () =>
+      files().every(({ kind, to }) => kind === "access" || to > revision + writes),
+    );
   await stopWriting();
   await save(boat);
   await command.stop("SIGTERM");
