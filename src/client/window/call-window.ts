@@ -29,9 +29,10 @@ import {
   type WrittenKeys,
 } from "./footprint.ts";
 import { type Guard, Guards } from "./guards.ts";
-import { isSmallSize, Passing, type Size, sizeOf } from "./passing.ts";
+import { Passing } from "./passing.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
+import { type Size, sizeOf } from "./size.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
 import { type Exit, WriteOrder } from "./write-order.ts";
@@ -77,7 +78,6 @@ export type Ticket = {
 type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
 
 const fromFront: Departure = { lane: "in-order", wasFirst: true };
-const skipping: Departure = { lane: "overtaking", wasFirst: false };
 const pastLine: Departure = { lane: null, wasFirst: false };
 
 export class CallWindow {
@@ -89,7 +89,7 @@ export class CallWindow {
   readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
   readonly #waiting = new WaitingCalls<Ticket>();
-  readonly #passing = new Passing<Ticket>();
+  readonly #passing = new Passing<Ticket>(this);
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
   readonly #patient = new Set<Ticket>();
   #waitingBytes = 0;
@@ -103,10 +103,12 @@ export class CallWindow {
   /** True if a default timeout has expired among the results that are being delivered. */
   #hasTimedOut = false;
   #isAdvancing = false;
+  /** The tiers (passing.ts) and the groups (waiting-calls.ts) take turns to overtake. */
+  #isTiersTurn = false;
   /** While a place is sending its requests, this says how they are sent. */
   #place: (Departure & { readonly order: () => SendOrder }) | null = null;
-  readonly #isSessionFull = (): boolean => this.#writeCount > storeLimits.sessionWindow;
-  readonly #writeOrder = new WriteOrder(() => this.hasBacklog, this.#isSessionFull);
+  readonly isSessionFull = (): boolean => this.#writeCount > storeLimits.sessionWindow;
+  readonly #writeOrder = new WriteOrder(() => this.hasBacklog, this.isSessionFull);
   /** The call that has been sent alone, until it ends or another call is made. */
   #alone: Ticket | null = null;
   #isTurnOpen = false;
@@ -161,19 +163,24 @@ export class CallWindow {
     ticket.size = sizeOf(call, this.orderedBytes);
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
+    // Uploads with a timeout can take any time, so they do not start a line. The core paces them.
     else if (call.timeout === "fixed" && !this.hasBacklog && ticket.size === "upload")
       this.#send(ticket, pastLine, now);
     else if (!this.hasBacklog && this.#flight.hasSpace("in-order", ticket.kind))
       this.#send(ticket, fromFront, now);
-    else this.#waitOrSkip(ticket, now);
+    else this.#enqueue(ticket, now);
     return ticket;
   }
 
   /** Sends a request past the line. If a place sends it, it takes up space in the window. */
   readonly submitAtOnce = (request: Request, onResult: OnResult): void => {
     const place = this.#place;
-    if (place === null) this.#host.submit(request, onResult);
-    else this.#transmit({ ...request, order: place.order }, place, this.#host.now, onResult);
+    if (place === null) return this.#host.submit(request, onResult);
+    const { onEnd } = this.#holds.addWrite();
+    this.#transmit({ ...request, order: place.order }, place, this.#host.now, (result) => {
+      onEnd();
+      onResult(result);
+    });
   };
 
   /**
@@ -214,14 +221,9 @@ export class CallWindow {
     else this.#flushes.push({ before: this.#nextSerial, count: this.#writeCount, onDone });
   }
 
-  /** See `Passing.addHandler`. */
-  addLimitedHandler(): () => void {
-    return this.#passing.addHandler();
-  }
-
   /** Registers a lock or job, under which the application may be writing. */
   addGuard(guard: Guard): void {
-    this.#guards.add(guard);
+    this.#guards.add(guard, this.#nextSerial);
   }
 
   removeGuard(guard: Guard, reason: "released" | "lost"): void {
@@ -237,35 +239,13 @@ export class CallWindow {
         this.#fixDeadline(ticket, "guard-lost");
   }
 
-  #waitOrSkip(ticket: Ticket, now: Millis): void {
-    const { call } = ticket;
-    const key = call.operation && overtakingKeyOf(call.operation);
-    ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
-    const callsAhead = key === null ? null : this.#waiting.countUntilWritten(key);
-    ticket.followsWrites = ticket.kind === "read" && callsAhead !== 0;
-    const earlier = this.#passing.planSkip(ticket, callsAhead);
-    const ownKind = key !== null && ticket.followsWrites ? "held-get" : ticket.kind;
-    const kind = earlier?.size === 0 ? ownKind : "write";
-    if (earlier !== null && this.#flight.admitsSkipping(kind, earlier.size + 1)) {
-      // A read that passes the line must not wait for the uploads in flight instead.
-      ticket.followsWrites &&= key !== null && earlier.size > 0;
-      if (this.#guards.checkExpiry(now)) this.#onGuardLost();
-      for (const other of earlier) this.#sendWaiting(other, skipping, now);
-      this.#send(ticket, skipping, now);
-    } else {
-      const passesWrites = ticket.kind === "read" && this.#isSessionFull();
-      this.#enqueue(ticket, key ?? (passesWrites ? unwrittenKey : null));
-    }
-    this.#advance(now);
-  }
-
-  #enqueue(ticket: Ticket, key: string | null): void {
+  #enqueue(ticket: Ticket, now: Millis): void {
     const { call } = ticket;
     ticket.state = "waiting";
     ticket.store = this.#host.store;
     ticket.bytes = estimateBytes(call.operation);
-    ticket.position = this.#waiting.add(ticket, key);
-    this.#passing.onJoin(ticket);
+    if (ticket.kind === "read") this.#enqueueRead(ticket);
+    else this.#enqueueWrite(ticket);
     this.#waitingBytes += ticket.bytes;
     // The release of a lock must not give up before the writes that were made under the lock.
     const isBeyondLimit = this.#waitingBytes > backlogLimits.bytesMax && call.operation !== null;
@@ -273,6 +253,28 @@ export class CallWindow {
     else if (isBeyondLimit) this.#fixDeadline(ticket, "too-much-memory");
     else this.#patient.add(ticket);
     this.#endTurnSoon();
+    this.#advance(now);
+  }
+
+  #enqueueRead(ticket: Ticket): void {
+    const key = overtakingKeyOf(must(ticket.call.operation, "a place is not a read"));
+    const mustFollow =
+      key === null
+        ? this.#passing.mustScanFollow()
+        : key !== unwrittenKey &&
+          this.#passing.mustGetFollow(key, this.#waiting.countUntilWritten(key));
+    ticket.followsWrites = mustFollow || key === null;
+    ticket.position = this.#waiting.add(ticket, mustFollow ? key : unwrittenKey);
+    this.#passing.addRead(ticket, mustFollow);
+  }
+
+  #enqueueWrite(ticket: Ticket): void {
+    const { call } = ticket;
+    const guard = call.operation === null ? call.guard : undefined;
+    ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
+    ticket.position = this.#waiting.add(ticket, call.operation && overtakingKeyOf(call.operation));
+    const guardedFrom = guard === undefined ? this.#nextSerial : this.#guards.firstSerialOf(guard);
+    this.#passing.addWrite(ticket, guardedFrom);
   }
 
   #fixDeadline(ticket: Ticket, timeout: Timeout): void {
@@ -290,7 +292,7 @@ export class CallWindow {
     assert(ticket.state === "waiting", "only a waiting call leaves the line");
     this.#waiting.remove(ticket.position);
     this.#patient.delete(ticket);
-    this.#passing.onLeave(ticket);
+    this.#passing.remove(ticket);
     this.#waitingBytes -= ticket.bytes;
     ticket.cancelTimer?.();
   }
@@ -301,6 +303,7 @@ export class CallWindow {
     this.#host.clock.defer(() => {
       this.#isTurnOpen = false;
       this.#waiting.endTurn();
+      this.#passing.endTurn();
       this.#advance(this.#host.now);
     });
   }
@@ -323,24 +326,58 @@ export class CallWindow {
   }
 
   #sendNext(now: Millis): boolean {
-    const inTurn = this.#waiting.nextOvertaker();
-    const { hasUploads } = this.#writeOrder;
-    const overtaker = inTurn ?? (hasUploads ? this.#passing.firstSmallCall : null);
+    const flight = this.#flight;
     const { first } = this.#waiting;
-    // Uploads can take seconds to drain, so calls keep overtaking until the last one is answered.
-    const isDraining = this.#flight.closedUntil !== null;
-    if (isDraining && !hasUploads) return false;
-    const overtakes = overtaker !== null && this.#flight.hasSpace("overtaking", overtaker.kind);
-    if (overtakes && isDraining) this.#progress.aheadUntil = activeTime(this.#host, now);
-    const ticket = overtakes ? overtaker : first;
-    if (ticket === null || !(overtakes || this.#flight.hasSpace("in-order", ticket.kind)))
+    // A drain can take seconds, so calls keep overtaking until the line's last call is answered.
+    const isDraining = flight.closedUntil !== null;
+    if (first === null || (isDraining && !flight.hasCallsInOrder && !this.#writeOrder.hasUploads))
       return false;
-    if (overtakes && inTurn !== null) this.#waiting.rotate();
-    // A read of a range that overtakes must not wait for the uploads in flight instead.
-    if (overtakes && hasUploads) ticket.followsWrites &&= ticket.call.operation?.kind === "get";
-    const lane = overtakes ? "overtaking" : "in-order";
-    this.#sendWaiting(ticket, { lane, wasFirst: ticket === first }, now);
+    const overtaker = this.#takeOvertaker();
+    if (overtaker !== null) {
+      if (isDraining) this.#progress.aheadUntil = activeTime(this.#host, now);
+      this.#sendWaiting(overtaker, { lane: "overtaking", wasFirst: overtaker === first }, now);
+    } else if (flight.hasSpace("in-order", first.kind)) this.#sendWaiting(first, fromFront, now);
+    else return false;
     return true;
+  }
+
+  /** Returns the call that overtakes next, if there is space for it, and passes the turn on. */
+  #takeOvertaker(): Ticket | null {
+    const fromTiers = this.#passing.next;
+    const isTierReady = fromTiers !== null && this.#canOvertake(fromTiers);
+    if (isTierReady && this.#isTiersTurn) {
+      this.#isTiersTurn = false;
+      return fromTiers;
+    }
+    let fromGroups = this.#waiting.nextOvertaker();
+    if (fromGroups !== null && this.#leadsScans(fromGroups)) {
+      this.#waiting.rotate();
+      fromGroups = this.#waiting.nextOvertaker();
+    }
+    if (
+      fromGroups === null ||
+      this.#leadsScans(fromGroups) ||
+      !this.#flight.hasSpace("overtaking", fromGroups.kind)
+    )
+      return isTierReady ? fromTiers : null;
+    this.#waiting.rotate();
+    this.#isTiersTurn = true;
+    return fromGroups;
+  }
+
+  #canOvertake(ticket: Ticket): boolean {
+    return !this.#passesNothing(ticket) && this.#flight.hasSpace("overtaking", ticket.kind);
+  }
+
+  /** A burst of scans must leave the space for overtaking to others, because it frees it slowly. */
+  #leadsScans(ticket: Ticket): boolean {
+    return (
+      ticket.followsWrites && ticket.call.operation?.kind !== "get" && this.#passesNothing(ticket)
+    );
+  }
+
+  #passesNothing(ticket: Ticket): boolean {
+    return ticket === this.#waiting.first && !this.#writeOrder.hasUploads;
   }
 
   #sendWaiting(ticket: Ticket, departure: Departure, now: Millis): void {
@@ -365,7 +402,7 @@ export class CallWindow {
     }
     call.onSend?.();
     const hooks = call.isUrgent === true ? null : this.#keepOrder(ticket, call);
-    const isOrderedWrite = ticket.kind === "write" && hooks !== null;
+    const isOrderedWrite = ticket.kind === "write" && call.isUrgent !== true;
     const isSmall = isOrderedWrite && ticket.size !== "upload";
     const writeOrder = isSmall
       ? this.#writeOrder.addSmall(exit, this.#canPassUploads(ticket))
@@ -384,21 +421,21 @@ export class CallWindow {
   }
 
   #exitOf(ticket: Ticket, { lane }: Departure): Exit {
-    if (ticket.state !== "waiting") return lane === "overtaking" ? "passing" : "direct";
+    if (ticket.state !== "waiting") return "direct";
     return lane === "overtaking" && this.#canPassUploads(ticket) ? "passing" : "front";
   }
 
   #canPassUploads({ call: { operation }, size }: Ticket): boolean {
-    return (
-      isSmallSize[size] && (operation === null || !this.#writeOrder.conflictsWithStream(operation))
-    );
+    if (size === "upload" || size === "many-steps") return false;
+    return operation === null || !this.#writeOrder.conflictsWithStream(operation);
   }
 
-  #keepOrder({ kind, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {
+  #keepOrder({ kind, size, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {
     const holds = this.#holds;
     if (kind === "read") return followsWrites ? holds.addRead(overtakingKeyOf(operation)) : null;
     if (!holds.isEmpty && overtakingKeyOf(operation) === null) holds.lift(keysWrittenBy(operation));
-    return holds.addWrite();
+    // Reads do not wait for uploads.
+    return size === "upload" ? null : holds.addWrite();
   }
 
   #requestOf(ticket: Ticket, call: RequestCall, order: Request["order"], now: Millis): Request {

@@ -3,6 +3,7 @@ import { formatBytes } from "../../base/byte-size.ts";
 import type { Millis } from "../../base/ids.ts";
 import { formatRoundedDuration, type Request, type RequestResult } from "../request.ts";
 import type { WrittenKeys } from "./footprint.ts";
+import type { Guard } from "./guards.ts";
 
 export const backlogLimits = {
   /** The timeout of a call for which the application has not set one. */
@@ -26,8 +27,6 @@ export type Wait = { readonly ms: number; readonly timeout: Timeout };
 type Common = {
   readonly deadline: Millis;
   readonly timeout: "default" | "fixed";
-  /** The caller's abort signal. The window only compares it with those of other calls. */
-  readonly signal?: AbortSignal | undefined;
   /** `wait` is null unless the call has had to wait. */
   readonly onResult: (result: RequestResult, wait: Wait | null) => void;
 };
@@ -47,8 +46,8 @@ export type RequestCall = Common &
 export type Place = Common & {
   readonly operation: null;
   readonly writtenKeys: WrittenKeys;
-  /** When the caller cancels the place. Default: `deadline`, which is also the latest time. */
-  readonly givesUpAt?: Millis;
+  /** The lock or job whose release, progress or result the place is for. */
+  readonly guard?: Guard | undefined;
   readonly onSend: () => void;
 };
 

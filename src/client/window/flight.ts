@@ -31,7 +31,6 @@ const callsMax: Readonly<Record<CallKind, number>> = {
   write: storeLimits.sessionWindow - 24,
   read: 8192,
 };
-const skippingCallsMax: number = callsMax.write / 2;
 /** Overtaking calls may exceed `callsMax` by this many, so that they need not wait for an answer. */
 const reservedCalls = 16;
 /** A call shows the latency if it has at most this much work, together with the calls ahead. */
@@ -85,6 +84,10 @@ export class Flight {
     return this.#inOrder.workUs + this.#overtaking.workUs;
   }
 
+  get hasCallsInOrder(): boolean {
+    return this.#inOrder.calls > 0;
+  }
+
   /** See `WindowSize.closedUntil`. */
   get closedUntil(): number | null {
     return this.#size.closedUntil;
@@ -97,17 +100,9 @@ export class Flight {
     const freeCalls = callsMax[kind] - this.#calls[kind];
     if (lane === "in-order")
       return this.#inOrder.calls < callsInFlightMin || (this.#usedUs < sizeUs && freeCalls > 0);
-    const { calls, workUs } = this.#overtaking;
-    return workUs < sizeUs / 2 && calls < callsMax[kind] / 2 && freeCalls > -reservedCalls;
-  }
-
-  /**
-   * A call that skips the line cannot wait for space, so only the number of such calls is limited.
-   * A `get` behind a write to its key has a higher limit, because it has no other way to overtake.
-   */
-  admitsSkipping(kind: CallKind | "held-get", calls: number): boolean {
-    if (kind === "held-get") return this.#overtakingCalls.read < callsMax.read;
-    return this.#overtakingCalls[kind] + calls <= skippingCallsMax;
+    const hasFreeCall =
+      this.#overtakingCalls[kind] < callsMax[kind] / 2 && freeCalls > -reservedCalls;
+    return hasFreeCall && this.#overtaking.workUs < sizeUs / 2;
   }
 
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
@@ -165,7 +160,10 @@ export class Flight {
         this.#size.onLatency(kind, latencyMs);
         this.isQuick[kind] = latencyMs <= quickMs;
       }
-      if (!isTimeout(result))
+      // Calls that keep overtaking must not prolong a drain that waits for an ignored call.
+      const isBesideDrain =
+        lane === "overtaking" && this.closedUntil !== null && this.hasCallsInOrder;
+      if (!isTimeout(result) && !isBesideDrain)
         this.#size.onAnswered(workUs, lane === "in-order", activeTime(this.#host, this.#host.now));
       onResult(result);
     });

@@ -1,5 +1,4 @@
 /** Derives from an operation what the window must know: its work, its memory and its keys. */
-import { assert } from "../../base/assert.ts";
 import { noRevision } from "../../base/ids.ts";
 import type { Compare, Operation } from "../../store/operations/command.ts";
 import { canChangeStore, isReadOperation } from "../../store/operations/declarations.ts";
@@ -92,19 +91,10 @@ function sumOf<Part>(parts: readonly Part[], measure: (part: Part) => number): n
 /** The keys that a call may change. All keys of queues count as the one key `queue/`. */
 export type WrittenKeys = readonly string[] | "unknown";
 
-export const noKeys: WrittenKeys = [];
-/** No call can write this key, so a read that waits under it can overtake writes to any key. */
+export const noKeys: readonly string[] = [];
+/** No call can write this key, so a read that waits under it can overtake every write. */
 export const unwrittenKey = "";
 export const keysOfQueues: WrittenKeys = [queuesPrefix];
-
-export function countKeys(counts: Map<string, number>, keys: WrittenKeys, by: 1 | -1): void {
-  assert(keys !== "unknown", "only known keys are counted");
-  for (const key of keys) {
-    const count = (counts.get(key) ?? 0) + by;
-    if (count === 0) counts.delete(key);
-    else counts.set(key, count);
-  }
-}
 
 const isInQueue = (key: string): boolean => key.startsWith(queuesPrefix);
 const countedKey = (key: string): string => (isInQueue(key) ? queuesPrefix : key);
@@ -139,32 +129,8 @@ function keysWrittenByAll(steps: readonly Operation[]): WrittenKeys {
   return all;
 }
 
-/** Returns whether a write must follow the uploads whose keys are in `counts`. */
-export function mayWriteAny(step: Operation, counts: ReadonlyMap<string, number>): boolean {
-  switch (step.kind) {
-    case "txn":
-      return step.success.concat(step.failure).some((one) => mayWriteAny(one, counts));
-    case "delete-range":
-      for (const key of counts.keys()) if (key.startsWith(step.prefix)) return true;
-      return false;
-    // Like the release of a lock, a revocation does not wait for uploads.
-    case "lease-revoke":
-      return false;
-    default: {
-      const keys = keysWrittenBy(step);
-      return keys === "unknown" || keys.some((key) => counts.has(key));
-    }
-  }
-}
-
-const largeJobsKey = `${queuesPrefix}large`;
-
-/** Returns the keys of an upload. Large jobs have a key of their own, so that small jobs pass them. */
-export const keysOfUpload = (keys: WrittenKeys): WrittenKeys =>
-  keys === "unknown" ? keys : keys.map((key) => (key === queuesPrefix ? largeJobsKey : key));
-
 /**
- * Returns the key of a `get` or `rateLimit` call, or null for a call that must not overtake.
+ * Returns the key of a `get` or `rateLimit` call, or null for any other call.
  *
  * A read at a fixed revision overtakes too. Its result does not depend on its order, and a burst
  * ahead of it could compact the revision.

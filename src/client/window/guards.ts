@@ -7,15 +7,21 @@
 export type Guard = { readonly validUntil: number };
 
 export class Guards {
-  readonly #guards = new Set<Guard>();
+  /** For each guard, the serial number of the first call that may have been made under it. */
+  readonly #guards = new Map<Guard, number>();
   /** Guards whose holders have not learned of the expiry yet, and may still be making calls. */
   readonly #expired = new Set<Guard>();
   /** A lower bound on the `validUntil` of all guards. */
   #validUntil = Number.POSITIVE_INFINITY;
 
-  add(guard: Guard): void {
-    this.#guards.add(guard);
+  add(guard: Guard, nextSerial: number): void {
+    if (!this.#guards.has(guard)) this.#guards.set(guard, nextSerial);
     this.#validUntil = Math.min(this.#validUntil, guard.validUntil);
+  }
+
+  /** For a guard that has ended, any call may have been made under it. */
+  firstSerialOf(guard: Guard): number {
+    return this.#guards.get(guard) ?? 0;
   }
 
   /** Returns false if the guard has already been removed. */
@@ -29,7 +35,7 @@ export class Guards {
     if (now < this.#validUntil) return false;
     const count = this.#guards.size;
     this.#validUntil = Number.POSITIVE_INFINITY;
-    for (const guard of this.#guards) {
+    for (const guard of this.#guards.keys()) {
       if (now < guard.validUntil) this.#validUntil = Math.min(this.#validUntil, guard.validUntil);
       else {
         this.#guards.delete(guard);

@@ -9,7 +9,7 @@
  * All methods take amortized constant time for each key.
  */
 import { assert, must } from "../../base/assert.ts";
-import type { WrittenKeys } from "./footprint.ts";
+import { unwrittenKey, type WrittenKeys } from "./footprint.ts";
 
 type Waiting = { readonly writtenKeys: WrittenKeys };
 
@@ -73,7 +73,7 @@ export class WaitingCalls<Call extends Waiting> {
   #groupFor(key: string): Group {
     const writers = this.#writers.get(key);
     const after = Math.max(this.#barrier, writers?.position ?? -1);
-    if (after < this.#front) {
+    if (after < this.#front || key === unwrittenKey) {
       this.#groupOfTurn ??= createGroup();
       return this.#groupOfTurn;
     }

@@ -1,14 +1,14 @@
 /**
  * Decides how a write that leaves the window travels to the leader. The writes of a burst travel in
- * order. A small write passes the uploads (passing.ts) to other keys that are still in transit,
+ * order. A small write passes the uploads (size.ts) to other keys that are still in transit,
  * unless another small write is traveling among them.
  *
  * The client's core calls these functions in the order of the writes, just before it sends each one.
  */
 import type { Operation } from "../../store/operations/command.ts";
 import type { SendOrder } from "../request.ts";
-import { countKeys, keysOfUpload, keysWrittenBy, mayWriteAny } from "./footprint.ts";
-import type { Size } from "./passing.ts";
+import { changesOf, KeyCounts } from "./key-counts.ts";
+import type { Size } from "./size.ts";
 
 /** How a write has left the window: without a wait, from the front of the line, or past the line. */
 export type Exit = "direct" | "front" | "passing";
@@ -22,9 +22,8 @@ export class WriteOrder {
   #uploadCount = 0;
   #smallCount = 0;
   #hasSmallInOrder = false;
-  /** For each key, the number of streamed writes in flight. Unknown keys are counted apart. */
-  readonly #streamedKeys = new Map<string, number>();
-  #unknownKeysCount = 0;
+  /** What the streamed writes in flight may change. */
+  readonly #streamedKeys = new KeyCounts();
 
   /** `isSessionFull` is true if small writes would wait for the uploads even without a window. */
   constructor(hasBacklog: () => boolean, isSessionFull: () => boolean) {
@@ -44,15 +43,12 @@ export class WriteOrder {
   /** Reports that a write that exceeds a datagram is being sent (1), or has its result (-1). */
   countStreamed(operation: Operation, size: Size, by: 1 | -1): void {
     if (size === "upload") this.#uploadCount += by;
-    const keys = keysOfUpload(keysWrittenBy(operation));
-    if (keys === "unknown") this.#unknownKeysCount += by;
-    else countKeys(this.#streamedKeys, keys, by);
+    this.#streamedKeys.count(changesOf(operation), by);
   }
 
   /** Returns whether the operation may change the same key as a streamed write in flight. */
   conflictsWithStream(operation: Operation): boolean {
-    if (this.#unknownKeysCount > 0) return true;
-    return this.#streamedKeys.size > 0 && mayWriteAny(operation, this.#streamedKeys);
+    return this.#streamedKeys.size > 0 && this.#streamedKeys.overlaps(changesOf(operation));
   }
 
   /** Returns the order of a write that is not an upload. Call `endSmall` when it has its result. */

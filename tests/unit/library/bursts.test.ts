@@ -214,17 +214,15 @@ describe("a call with a shorter timeout than a burst", () => {
     expect(await outcomesOf(calls)).toEqual(["ok"]);
   });
 
-  test("takes along the small calls that wait for large values, in their order", async () => {
+  test("keeps its order among the small calls that pass large values", async () => {
     using world = await start({ value });
     const { boat, burst } = world;
     outcomesOf(burst());
-    const last = boat.get("row/199");
     outcomesOf(fillWindow(boat));
     const calls = [boat.increment("n"), boat.increment("n"), boat.increment("n", 1, soon)];
     expect(await Promise.all(calls)).toEqual([1, 2, 3]);
     outcomesOf([...fillWindow(boat), boat.put("k", "new")]);
     expect((await boat.get("k", soon)).text()).toBe("new");
-    expect(await last).not.toBeNull();
   });
 
   test("does not let a get pass the release before it", async () => {
@@ -251,7 +249,8 @@ describe("a call with a shorter timeout than a burst", () => {
   const quickCalls = [
     ["put", value, (boat, limits) => boat.put("k", "", limits)],
     ["lock", value, (boat, limits) => boat.lock("l", limits)],
-    ["list", "", (boat, limits) => boat.list({ prefix: "none/" }, limits)],
+    ["list", value, (boat, limits) => boat.list({ prefix: "none/" }, limits)],
+    ["get of a queued key", value, (boat, limits) => boat.get("row/199", limits)],
   ];
 
   test.each(quickCalls)("can be a %s with its own signal", async (_, value, call) => {
@@ -260,7 +259,6 @@ describe("a call with a shorter timeout than a burst", () => {
     const [shared, own] = times(2, () => ({ signal: new AbortController().signal }));
     outcomesOf(burst(shared));
     expect(await durationOf(cluster, call(boat, own))).toBeLessThan(3000);
-    if (value === "") expect(await boat.count({ prefix: "row/" }, shared)).toBe(200);
   });
 
   test.each(quickCalls)("can be a %s in a job with `runTimeoutMs`", async (_, value, call) => {
@@ -273,19 +271,14 @@ describe("a call with a shorter timeout than a burst", () => {
     };
     await boat.queue("q").work(handler, { runTimeoutMs: 3000, attempts: 1 });
     await other.queue("q").result(id);
-    if (value !== "") return expect(await rows()).toBeLessThan(200);
-    expect(await rows()).toBe(200);
-    // Without a running handler, a read waits for the small writes again.
-    await other.delete({ prefix: "row/" });
-    outcomesOf(burst());
-    expect(await boat.count({ prefix: "row/" })).toBe(200);
+    expect(await rows()).toBeLessThan(200);
   });
 
-  test("passes small writes only if it is a read", async () => {
+  test("waits for small writes, which it would also follow at the leader", async () => {
     using world = await start();
     outcomesOf(world.burst());
     const calls = [world.boat.list({}, soon), world.boat.put("k", "", soon)];
-    expect(await Promise.all(calls.map(outcomeOf))).toEqual(["ok", "no-answer no"]);
+    expect(await outcomesOf(calls)).toEqual(["no-answer no"]);
   });
 });
 
@@ -312,6 +305,33 @@ describe("with default options", () => {
     ]);
     expect(await rows()).toBeLessThan(100);
     expect(await all).toEqual(["ok"]);
+  });
+
+  test("a get of a queued key, and a put behind a transaction on it, do not wait", async () => {
+    using world = await start({ value });
+    const { boat, burst, rows } = world;
+    const all = outcomesOf(burst());
+    const tied = boat.txn({ do: ["row/199", "third"].map((put) => ({ put, value: "tied" })) });
+    const last = boat.put("third", "last");
+    expect(await Promise.all([boat.get("row/198"), boat.put("k", "")])).toMatchObject([null, {}]);
+    expect(await rows()).toBeLessThan(100);
+    expect([await all, await outcomesOf([tied, last])]).toEqual([["ok"], ["ok"]]);
+    const entries = await Promise.all([boat.get("row/199"), boat.get("third")]);
+    expect(entries.map((entry) => entry.text())).toEqual(["tied", "last"]);
+  });
+
+  test.each(["lock", "job"])("a %s outlasts medium values that others pass", async (kind) => {
+    using world = await start({ value: new Uint8Array(16_000) });
+    const { cluster, boat, other, burst, rows } = world;
+    const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
+    const work = () => void outcomesOf(burst());
+    if (kind === "lock") outcomeOf(boat.lock("l", work));
+    else await boat.queue("q").work(work);
+    await cluster.advance("1s");
+    await boat.lock("visitor", () => boat.put("k", ""));
+    expect(await rows()).toBeLessThan(100);
+    await (kind === "lock" ? other.lock("l") : other.queue("q").result(id));
+    expect(await rows()).toBe(200);
   });
 
   test("a small job overtakes large jobs in its queue", async () => {
@@ -551,7 +571,7 @@ describe("closing", () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const boat = await cluster.connect();
     const writes = outcomesOf(times(2500, (at) => boat.put(`k${at}`, "")));
-    const read = outcomeOf(boat.get("k2499"));
+    const read = outcomeOf(boat.get("k1500"));
     expect(await durationOf(cluster, boat.dispose())).toBeLessThan(1000);
     expect([await writes, await read]).toEqual([["ok"], "closed no"]);
   });

@@ -159,7 +159,7 @@ export class JobRun {
   }
 
   async #work(tx: Tx): Promise<void> {
-    const { host, handler, settings, reports } = this.#runner;
+    const { handler, settings, reports } = this.#runner;
     const taken = this.#taken;
     const getSignal = (): AbortSignal => {
       this.#hasSignal = true;
@@ -177,12 +177,7 @@ export class JobRun {
     };
     const job = taken.toJob({ isLastAttempt: taken.isLastAttempt(settings.attempts) });
     taken.hasStarted = true;
-    const onEnd = Number.isFinite(settings.runTimeoutMs) ? host.window.addLimitedHandler() : null;
-    try {
-      this.#result = await this.#awaitHandler(within(this.#message, () => handler(job, context)));
-    } finally {
-      onEnd?.();
-    }
+    this.#result = await this.#awaitHandler(within(this.#message, () => handler(job, context)));
   }
 
   /**

@@ -288,13 +288,13 @@ test.each(["lost", "expired", "released"])(
     window.addGuard({ validUntil: 60_000 });
     guard.validUntil = how === "expired" ? 1000 : 3000;
     const calls = burst(1000, largePut);
-    const reads = burst(500, getOperation("k"));
+    const reads = burst(700, scan);
     clock.advance(1500);
     if (how !== "expired") window.removeGuard(guard, how);
     const later = call(put);
     if (how !== "expired") window.removeGuard(guard, "lost");
     finish();
-    expect(kindsOf([calls[400], ...reads, later])).toEqual(["committed"]);
+    expect(kindsOf([calls[20], ...reads, later])).toEqual(["committed"]);
     const lost = {
       kind: "rejected",
       ms: 5000,
@@ -348,7 +348,7 @@ const txnOf = (success, failure = []) => ({
   success,
   failure,
 });
-/** This must follow the uploads, and later writes must follow its change to the other key. */
+/** This must follow the uploads, and later writes to its other key must follow it. */
 const tiedWrite = txnOf([put, putOperation("third", put.value)]);
 
 test.each([
@@ -356,19 +356,13 @@ test.each([
   ["a small write behind a large transaction", [txnOf([put], [largePut])], otherPut, 1000, "sent"],
   ["a read with the default timeout", [], scan, undefined, "sent"],
   ["a read with its own timeout, behind a small write", [tiedWrite], scan, 1000, "sent"],
-  [
-    "a read with the default timeout, behind a small write",
-    [tiedWrite],
-    scan,
-    undefined,
-    "waiting",
-  ],
+  ["a read with the default timeout, behind a small write", [tiedWrite], scan, undefined, "sent"],
   ["a write with the same timeout", [], otherPut, 60_000, "sent"],
   ["a read with the same timeout", [], scan, 60_000, "sent"],
   ["a write to the same key", [], txnOf([otherPut, put]), 1000, "waiting"],
   ["a get of the same key", [], getOperation("k"), 1000, "sent"],
-  ["a get of the same key with the default timeout", [], getOperation("k"), undefined, "waiting"],
-  ["a get of the same key with the same timeout", [], getOperation("k"), 60_000, "waiting"],
+  ["a get of the same key with the default timeout", [], getOperation("k"), undefined, "sent"],
+  ["a get of the same key with the same timeout", [], getOperation("k"), 60_000, "sent"],
   [
     "a delete of another prefix",
     [],
@@ -387,11 +381,40 @@ test.each([
   ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 1000, "waiting"],
   ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
   ["a write behind a small write to the same key as theirs", [put], otherPut, 1000, "sent"],
-  ["a write behind a transaction that includes their key", [tiedWrite], otherPut, 1000, "waiting"],
-  ["a write behind many small steps", [txnOf(Array(9000).fill(put))], otherPut, 1000, "waiting"],
+  ["a write behind a transaction that includes their key", [tiedWrite], otherPut, 1000, "sent"],
+  [
+    "a write to that transaction's other key",
+    [tiedWrite],
+    { ...put, key: "third" },
+    1000,
+    "waiting",
+  ],
+  [
+    "a write beside a waiting prefix delete",
+    [{ ...deleteAll, prefix: "k" }],
+    otherPut,
+    1000,
+    "sent",
+  ],
+  [
+    "a write under that prefix",
+    [{ ...deleteAll, prefix: "k" }],
+    { ...put, key: "k2" },
+    1000,
+    "waiting",
+  ],
+  [
+    "a delete within that prefix",
+    [{ ...deleteAll, prefix: "k" }],
+    { ...deleteAll, prefix: "k2" },
+    1000,
+    "waiting",
+  ],
+  ["a get under that prefix", [{ ...deleteAll, prefix: "k" }], getOperation("k2"), 1000, "sent"],
+  ["a write behind many small steps", [txnOf(Array(9000).fill(put))], otherPut, 1000, "sent"],
   ["a write behind a read", [scan], otherPut, 1000, "sent"],
   ["a write behind a get of a large value", [getOperation("k")], otherPut, 1000, "sent"],
-  ["a write behind a burst of small writes", Array(500).fill(otherPut), otherPut, 1000, "waiting"],
+  ["a write behind a burst of small writes", Array(600).fill(otherPut), otherPut, 1000, "waiting"],
 ])("skipping large writes that have a minute: %s", (_, ahead, operation, timeoutMs, state) => {
   const world = play({ workMs: 50 });
   const { call, finish } = world;
@@ -412,7 +435,6 @@ test("a burst that may skip the line is still bounded, and keeps its order", () 
   const puts = Array.from({ length: 2000 }, (_, at) => putOperation(`${at}`, put.value));
   const calls = puts.map((one) => call(one));
   expect(sent.length).toBeWithin(100, 1000);
-  expect(call(scan, 1000).ticket.state).toBe("sent");
   finish();
   expect(kindsOf(calls)).toEqual(["committed"]);
   const operations = sent.map(({ operation }) => operation);
@@ -421,51 +443,11 @@ test("a burst that may skip the line is still bounded, and keeps its order", () 
   expect(call(otherPut).ticket.state).toBe("sent");
 });
 
-test("a write that has left the line lets no read skip it", () => {
-  const world = play({ workMs: 5 });
-  const { burst, call, finish } = world;
-  finish(queueUploads(world, 60_000));
-  burst(1000, scan, 60_000);
-  expect(call(scan, 1000).ticket.state).toBe("waiting");
-});
-
-test("only the last write in the line decides which reads may skip it", () => {
-  const world = play({ workMs: 5 });
-  const { call, window } = world;
-  const writes = queueUploads(world, 2000);
-  call(tiedWrite, 2000);
-  call(scan, 60_000);
-  expect(call(scan, 3000).ticket.state).toBe("waiting");
-  call(put, Infinity);
-  window.cancel(writes.at(-1).ticket);
-  expect(call(scan, 3000).ticket.state).toBe("sent");
-});
-
-test("a release that has left the line no longer holds up a get of its key", () => {
-  const world = play({ workMs: 5 });
-  const { call, window } = world;
-  queueUploads(world, 60_000);
-  const release = { operation: null, writtenKeys: ["other"], deadline: Infinity, timeout: "fixed" };
-  const { ticket } = call(tiedWrite, 60_000);
-  window.cancel(window.submit(release));
-  window.cancel(ticket);
-  call(otherPut, 60_000);
-  expect(call(get, 1000).ticket.state).toBe("sent");
-});
-
-test("a handler's time limit does not let gets skip their turn", () => {
-  const { burst, call, window } = play({ workMs: 50 });
-  burst(30, largePut);
-  burst(100, { ...scan, revision: 1 });
-  window.addLimitedHandler();
-  expect([get, scan].map((read) => call(read).ticket.state)).toEqual(["waiting", "sent"]);
-});
-
-test("a lock with `waitMs` skips large writes even if its client has no timeout", () => {
+test("a lock skips large writes even if its client has no timeout", () => {
   const world = play({ workMs: 5 });
   queueUploads(world, Infinity);
   const place = { operation: null, writtenKeys: [], deadline: Infinity, timeout: "fixed" };
-  expect(world.window.submit({ ...place, givesUpAt: 1000, onSend() {} }).state).toBe("ended");
+  expect(world.window.submit({ ...place, onSend() {} }).state).toBe("ended");
 });
 
 test.each([0, 1])("a write skips a mix of sizes, whichever is at the front (%i)", (offset) => {
@@ -475,18 +457,16 @@ test.each([0, 1])("a write skips a mix of sizes, whichever is at the front (%i)"
   expect(call(otherPut, 1000).ticket.state).toBe("sent");
 });
 
-test.each([1, 2, 3, 4, 5])("skipping keeps the order that matters (seed %i)", (seed) => {
+test.each([1, 2, 3, 4, 5])("overtaking keeps the order that matters (seed %i)", (seed) => {
   const random = seededRandom(seed);
-  const { clock, call, finish, sent, window } = play({ workMs: 3 });
+  const { clock, call, finish, sent } = play({ workMs: 3 });
   const made = [];
   for (let at = 0; at < 600; at++)
     clock.after(Math.floor(at / 150) * 400 + random.below(30), () => {
       const isLarge = random.below(2) === 0;
       const key = `${random.below(50) === 0 || isLarge}/${random.below(10)}`;
       const operation = { ...(isLarge ? largePut : [put, get][random.below(2)]), key };
-      const onEnd = random.below(8) === 0 ? window.addLimitedHandler() : null;
       made.push({ operation, isLarge, result: call(operation) });
-      onEnd?.();
     });
   while (made.length < 600) clock.runNext();
   finish();
@@ -502,7 +482,7 @@ test.each([1, 2, 3, 4, 5])("skipping keeps the order that matters (seed %i)", (s
   const hasUploadKey = ({ operation }) => operation.key.startsWith("true/");
   const isAllowed = ([earlier, later]) =>
     earlier.operation.key === later.operation.key
-      ? !isWrite(earlier) && !isWrite(later)
+      ? !isWrite(later) && (!isWrite(earlier) || hasUploadKey(earlier))
       : !isWrite(earlier) || !isWrite(later) || (hasUploadKey(earlier) && !later.isLarge);
   expect(passes.some((pair) => pair.every(isWrite))).toBe(true);
   expect(passes.filter((pair) => !isAllowed(pair)).length).toBe(0);
@@ -518,8 +498,6 @@ test("a write that skips the line travels in order only while another small writ
     burst(2, otherPut, 1000);
     const orders = sent.map(({ order }) => order?.());
     expect(orders.slice(-3)).toEqual(["in-order", expected, expected]);
-    call(scan, 1000);
-    expect(sent.at(-1)).toMatchObject({ operation: scan, order: undefined });
     finish();
   }
 });
@@ -531,18 +509,6 @@ test("the order holds until the last small write has its result", () => {
   while (first.kind === undefined) clock.runNext();
   call(otherPut, 1000);
   expect(sent.findLast(({ operation }) => operation === otherPut).order()).toBe("in-order");
-});
-
-test("a call that skips the line takes along no write whose lock has expired", () => {
-  const { burst, call, clock, window } = play({ workMs: 50 });
-  burst(300, largePut);
-  burst(300, scan);
-  const guarded = call(otherPut);
-  while (clock.now() < 6000) clock.runNext();
-  window.addGuard({ validUntil: clock.now() });
-  window.addLimitedHandler();
-  call(otherPut);
-  expect(guarded).toMatchObject({ kind: "rejected", text: expect.stringContaining("lost a lock") });
 });
 
 test.each([
@@ -570,8 +536,6 @@ test.each([
     burst(300, largePut);
     call(otherPut);
     expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([otherPut, order]);
-    call(scan);
-    expect(sent.at(-1)).toMatchObject({ operation: scan, order: undefined });
     finish();
   }
 });
@@ -651,19 +615,22 @@ test("calls keep overtaking while uploads drain, and the drain still ends", () =
   expect(sent[count + 2].operation.kind).toBe("noop");
 });
 
-test("a scan that could not overtake the uploads is held until they are answered", () => {
-  const { burst, call, clock, sent } = play({ workMs: 5 });
+test.each([
+  [[], undefined],
+  [[otherPut], "later"],
+])("a scan is held for small writes in flight, but not for uploads (%#)", (small, order) => {
+  const { burst, call, sent } = play({ workMs: 5 });
   burst(30, largePut);
-  call(tiedWrite);
+  for (const write of small) call(write);
   call(scan);
-  while (sent.at(-1).operation !== scan) clock.runNext();
-  expect(sent.at(-1).order()).toBe("later");
+  expect([sent.at(-1).operation, sent.at(-1).order?.()]).toEqual([scan, order]);
 });
 
 test.each([
   [1023, 1000, "waiting"],
   [1024, 1000, "sent"],
-  [1024, undefined, "waiting"],
+  [1023, undefined, "waiting"],
+  [1024, undefined, "sent"],
 ])(
   "a get whose write is behind %i others, with the timeout %p, is %s",
   (count, timeoutMs, state) => {
@@ -676,12 +643,13 @@ test.each([
   },
 );
 
-test("up to 8,192 gets with a timeout skip the uploads to their key, and are not held", () => {
-  const { burst, sent } = play({ workMs: 5 });
-  burst(30, largePut);
-  const gets = burst(9000, getOperation("k"), 1000);
-  expect(gets.findIndex(({ ticket }) => ticket.state === "waiting")).toBe(8192);
-  expect(sent.at(-1).order).toBeUndefined();
+test("thousands of gets overtake the uploads to their key, and are not held", () => {
+  const { burst, finish, sent } = play({ workMs: 0.01, latencyMs: 30 });
+  const uploads = burst(900, largePut);
+  const gets = burst(5000, getOperation("k"));
+  finish();
+  expect(gets.at(-1).ms).toBeLessThan(uploads.at(-1).ms);
+  expect(sent.filter(({ operation, order }) => operation.kind === "get" && order)).toEqual([]);
 });
 
 for (const isAlone of [false, true])
@@ -747,17 +715,177 @@ test("a get of another key overtakes without being held for the writes in flight
   expect(sent.at(-1)).toMatchObject({ operation: get, order: undefined });
 });
 
+/** Returns whether `later` is sent before the last of the calls that `makeEarlier` makes. */
+function overtakes(makeEarlier, later, { pauseMs = 0, orderedBytes = 0 } = {}) {
+  const world = play({ workMs: 5 });
+  world.window.orderedBytes = orderedBytes;
+  // The second round shows that the first has left nothing behind.
+  const results = [0, 1].map(() => {
+    world.clock.advance(2000);
+    world.warmUp();
+    const { call: last } = makeEarlier(world).at(-1).ticket;
+    if (pauseMs > 0) world.clock.advance(pauseMs);
+    let result = null;
+    const onSend = () => (result = last.isSent !== true);
+    last.onSend = () => (last.isSent = true);
+    const deadline = world.clock.now() + 5000;
+    const call = { operation: later, deadline, timeout: "default", onSend, onResult() {} };
+    world.window.submit("kind" in later ? call : { ...call, operation: null, ...later });
+    world.finish();
+    world.clock.advance(1000);
+    return result;
+  });
+  expect(results[1]).toBe(results[0]);
+  return results[0];
+}
+
+const times = (count, operation) => (world) => world.burst(count, operation);
+const mediumPut = putOperation("k", new Uint8Array(15_000));
+const manySteps = txnOf(Array(1000).fill(putOperation("k", new Uint8Array(100))));
+const scanOf = (prefix) => ({ ...scan, prefix });
+const scans = ({ burst }) => [...burst(300, scanOf("row/1")), ...burst(300, scanOf("row/2"))];
+const rowPut = { ...put, key: "row/1" };
+const revoke = { kind: "lease-revoke", lease: 1 };
+
 test.each([
-  [1, "later"],
-  [600, undefined],
-])(
-  "a get that skips takes along the %i writes to its key only within the limit",
-  (count, order) => {
-    const { burst, call, sent } = play({ workMs: 5 });
-    burst(300, largePut);
-    burst(100, scan);
-    burst(count, otherPut);
-    call(get, 1000);
-    expect(sent.find(({ operation }) => operation === get)?.order()).toBe(order);
+  ["a put", "values of 15 kB", true, times(1000, mediumPut), otherPut],
+  ["a scan", "values of 15 kB", true, times(1000, mediumPut), scan],
+  ["a get of their key", "values of 15 kB", true, times(1000, mediumPut), getOperation("k")],
+  ["a get of their key", "a full session", true, times(1100, mediumPut), getOperation("k")],
+  ["a put to their key", "values of 15 kB", false, times(1000, mediumPut), put],
+  ["a put of 15 kB", "values of 15 kB", false, times(1000, mediumPut), { ...mediumPut, key: "x" }],
+  ["a put", "large transactions", true, times(60, manySteps), otherPut],
+  ["a put", "a few large transactions", false, times(12, manySteps), otherPut],
+  ["a scan", "a few large transactions", false, times(12, manySteps), scan],
+  [
+    "a get of their key",
+    "a few large transactions",
+    false,
+    times(12, manySteps),
+    getOperation("k"),
+  ],
+  ["a revocation", "large transactions", true, times(60, manySteps), revoke],
+  ["a revocation", "uploads", true, times(60, largePut), revoke],
+  ["a put", "gets", true, times(9000, get), put],
+  ["a put", "gets of its key", false, times(9000, get), otherPut],
+  ["a prefix delete", "gets", false, times(9000, get), deleteAll],
+  ["a put", "scans", true, scans, otherPut],
+  ["a put in their range", "scans", false, scans, rowPut],
+  ["a delete of their range", "scans", false, scans, { ...deleteAll, prefix: "r" }],
+  ["a put", "scans at a fixed revision", true, times(600, { ...scan, revision: 1 }), put],
+  [
+    "a job",
+    "scans of a queue",
+    false,
+    times(600, scanOf("queue/q/")),
+    { ...put, key: "queue/q/1" },
+  ],
+])("%s overtakes %s: %p", (_, __, expected, makeEarlier, later) => {
+  expect(overtakes(makeEarlier, later)).toBe(expected);
+});
+
+test.each([rowPut, scan])("a call overtakes the scans of an earlier turn (%#)", (later) => {
+  expect(overtakes(scans, later, { pauseMs: 1 })).toBe(true);
+});
+
+test("a put follows the scans of its range even if the last one is canceled", () => {
+  function makeEarlier(world) {
+    const calls = scans(world);
+    const { ticket } = calls.pop();
+    world.clock.defer(() => world.window.cancel(ticket) && ticket.call.onResult({}, null));
+    return calls;
+  }
+  expect(overtakes(makeEarlier, rowPut)).toBe(false);
+});
+
+test("a prefix delete does not wait for the gets that are made after it", () => {
+  const { burst, call, finish, sent } = play({ workMs: 1 });
+  burst(200, largePut);
+  burst(700, otherPut);
+  call({ ...deleteAll, prefix: "z" });
+  burst(20_000, getOperation("third"));
+  finish();
+  expect(sent.findIndex(({ operation }) => operation.prefix === "z")).toBeLessThan(10_000);
+});
+
+test("a put does not overtake values that an embedded node would receive in order", () => {
+  expect(overtakes(times(1000, mediumPut), otherPut, { orderedBytes: 65_000 })).toBe(false);
+});
+
+test("a put waits behind medium values for as long as the session is full", () => {
+  const { burst, call, finish, sent } = play({ workMs: 1 });
+  burst(3000, mediumPut);
+  call(otherPut);
+  finish();
+  expect(sent.findIndex(({ operation }) => operation === otherPut)).toBeWithin(1976, 2900);
+});
+
+test.each([
+  ["before", manySteps, false],
+  ["after", manySteps, true],
+  ["before", largePut, true],
+])("the release of a lock that was acquired %s a burst (%#)", (when, operation, expected) => {
+  const guard = { validUntil: Infinity };
+  function makeEarlier({ burst, window }) {
+    window.removeGuard(guard, "released");
+    if (when === "before") window.addGuard(guard);
+    const calls = burst(60, operation);
+    // A job registers itself again with every renewal.
+    window.addGuard(guard);
+    return calls;
+  }
+  expect(overtakes(makeEarlier, { writtenKeys: ["lock"], guard })).toBe(expected);
+});
+
+test.each([
+  [1000, "sent"],
+  [1100, "waiting"],
+])("a prefix delete behind uploads to %i other keys is %s", (count, state) => {
+  const { call } = play({ workMs: 5 });
+  for (let at = 0; at < count; at++)
+    call({ ...put, key: `k${at}`, value: new Uint8Array(200_000) });
+  const calls = [call({ ...deleteAll, prefix: "x" }), call(otherPut)];
+  expect(calls.map(({ ticket }) => ticket.state)).toEqual([state, state]);
+});
+
+test.each([get, otherPut, { kind: "history", key: "k", limit: 1 }])(
+  "expensive scans never hold up a visitor for long (%#)",
+  (visit) => {
+    const { burst, call, clock, cluster, finish, host } = play({ latencyMs: 1 });
+    const { submit } = host;
+    const report = scanOf("row/");
+    host.submit = (request, onResult) => {
+      cluster.workMs = request.operation === report ? 20 : 0;
+      submit(request, onResult);
+    };
+    burst(500, report);
+    for (let step = 0; step < 80; step++) {
+      clock.advance(100);
+      const { ticket } = call(visit);
+      clock.advance(20);
+      expect(ticket.state).not.toBe("waiting");
+    }
+    finish();
   },
 );
+
+test("writes and gets take turns to overtake, even if both come in bursts", () => {
+  const { burst, finish, sent } = play({ workMs: 1 });
+  burst(900, largePut);
+  burst(3000, getOperation("third"));
+  burst(3000, otherPut);
+  finish();
+  const keys = sent.map(({ operation }) => operation.key);
+  const shared = keys.slice(keys.indexOf("other"), keys.lastIndexOf("third"));
+  for (const key of ["other", "third"])
+    expect(shared.filter((one) => one === key).length).toBeGreaterThanOrEqual(500);
+});
+
+test("visitors do not prolong a drain that waits for a call without an answer", () => {
+  const ignored = getOperation("ignored");
+  const { burst, call, clock } = play({ workMs: 5, ignores: (one) => one === ignored });
+  call(ignored, 60_000);
+  const calls = burst(600, scan);
+  for (let step = 0; step < 100; step++) clock.advance(100, call(get));
+  expect(kindsOf(calls)).toEqual(["committed"]);
+});
