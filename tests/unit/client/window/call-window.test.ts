@@ -772,7 +772,13 @@ test.each([
   ["a put", "scans", true, scans, otherPut],
   ["a put in their range", "scans", false, scans, rowPut],
   ["a delete of their range", "scans", false, scans, { ...deleteAll, prefix: "r" }],
-  ["a put", "scans at a fixed revision", true, times(600, { ...scan, revision: 1 }), put],
+  [
+    "a prefix delete",
+    "scans at a fixed revision",
+    true,
+    times(600, { ...scan, revision: 1 }),
+    deleteAll,
+  ],
   [
     "a job",
     "scans of a queue",
@@ -885,7 +891,84 @@ test("visitors do not prolong a drain that waits for a call without an answer", 
   const ignored = getOperation("ignored");
   const { burst, call, clock } = play({ workMs: 5, ignores: (one) => one === ignored });
   call(ignored, 60_000);
-  const calls = burst(600, scan);
+  const calls = burst(600, largePut);
   for (let step = 0; step < 100; step++) clock.advance(100, call(get));
-  expect(kindsOf(calls)).toEqual(["committed"]);
+  expect(kindsOf(calls)).toStrictEqual(["committed"]);
+});
+
+test.each(["held", "expired"])("a release follows the only write under its %s lock", (state) => {
+  const guard = { validUntil: Infinity };
+  function makeEarlier({ burst, window }) {
+    burst(60, manySteps);
+    window.addGuard(guard);
+    const calls = burst(1, manySteps);
+    if (state === "expired") window.removeGuard(guard, "released");
+    return calls;
+  }
+  expect(overtakes(makeEarlier, { writtenKeys: ["lock"], guard })).toBe(false);
+});
+
+test("a get does not wait for medium values to its key while the session is full", () => {
+  const { burst, call } = play({ workMs: 5 });
+  burst(1400, mediumPut);
+  expect(call(getOperation("k")).ticket.state).toBe("sent");
+});
+
+test.each([
+  ["a few transactions with many keys", 60, (at) => txnOf(putsUnder(at))],
+  ["many uploads to one key", 1100, () => ({ ...put, value: largePut.value.subarray(0, 200_000) })],
+])("a prefix delete overtakes %s", (_, count, operationAt) => {
+  const { call } = play({ workMs: 5 });
+  for (let at = 0; at < count; at++) call(operationAt(at));
+  expect(call({ ...deleteAll, prefix: "x" }).ticket.state).toBe("sent");
+});
+
+function putsUnder(prefix) {
+  return manySteps.success.map((step, at) => ({ ...step, key: `${prefix}/${at}` }));
+}
+
+test("a medium value does not pass the tiny writes that overtake uploads before it", () => {
+  const makeEarlier = ({ burst }) => [...burst(60, largePut), ...burst(700, otherPut)];
+  expect(overtakes(makeEarlier, { ...mediumPut, key: "x" })).toBe(false);
+});
+
+test("a get that has left the line no longer holds back a write to its key", () => {
+  function makeEarlier({ burst, call, window }) {
+    const calls = burst(9000, getOperation("third"));
+    const { ticket } = call(get);
+    if (window.cancel(ticket)) ticket.call.onResult({}, null);
+    return calls;
+  }
+  expect(overtakes(makeEarlier, otherPut)).toBe(true);
+});
+
+test("a release that waits for a burst does not delay the release of a later lock", () => {
+  const [early, guard] = [{ validUntil: Infinity }, { validUntil: Infinity }];
+  function makeEarlier({ burst, window }) {
+    for (const one of [early, guard]) window.removeGuard(one, "released");
+    window.addGuard(early);
+    const calls = burst(60, manySteps);
+    window.addGuard(guard);
+    const release = { operation: null, writtenKeys: [], deadline: Infinity, timeout: "fixed" };
+    window.submit({ ...release, guard: early, onSend() {} });
+    return calls;
+  }
+  expect(overtakes(makeEarlier, { writtenKeys: ["lock"], guard })).toBe(true);
+});
+
+test("a get of an upload's key does not wait for small writes", () => {
+  const { burst, call } = play({ workMs: 5 });
+  burst(60, largePut);
+  burst(700, otherPut);
+  expect(call(getOperation("k")).ticket.state).toBe("sent");
+});
+
+test("expensive writes that overtake leave turns for gets", () => {
+  const { burst, finish, sent } = play({ workMs: 1 });
+  burst(600, largePut);
+  burst(300, txnOf([scan, { ...put, key: "third" }]));
+  burst(20, get);
+  finish();
+  const lastOf = (kind) => sent.findLastIndex(({ operation }) => operation.kind === kind);
+  expect(lastOf("get")).toBeLessThan(lastOf("txn") - 100);
 });
