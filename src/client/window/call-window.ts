@@ -328,7 +328,7 @@ export class CallWindow {
   #sendNext(now: Millis): boolean {
     const flight = this.#flight;
     const { first } = this.#waiting;
-    // A drain can take seconds, so calls keep overtaking until the line's last call is answered.
+    // A drain can take seconds, so calls may overtake while in-order calls are in flight.
     const isDraining = flight.closedUntil !== null;
     if (first === null || (isDraining && !flight.hasCallsInOrder && !this.#writeOrder.hasUploads))
       return false;
@@ -369,7 +369,7 @@ export class CallWindow {
     return !this.#passesNothing(ticket) && this.#flight.hasSpace("overtaking", ticket.kind);
   }
 
-  /** A burst of scans must leave the space for overtaking to others, because it frees it slowly. */
+  /** Scans at the front of the line must not fill the overtaking lane, because they are slow. */
   #leadsScans(ticket: Ticket): boolean {
     return (
       ticket.followsWrites && ticket.call.operation?.kind !== "get" && this.#passesNothing(ticket)

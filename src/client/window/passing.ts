@@ -9,14 +9,14 @@
  * | tier   | writes                   | is passed by                                           |
  * |--------|--------------------------|--------------------------------------------------------|
  * | light  | tiny ones, and places    |                                                        |
- * | medium | small ones; many steps   | light calls, if the tier is large and the session open |
+ * | medium | small ones; many steps   | light calls, above 1 MiB, unless the session is full   |
  * | heavy  | uploads                  | light and medium calls                                 |
  *
  * A write joins a heavier tier if that tier may change the same key, so the writes to one key keep
  * their order. Jobs count as different keys. Writes also pass reads (waiting-reads.ts).
  *
  * A read joins the light tier if it has to follow a write that would already be at the leader. All
- * other reads overtake in turns (waiting-calls.ts), even if a write to their key is waiting.
+ * other reads are served round-robin (waiting-calls.ts), even if a write to their key is waiting.
  */
 import { assert, must } from "../../base/assert.ts";
 import { storeLimits } from "../../store/operations/command.ts";
