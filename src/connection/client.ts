@@ -180,6 +180,11 @@ export class Client {
     return this.#core.levelMax;
   }
 
+  /** @internal The size of the largest command that fits in one datagram. */
+  get datagramBytes(): number {
+    return this.#core.datagramBytes;
+  }
+
   /** When the leader last replied to a write or a linearizable read. */
   get confirmedAt(): Millis {
     return this.#core.confirmedAt;

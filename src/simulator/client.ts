@@ -211,6 +211,9 @@ export class SimClient {
       get store() {
         return core.store;
       },
+      get datagramBytes() {
+        return core.datagramBytes;
+      },
       submit: (request, onResult) => {
         const handle = core.submit(request, clock.now());
         this.#pending.set(handle, { onResult, completedAt: null, result: null });

@@ -25,6 +25,7 @@ import {
   keysWrittenBy,
   noKeys,
   overtakingKeyOf,
+  payloadBytes,
   unwrittenKey,
   type WrittenKeys,
 } from "./footprint.ts";
@@ -32,7 +33,7 @@ import { type Guard, Guards } from "./guards.ts";
 import { Passing } from "./passing.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
-import { type Size, sizeOf } from "./size.ts";
+import { fitsDatagram, type Size, sizeOf } from "./size.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
 import { type Exit, WriteOrder } from "./write-order.ts";
@@ -41,6 +42,7 @@ import { type Exit, WriteOrder } from "./write-order.ts";
 export type WindowHost = FlightHost & {
   readonly clock: Clock;
   readonly store: KnownStore | null;
+  readonly datagramBytes: number;
   readonly deliveryListeners: Set<() => void>;
   explainTimeout(submittedAt: Millis): Rejection;
   report(): readonly NodeReport[];
@@ -54,6 +56,10 @@ export type Ticket = {
   readonly kind: CallKind;
   /** For a call that is sent alone, this is only measured when another call is made. */
   size: Size;
+  /** True if it is tiny, or would share a datagram with the earlier such writes of its turn. */
+  isLight: boolean;
+  /** True if the caller may give up on this call before the calls ahead of it have timed out. */
+  isHurried: boolean;
   /** Counts the calls in the order in which they were made. */
   readonly serial: number;
   readonly createdAt: Millis;
@@ -80,6 +86,10 @@ type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
 const fromFront: Departure = { lane: "in-order", wasFirst: true };
 const pastLine: Departure = { lane: null, wasFirst: false };
 
+/** A call does not wait for a burst of another kind, or for one that has more time. */
+const groupNameOf = ({ isHurried, call }: Ticket): string | undefined =>
+  isHurried ? "hurried" : call.operation?.kind;
+
 export class CallWindow {
   /** Writes up to this size arrive in order without a window, so small writes must not pass them. */
   orderedBytes = 0;
@@ -105,6 +115,8 @@ export class CallWindow {
   #isAdvancing = false;
   /** The tiers (passing.ts) and the groups (waiting-calls.ts) take turns to overtake. */
   #isTiersTurn = false;
+  /** The latest deadline of any call since the client was last idle. */
+  #latestDeadline = 0;
   /** While a place is sending its requests, this says how they are sent. */
   #place: (Departure & { readonly order: () => SendOrder }) | null = null;
   readonly isSessionFull = (): boolean => this.#writeCount > storeLimits.sessionWindow;
@@ -112,6 +124,8 @@ export class CallWindow {
   /** The call that has been sent alone, until it ends or another call is made. */
   #alone: Ticket | null = null;
   #isTurnOpen = false;
+  /** The bytes of this turn's writes that fit in a datagram but are not tiny. */
+  #bytesOfTurn = 0;
   #timer: { readonly at: number; readonly cancel: () => void } | null = null;
 
   /** `consistency` applies to the reads with which the window measures the latency. */
@@ -132,6 +146,10 @@ export class CallWindow {
     return !this.#waiting.isEmpty;
   }
 
+  get datagramBytes(): number {
+    return this.#host.datagramBytes;
+  }
+
   /** Sends the call now, or when its turn has come. Its callbacks can run before this returns. */
   submit(call: Call, now: Millis = this.#host.now): Ticket {
     const blockedMs = this.#host.totalBlockedMs(now);
@@ -139,6 +157,8 @@ export class CallWindow {
       call,
       kind: kindOf(call.operation),
       size: "tiny",
+      isLight: true,
+      isHurried: false,
       serial: this.#nextSerial++,
       createdAt: now,
       store: null,
@@ -153,6 +173,8 @@ export class CallWindow {
     };
     if (ticket.kind === "write") this.#writeCount += 1;
     this.#callCount += 1;
+    if (this.#callCount === 1 || call.deadline > this.#latestDeadline)
+      this.#latestDeadline = call.deadline;
     // A call that a starting watch has held back may need its deadline moved first.
     const isAlone = this.#callCount === 1 && call.deadline > now;
     if (isAlone && call.operation !== null && this.#flight.isQuick[ticket.kind]) {
@@ -161,6 +183,8 @@ export class CallWindow {
     }
     if (this.#alone !== null) this.#measureAlone(this.#alone);
     ticket.size = sizeOf(call, this.orderedBytes);
+    ticket.isLight = this.#weigh(ticket);
+    ticket.isHurried = this.#isHurried(call);
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
     // Uploads with a timeout can take any time, so they do not start a line. The core paces them.
@@ -230,6 +254,20 @@ export class CallWindow {
     if (this.#guards.remove(guard) && reason === "lost") this.#onGuardLost();
   }
 
+  /** Returns whether the call is light, and counts its bytes toward this turn's datagram. */
+  #weigh({ call, kind, size }: Ticket): boolean {
+    if (size === "tiny" || call.operation === null) return true;
+    if (kind === "read" || !fitsDatagram(call, this.datagramBytes)) return false;
+    this.#bytesOfTurn += payloadBytes(call.operation);
+    this.#endTurnSoon();
+    return this.#bytesOfTurn <= this.datagramBytes;
+  }
+
+  #isHurried({ timeout, deadline, signal }: Call): boolean {
+    if (timeout === "fixed" && deadline < this.#latestDeadline) return true;
+    return signal !== undefined && signal !== this.#waiting.first?.call.signal;
+  }
+
   /** Stops the writes that have been made so far from arriving minutes after the next holder's. */
   #onGuardLost(): void {
     if (this.#unguardedBefore === this.#nextSerial) return;
@@ -264,7 +302,11 @@ export class CallWindow {
         : key !== unwrittenKey &&
           this.#passing.mustGetFollow(key, this.#waiting.countUntilWritten(key));
     ticket.followsWrites = mustFollow || key === null;
-    ticket.position = this.#waiting.add(ticket, mustFollow ? key : unwrittenKey);
+    ticket.position = this.#waiting.add(
+      ticket,
+      mustFollow ? key : unwrittenKey,
+      groupNameOf(ticket),
+    );
     this.#passing.addRead(ticket, mustFollow);
   }
 
@@ -272,7 +314,8 @@ export class CallWindow {
     const { call } = ticket;
     const guard = call.operation === null ? call.guard : undefined;
     ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
-    ticket.position = this.#waiting.add(ticket, call.operation && overtakingKeyOf(call.operation));
+    const overtakingKey = call.operation && overtakingKeyOf(call.operation);
+    ticket.position = this.#waiting.add(ticket, overtakingKey, groupNameOf(ticket));
     const guardedFrom = guard === undefined ? this.#nextSerial : this.#guards.firstSerialOf(guard);
     this.#passing.addWrite(ticket, guardedFrom);
   }
@@ -302,6 +345,7 @@ export class CallWindow {
     this.#isTurnOpen = true;
     this.#host.clock.defer(() => {
       this.#isTurnOpen = false;
+      this.#bytesOfTurn = 0;
       this.#waiting.endTurn();
       this.#passing.endTurn();
       this.#advance(this.#host.now);
@@ -332,7 +376,15 @@ export class CallWindow {
     const isDraining = flight.closedUntil !== null;
     if (first === null || (isDraining && !flight.hasCallsInOrder && !this.#writeOrder.hasUploads))
       return false;
-    const overtaker = this.#takeOvertaker();
+    const next = this.#passing.next(first.kind === "read");
+    const fromTiers = next !== null && this.#canOvertake(next) ? next : null;
+    const read = fromTiers === null ? null : this.#passing.readBefore(fromTiers);
+    // Until its reads are sent, a write holds up its whole tier.
+    if (read !== null && flight.hasSpace("early", "read")) {
+      this.#sendWaiting(read, { lane: "early", wasFirst: read === first }, now);
+      return true;
+    }
+    const overtaker = this.#takeOvertaker(read === null ? fromTiers : null);
     if (overtaker !== null) {
       if (isDraining) this.#progress.aheadUntil = activeTime(this.#host, now);
       this.#sendWaiting(overtaker, { lane: "overtaking", wasFirst: overtaker === first }, now);
@@ -342,10 +394,8 @@ export class CallWindow {
   }
 
   /** Returns the call that overtakes next, if there is space for it, and passes the turn on. */
-  #takeOvertaker(): Ticket | null {
-    const fromTiers = this.#passing.next;
-    const isTierReady = fromTiers !== null && this.#canOvertake(fromTiers);
-    if (isTierReady && this.#isTiersTurn) {
+  #takeOvertaker(fromTiers: Ticket | null): Ticket | null {
+    if (fromTiers !== null && this.#isTiersTurn) {
       this.#isTiersTurn = false;
       return fromTiers;
     }
@@ -359,7 +409,7 @@ export class CallWindow {
       this.#leadsScans(fromGroups) ||
       !this.#flight.hasSpace("overtaking", fromGroups.kind)
     )
-      return isTierReady ? fromTiers : null;
+      return fromTiers;
     this.#waiting.rotate();
     this.#isTiersTurn = true;
     return fromGroups;
@@ -376,8 +426,14 @@ export class CallWindow {
     );
   }
 
+  /** The first call in the line can still pass the calls in flight, unless they are of its kind. */
   #passesNothing(ticket: Ticket): boolean {
-    return ticket === this.#waiting.first && !this.#writeOrder.hasUploads;
+    const { hasEarlyReads, hasReadsInOrder } = this.#flight;
+    const { hasUploads } = this.#writeOrder;
+    if (ticket !== this.#waiting.first || hasEarlyReads) return false;
+    return ticket.kind === "read"
+      ? hasReadsInOrder || !hasUploads
+      : !hasReadsInOrder && !hasUploads;
   }
 
   #sendWaiting(ticket: Ticket, departure: Departure, now: Millis): void {
@@ -425,9 +481,11 @@ export class CallWindow {
     return lane === "overtaking" && this.#canPassUploads(ticket) ? "passing" : "front";
   }
 
-  #canPassUploads({ call: { operation }, size }: Ticket): boolean {
-    if (size === "upload" || size === "many-steps") return false;
-    return operation === null || !this.#writeOrder.conflictsWithStream(operation);
+  #canPassUploads(ticket: Ticket): boolean {
+    const { operation } = ticket.call;
+    if (operation === null || this.#passing.ignoresLargeWrites(ticket)) return true;
+    if (!ticket.isLight && ticket.size !== "small") return false;
+    return !this.#writeOrder.conflictsWithStream(operation);
   }
 
   #keepOrder({ kind, size, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {

@@ -27,6 +27,8 @@ export type Wait = { readonly ms: number; readonly timeout: Timeout };
 type Common = {
   readonly deadline: Millis;
   readonly timeout: "default" | "fixed";
+  /** The window only compares signals. To abort a call, use `CallWindow.cancel`. */
+  readonly signal?: object | undefined;
   /** `wait` is null unless the call has had to wait. */
   readonly onResult: (result: RequestResult, wait: Wait | null) => void;
 };

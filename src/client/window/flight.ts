@@ -24,7 +24,8 @@ export type FlightHost = {
 /** Returns the *active time*, which stands still while the event loop is blocked. */
 export const activeTime = (host: FlightHost, now: Millis): number => now - host.totalBlockedMs(now);
 
-export type Lane = "in-order" | "overtaking";
+/** The "early" lane is for reads that hold up a write. It limits their number, but not their work. */
+export type Lane = "in-order" | "overtaking" | "early";
 
 /** More writes would only wait in the client's session, where renewals need space too. */
 const callsMax: Readonly<Record<CallKind, number>> = {
@@ -68,6 +69,7 @@ export class Flight {
   readonly #size = new WindowSize();
   readonly #inOrder = { calls: 0, workUs: 0 };
   readonly #overtaking = { calls: 0, workUs: 0 };
+  readonly #early = { calls: 0, workUs: 0 };
   readonly #calls: Record<CallKind, number> = { read: 0, write: 0 };
   readonly #overtakingCalls: Record<CallKind, number> = { read: 0, write: 0 };
   /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
@@ -84,6 +86,14 @@ export class Flight {
     return this.#inOrder.workUs + this.#overtaking.workUs;
   }
 
+  get hasEarlyReads(): boolean {
+    return this.#early.calls > 0;
+  }
+
+  get hasReadsInOrder(): boolean {
+    return this.#calls.read > this.#overtakingCalls.read + this.#early.calls;
+  }
+
   get hasCallsInOrder(): boolean {
     return this.#inOrder.calls > 0;
   }
@@ -98,6 +108,7 @@ export class Flight {
     if (lane === "in-order" && this.closedUntil !== null) return false;
     const { sizeUs } = this.#size;
     const freeCalls = callsMax[kind] - this.#calls[kind];
+    if (lane === "early") return freeCalls > 0;
     if (lane === "in-order")
       return this.#inOrder.calls < callsInFlightMin || (this.#usedUs < sizeUs && freeCalls > 0);
     const hasFreeCall =
@@ -137,7 +148,8 @@ export class Flight {
 
   /** Hands a request to the client, and counts it until its result arrives. */
   send(request: Request, lane: Lane, onResult: OnResult): void {
-    const load = lane === "in-order" ? this.#inOrder : this.#overtaking;
+    const load =
+      lane === "in-order" ? this.#inOrder : lane === "early" ? this.#early : this.#overtaking;
     const kind = kindOf(request.operation);
     const workUs = estimateWorkUs(request.operation);
     load.calls += 1;

@@ -60,3 +60,22 @@ export class KeyCounts {
     return false;
   }
 }
+
+/**
+ * Returns the earlier writes that a write with these changes must follow to keep the order for each
+ * key. That includes the writes that those must follow. Both lists start with the oldest write.
+ */
+export function findPredecessors<Write>(
+  earlier: readonly [Write, KeysAndPrefixes][],
+  changes: KeysAndPrefixes,
+): [Write, KeysAndPrefixes][] {
+  const touched = new KeyCounts();
+  touched.count(changes, 1);
+  const found: [Write, KeysAndPrefixes][] = [];
+  for (const [write, itsChanges] of earlier.toReversed()) {
+    if (!touched.overlaps(itsChanges)) continue;
+    touched.count(itsChanges, 1);
+    found.push([write, itsChanges]);
+  }
+  return found.reverse();
+}

@@ -10,6 +10,10 @@ export class OrderedCalls<Call, Details = null> {
     return this.#first;
   }
 
+  entries(): Iterable<[Call, Details]> {
+    return this.#calls.entries();
+  }
+
   add(call: Call, details: Details): void {
     this.#calls.set(call, details);
     if (this.#first !== null) return;

@@ -2,7 +2,7 @@
  * Decides which calls may pass others in the line. Any call may be racing a timer, so it must not
  * wait for a burst that it would pass without a window, as in the libraries up to 0.8.0. There,
  * reads and writes do not wait for each other in the client, a datagram passes the bytes on the
- * stream, and a write waits only while the session is full. Time limits play no part in these rules.
+ * stream, and a write waits only while the session is full.
  *
  * The waiting writes are divided into three tiers by size (size.ts). Each tier keeps its order.
  *
@@ -12,8 +12,16 @@
  * | medium | small ones; many steps   | light calls, above 1 MiB, unless the session is full   |
  * | heavy  | uploads                  | light and medium calls                                 |
  *
+ * Within a host, datagrams are larger, so the first writes of each turn are light until they fill
+ * one. All writes pass reads (waiting-reads.ts).
+ *
  * A write joins a heavier tier if that tier may change the same key, so the writes to one key keep
- * their order. Jobs count as different keys. Writes also pass reads (waiting-reads.ts).
+ * their order. Jobs count as different keys.
+ *
+ * A *hurried* call has its own signal, or an earlier deadline than a call ahead of it. It could time
+ * out in a heavier tier, so a hurried write that fits in a datagram keeps only the order that it has
+ * without a window. It passes the writes to its keys that exceed a datagram, and takes the others
+ * along into its own tier.
  *
  * A read joins the light tier if it has to follow a write that would already be at the leader. All
  * other reads are served round-robin (waiting-calls.ts), even if a write to their key is waiting.
@@ -22,9 +30,15 @@ import { assert, must } from "../../base/assert.ts";
 import { storeLimits } from "../../store/operations/command.ts";
 import type { Call } from "./call.ts";
 import { noKeys, payloadBytes, type WrittenKeys } from "./footprint.ts";
-import { allKeys, changesOf, KeyCounts, type KeysAndPrefixes } from "./key-counts.ts";
+import {
+  allKeys,
+  changesOf,
+  findPredecessors,
+  KeyCounts,
+  type KeysAndPrefixes,
+} from "./key-counts.ts";
 import { OrderedCalls } from "./ordered-calls.ts";
-import type { Size } from "./size.ts";
+import { fitsDatagram, type Size } from "./size.ts";
 import { WaitingReads } from "./waiting-reads.ts";
 import type { CallKind } from "./window-size.ts";
 
@@ -34,12 +48,15 @@ type Waiting = {
   readonly call: Call;
   readonly kind: CallKind;
   readonly size: Size;
+  readonly isLight: boolean;
+  readonly isHurried: boolean;
   readonly serial: number;
   readonly writtenKeys: WrittenKeys;
 };
 
 export type PassingHost = {
   readonly orderedBytes: number;
+  readonly datagramBytes: number;
   readonly isSessionFull: () => boolean;
 };
 
@@ -58,7 +75,7 @@ export class Passing<Ticket extends Waiting> {
   readonly #heavyKeys = new KeyCounts();
   #lightWriteCount = 0;
   #mediumBytes = 0;
-  /** The serial number of the last write that has joined the medium tier, not counting places. */
+  /** The serial number of the last write to join the medium tier, except places and uploads. */
   #lastMediumSerial = -1;
   readonly #reads = new WaitingReads<Ticket>();
 
@@ -66,18 +83,34 @@ export class Passing<Ticket extends Waiting> {
     this.#host = host;
   }
 
-  /** Returns the light or medium call that is next, unless it must wait for a read. */
-  get next(): Ticket | null {
-    const ticket = this.#nextInTiers;
-    return ticket === null || this.#reads.holdsBack(ticket) ? null : ticket;
+  /**
+   * Returns the call that is next. Heavy writes have only reads to pass, so they are left out unless
+   * a read is at the front of the line.
+   */
+  next(isReadFirst: boolean): Ticket | null {
+    return this.#nextInTiers ?? (isReadFirst ? this.#heavy.first : null);
+  }
+
+  /** Returns a waiting read that must be sent before the call, if there is one. */
+  readBefore(ticket: Ticket): Ticket | null {
+    return this.#reads.nextBefore(ticket);
   }
 
   get #nextInTiers(): Ticket | null {
     const light = this.#light.first;
     const medium = this.#medium.first;
     if (light === null || medium === null) return light ?? medium;
-    const canPass = this.#mediumBytes > promptBytesMax && !this.#host.isSessionFull();
-    return canPass || light.serial < medium.serial ? light : medium;
+    return this.#canPassMedium || light.serial < medium.serial ? light : medium;
+  }
+
+  get #canPassMedium(): boolean {
+    return this.#mediumBytes > promptBytesMax && !this.#host.isSessionFull();
+  }
+
+  /** Returns whether a write may pass writes to its own keys that exceed a datagram. */
+  ignoresLargeWrites({ isHurried, call }: Ticket): boolean {
+    if (!isHurried || call.operation === null) return false;
+    return fitsDatagram(call, this.#host.datagramBytes) && !this.#host.isSessionFull();
   }
 
   /** Returns whether a new read of a range must follow the waiting light and medium writes. */
@@ -103,34 +136,58 @@ export class Passing<Ticket extends Waiting> {
   /** `guardedFrom` is the serial number of the first call under the lock or job of a place. */
   addWrite(ticket: Ticket, guardedFrom: number): void {
     const changes = this.#changesOf(ticket);
-    const tier = this.#tierOf(ticket, changes, guardedFrom);
     this.#reads.addWrite(ticket, changes);
+    if (this.ignoresLargeWrites(ticket)) this.#addHurried(ticket, changes);
+    else this.#join(this.#tierOf(ticket, changes, guardedFrom), ticket, changes);
+  }
+
+  remove(ticket: Ticket): void {
+    this.#reads.remove(ticket);
+    if (ticket.kind === "read") this.#light.remove(ticket);
+    else this.#leaveTier(ticket);
+  }
+
+  endTurn(): void {
+    this.#reads.endTurn();
+  }
+
+  /** The session is not full, so this looks at no more than a session's worth of writes. */
+  #addHurried(ticket: Ticket, changes: KeysAndPrefixes): void {
+    const ownTier = ticket.isLight ? "light" : "medium";
+    if (!this.#heavyKeys.overlaps(changes) && !this.#mediumKeys.overlaps(changes))
+      return this.#join(ownTier, ticket, changes);
+    const tier = this.#canPassMedium ? ownTier : "medium";
+    const passed = [...(tier === "light" ? this.#medium.entries() : []), ...this.#heavy.entries()];
+    const small = passed.filter(([{ call }]) => fitsDatagram(call, this.#host.datagramBytes));
+    for (const [write, itsChanges] of findPredecessors(small, changes)) {
+      this.#leaveTier(write);
+      this.#join(tier, write, itsChanges);
+    }
+    this.#join(tier, ticket, changes);
+  }
+
+  #join(tier: TierName, ticket: Ticket, changes: KeysAndPrefixes): void {
     if (tier === "light") {
       this.#light.add(ticket, null);
       this.#lightWriteCount += 1;
     } else if (tier === "medium") {
       this.#medium.add(ticket, changes);
       this.#countMedium(ticket, changes, 1);
-      if (ticket.call.operation !== null) this.#lastMediumSerial = ticket.serial;
+      if (ticket.call.operation !== null && ticket.size !== "upload")
+        this.#lastMediumSerial = ticket.serial;
     } else {
       this.#heavy.add(ticket, changes);
       this.#heavyKeys.count(changes, 1);
     }
   }
 
-  remove(ticket: Ticket): void {
+  #leaveTier(ticket: Ticket): void {
     const wasLight = this.#light.remove(ticket) !== undefined;
-    this.#reads.remove(ticket);
-    if (ticket.kind === "read") return;
     const medium = this.#medium.remove(ticket);
     if (wasLight) this.#lightWriteCount -= 1;
     else if (medium !== undefined) this.#countMedium(ticket, medium, -1);
     else this.#heavyKeys.count(must(this.#heavy.remove(ticket), "a write is in a tier"), -1);
     assert(this.#medium.first !== null || this.#mediumBytes === 0, "an empty tier has no bytes");
-  }
-
-  endTurn(): void {
-    this.#reads.endTurn();
   }
 
   #changesOf({ call: { operation }, writtenKeys }: Ticket): KeysAndPrefixes {
@@ -142,9 +199,9 @@ export class Passing<Ticket extends Waiting> {
     return this.#host.isSessionFull() ? allKeys : changes;
   }
 
-  #tierOf({ size }: Ticket, changes: KeysAndPrefixes, guardedFrom: number): TierName {
-    if (size === "upload" || this.#heavyKeys.overlaps(changes)) return "heavy";
-    if (size !== "tiny" || this.#mediumKeys.overlaps(changes)) return "medium";
+  #tierOf({ size, isLight }: Ticket, changes: KeysAndPrefixes, guardedFrom: number): TierName {
+    if ((size === "upload" && !isLight) || this.#heavyKeys.overlaps(changes)) return "heavy";
+    if (!isLight || this.#mediumKeys.overlaps(changes)) return "medium";
     // The end of a lock or job follows the medium writes that may have been made under it.
     const endsGuard = this.#medium.first !== null && guardedFrom <= this.#lastMediumSerial;
     return endsGuard ? "medium" : "light";

@@ -2,9 +2,9 @@
  * Keeps the calls that wait for space in the window, and decides their order.
  *
  * Every call waits in one line, first in, first out. A call that may overtake also joins a *group*,
- * normally with the other such calls from the same turn of the event loop. The groups are served
- * round-robin, so one `get` does not wait for a burst of 100,000 others. If an earlier call writes
- * the key, the group is parked until the front of the line has passed that call.
+ * normally with the other calls that have the same group name in the same turn of the event loop.
+ * The groups are served round-robin, so one `get` does not wait for a burst of 100,000 others. If an
+ * earlier call writes the key, the group is parked until the front of the line has passed that call.
  *
  * All methods take amortized constant time for each key.
  */
@@ -29,7 +29,7 @@ export class WaitingCalls<Call extends Waiting> {
   #barrier = -1;
   /** The parked groups, by the position of the call that they must not pass. */
   readonly #parked = new Map<number, Group>();
-  #groupOfTurn: Group | null = null;
+  readonly #groupsOfTurn = new Map<string, Group>();
   /** The ends of the linked list of groups that may overtake now. */
   #firstGroup: Group | null = null;
   #lastGroup: Group | null = null;
@@ -47,10 +47,10 @@ export class WaitingCalls<Call extends Waiting> {
   }
 
   /** Returns the call's position. `overtakingKey` is null if the call must keep its order. */
-  add(call: Call, overtakingKey: string | null): number {
+  add(call: Call, overtakingKey: string | null, groupName = ""): number {
     const position = this.#end++;
     this.#byPosition.set(position, call);
-    const group = overtakingKey === null ? null : this.#groupFor(overtakingKey);
+    const group = overtakingKey === null ? null : this.#groupFor(overtakingKey, groupName);
     if (group !== null) {
       group.positions.push(position);
       if (!group.isScheduled) this.#append(group);
@@ -70,12 +70,13 @@ export class WaitingCalls<Call extends Waiting> {
     return Math.max(0, last + 1 - this.#front);
   }
 
-  #groupFor(key: string): Group {
+  #groupFor(key: string, groupName: string): Group {
     const writers = this.#writers.get(key);
     const after = Math.max(this.#barrier, writers?.position ?? -1);
     if (after < this.#front || key === unwrittenKey) {
-      this.#groupOfTurn ??= createGroup();
-      return this.#groupOfTurn;
+      const groupOfTurn = this.#groupsOfTurn.get(groupName) ?? createGroup();
+      this.#groupsOfTurn.set(groupName, groupOfTurn);
+      return groupOfTurn;
     }
     // If the write may overtake too, it is enough to follow it in its own group.
     if (writers?.position === after && writers.group !== null) return writers.group;
@@ -86,7 +87,7 @@ export class WaitingCalls<Call extends Waiting> {
 
   /** Makes later calls take turns with the calls that have been added so far. */
   endTurn(): void {
-    this.#groupOfTurn = null;
+    this.#groupsOfTurn.clear();
   }
 
   remove(position: number): void {

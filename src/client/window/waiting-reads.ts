@@ -4,17 +4,23 @@
  *
  * A write in a tier (passing.ts) never passes a `get` of its key. It stays behind a read of a range
  * only if both were made in the same turn of the event loop, because a node lets later writes pass
- * a backlog of scans too.
+ * a backlog of scans too. The window sends those reads early, so the write does not wait for long.
  */
 import type { Operation } from "../../store/operations/command.ts";
+import { queuesPrefix } from "../../store/operations/queues/queue-keys.ts";
 import { overtakingKeyOf, unwrittenKey, type WrittenKeys } from "./footprint.ts";
 import { addToCount, type KeysAndPrefixes, overlapsPrefix } from "./key-counts.ts";
 import { OrderedCalls } from "./ordered-calls.ts";
 
 type Waiting = { readonly serial: number; readonly writtenKeys: WrittenKeys };
 
-/** The waiting reads of ranges from one turn, and the prefix that their ranges have in common. */
-type Scans<Call> = { prefix: string; readonly reads: OrderedCalls<Call> };
+/** The waiting reads of ranges from one turn. `prefix` is what all their prefixes have in common. */
+type Scans<Call> = {
+  prefix: string;
+  readonly prefixes: Set<string>;
+  readonly prefixLengths: Set<number>;
+  readonly reads: OrderedCalls<Call>;
+};
 
 export class WaitingReads<Call extends Waiting> {
   /** The waiting `get` calls with their keys, and the number of them for each key. */
@@ -32,7 +38,14 @@ export class WaitingReads<Call extends Waiting> {
       return addToCount(this.#getCounts, key, 1);
     }
     const prefix = "prefix" in operation ? operation.prefix : "";
-    const scans = this.#scansOfTurn ?? { prefix, reads: new OrderedCalls<Call>() };
+    const scans = this.#scansOfTurn ?? {
+      prefix,
+      prefixes: new Set(),
+      prefixLengths: new Set(),
+      reads: new OrderedCalls<Call>(),
+    };
+    scans.prefixes.add(prefix);
+    scans.prefixLengths.add(prefix.length);
     scans.prefix = commonPrefix(prefix, scans.prefix);
     scans.reads.add(read, null);
     this.#scansOfTurn = scans;
@@ -41,7 +54,7 @@ export class WaitingReads<Call extends Waiting> {
 
   addWrite(write: Call, changes: KeysAndPrefixes): void {
     const scans = this.#scansOfTurn;
-    if (scans !== null && overlapsPrefix(changes, scans.prefix)) this.#scansOf.set(write, scans);
+    if (scans !== null && maySee(scans, changes)) this.#scansOf.set(write, scans);
   }
 
   remove(call: Call): void {
@@ -55,14 +68,24 @@ export class WaitingReads<Call extends Waiting> {
     this.#scansOfTurn = null;
   }
 
-  /** Returns whether a write has to wait for an earlier read. */
-  holdsBack(write: Call): boolean {
-    const isEarlier = (read: Call | null): boolean => read !== null && read.serial < write.serial;
-    if (isEarlier(this.#scansOf.get(write)?.reads.first ?? null)) return true;
-    if (!isEarlier(this.#gets.first)) return false;
+  /** If a write has to wait for earlier reads, this returns the next one to send. */
+  nextBefore(write: Call): Call | null {
+    const scan = this.#scansOf.get(write)?.reads.first ?? null;
+    if (scan !== null && scan.serial < write.serial) return scan;
+    const get = this.#gets.first;
+    if (get === null || get.serial >= write.serial) return null;
     const keys = write.writtenKeys;
-    return keys === "unknown" || keys.some((key) => this.#getCounts.has(key));
+    return keys === "unknown" || keys.some((key) => this.#getCounts.has(key)) ? get : null;
   }
+}
+
+/** A range is compared only with the common prefix, because a burst would take quadratic time. */
+function maySee<Call>(scans: Scans<Call>, changes: KeysAndPrefixes): boolean {
+  if (!overlapsPrefix(changes, scans.prefix)) return false;
+  if (changes.prefixes.length > 0 || changes.keys.includes(queuesPrefix)) return true;
+  for (const length of scans.prefixLengths)
+    if (changes.keys.some((key) => scans.prefixes.has(key.slice(0, length)))) return true;
+  return false;
 }
 
 function commonPrefix(first: string, second: string): string {

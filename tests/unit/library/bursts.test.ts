@@ -246,6 +246,19 @@ describe("a call with a shorter timeout than a burst", () => {
     expect((await world.other.get("n")).json()).toBe(2);
   });
 
+  test.each([
+    ["timeoutMs", soon],
+    ["signal", { signal: new AbortController().signal }],
+  ])("passes a large value for its own key with `%s`, as in 0.8.0", async (_, limits) => {
+    await using cluster = await clusterBehindLink(20, { nodes: 1 });
+    const boat = await cluster.connect();
+    for (const key of ["a", "b", "c"]) await boat.put(key, "");
+    const puts = times(160, (at) => boat.put(`k${at}`, new Uint8Array(200_000)));
+    const small = await boat.put("k159", new Uint8Array(40_000), limits);
+    const earlier = (await Promise.all(puts)).filter(({ revision }) => revision < small.revision);
+    expect(earlier.length).toBeLessThan(50);
+  });
+
   const quickCalls = [
     ["put", value, (boat, limits) => boat.put("k", "", limits)],
     ["lock", value, (boat, limits) => boat.lock("l", limits)],

@@ -1,86 +1,14 @@
-/** Runs the window against a model of a cluster: one queue with a service time, and a latency. */
+/** Runs the window against a model of a cluster. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
-import { backlogLimits, explainWait } from "../../../../src/client/window/call.ts";
-import { CallWindow } from "../../../../src/client/window/call-window.ts";
-import { SimClock } from "../../../../src/simulator/clock.ts";
+import { backlogLimits } from "../../../../src/client/window/call.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { isProbe, play } from "../../../support/harness/window-model.ts";
 
 const put = putOperation("k", new Uint8Array(1));
 const largePut = putOperation("k", new Uint8Array(1 << 20));
 const get = getOperation("other");
 const scan = { kind: "count", revision: 0 };
-const isProbe = ({ kind }) => kind === "noop" || kind === "list";
-
-function play(settings) {
-  const clock = new SimClock();
-  const cluster = { latencyMs: 2, workMs: 0, ignores: () => false, ...settings };
-  const sent = [];
-  let busyUntil = 0;
-  const deliveryListeners = new Set();
-  const onDelivered = () => {
-    for (const listener of deliveryListeners) listener();
-  };
-  const host = {
-    clock,
-    get now() {
-      return clock.now();
-    },
-    store: null,
-    deliveryListeners,
-    totalBlockedMs: () => 0,
-    explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),
-    report: () => [],
-    submit(request, onResult) {
-      const { operation, extendDeadline } = request;
-      const now = clock.now();
-      sent.push({ ...request, at: now, queueMs: Math.max(0, busyUntil - now) });
-      busyUntil = Math.max(busyUntil, now) + (isProbe(operation) ? 0 : cluster.workMs);
-      const answerAt = cluster.ignores(operation)
-        ? Infinity
-        : Math.ceil(busyUntil + cluster.latencyMs);
-      const waitUntil = (deadline) =>
-        clock.scheduleAt(Math.min(answerAt, deadline), () => {
-          const isAnswered = answerAt <= deadline;
-          if (!isAnswered && extendDeadline?.(deadline) > deadline)
-            return waitUntil(extendDeadline(deadline));
-          onResult(isAnswered ? { kind: "committed" } : { kind: "unknown", reason: "deadline" });
-          clock.defer(onDelivered);
-        });
-      waitUntil(request.deadline);
-    },
-  };
-  const window = new CallWindow(host);
-  let openCount = 0;
-  function call(operation, timeoutMs?) {
-    const madeAt = clock.now();
-    const made = {};
-    openCount += 1;
-    made.ticket = window.submit({
-      operation,
-      deadline: madeAt + (timeoutMs ?? 5000),
-      timeout: timeoutMs === undefined ? "default" : "fixed",
-      onResult({ kind }, wait) {
-        openCount -= 1;
-        Object.assign(made, { kind, text: explainWait(wait), ms: clock.now() - madeAt });
-      },
-    });
-    return made;
-  }
-  const burst = (count, operation, timeoutMs?) =>
-    Array.from({ length: count }, () => call(operation, timeoutMs));
-  function finish() {
-    while (openCount > 0) clock.runNext();
-  }
-  /** Lets the window measure the latency on an idle cluster. */
-  function warmUp() {
-    const { workMs } = cluster;
-    cluster.workMs = 0;
-    for (const operation of [put, put, get, get]) finish(call(operation));
-    cluster.workMs = workMs;
-  }
-  return { clock, cluster, host, window, sent, call, burst, finish, warmUp };
-}
 
 const kindsOf = (calls) => [...new Set(calls.map(({ kind }) => kind))];
 const longestQueueMs = (sent) => Math.max(...sent.map(({ queueMs }) => queueMs));
@@ -359,7 +287,18 @@ test.each([
   ["a read with the default timeout, behind a small write", [tiedWrite], scan, undefined, "sent"],
   ["a write with the same timeout", [], otherPut, 60_000, "sent"],
   ["a read with the same timeout", [], scan, 60_000, "sent"],
-  ["a write to the same key", [], txnOf([otherPut, put]), 1000, "waiting"],
+  ["a write to the same key", [], txnOf([otherPut, put]), 60_000, "waiting"],
+  ["a write to the same key with the default timeout", [], put, undefined, "waiting"],
+  ["a write to the same key with less time", [], put, 1000, "sent"],
+  ["a write to unknown keys with less time", [], deleteAll, 1000, "sent"],
+  ["a write with less time behind that key's small write", [tiedWrite], put, 1000, "sent"],
+  [
+    "3 kB for the same key with less time",
+    [],
+    { ...put, value: "x".repeat(3000) },
+    1000,
+    "waiting",
+  ],
   ["a get of the same key", [], getOperation("k"), 1000, "sent"],
   ["a get of the same key with the default timeout", [], getOperation("k"), undefined, "sent"],
   ["a get of the same key with the same timeout", [], getOperation("k"), 60_000, "sent"],
@@ -374,11 +313,11 @@ test.each([
     "such a delete with their key",
     [],
     txnOf([{ ...deleteAll, prefix: "x" }], [put]),
-    1000,
+    60_000,
     "waiting",
   ],
-  ["a write to unknown keys", [], deleteAll, 1000, "waiting"],
-  ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 1000, "waiting"],
+  ["a write to unknown keys", [], deleteAll, 60_000, "waiting"],
+  ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 60_000, "waiting"],
   ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
   ["a write behind a small write to the same key as theirs", [put], otherPut, 1000, "sent"],
   ["a write behind a transaction that includes their key", [tiedWrite], otherPut, 1000, "sent"],
@@ -386,7 +325,7 @@ test.each([
     "a write to that transaction's other key",
     [tiedWrite],
     { ...put, key: "third" },
-    1000,
+    60_000,
     "waiting",
   ],
   [
@@ -400,14 +339,14 @@ test.each([
     "a write under that prefix",
     [{ ...deleteAll, prefix: "k" }],
     { ...put, key: "k2" },
-    1000,
+    60_000,
     "waiting",
   ],
   [
     "a delete within that prefix",
     [{ ...deleteAll, prefix: "k" }],
     { ...deleteAll, prefix: "k2" },
-    1000,
+    60_000,
     "waiting",
   ],
   ["a get under that prefix", [{ ...deleteAll, prefix: "k" }], getOperation("k2"), 1000, "sent"],

@@ -1,0 +1,86 @@
+/** A call window in front of a model of a cluster: one queue with a service time, and a latency. */
+import { explainWait } from "../../../src/client/window/call.ts";
+import { CallWindow } from "../../../src/client/window/call-window.ts";
+import { SimClock } from "../../../src/simulator/clock.ts";
+import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
+
+export const isProbe = ({ kind }) => kind === "noop" || kind === "list";
+
+export function play(settings) {
+  const clock = new SimClock();
+  const cluster = {
+    latencyMs: 2,
+    workMs: 0,
+    datagramBytes: 1100,
+    ignores: () => false,
+    ...settings,
+  };
+  const sent = [];
+  let busyUntil = 0;
+  const deliveryListeners = new Set();
+  const onDelivered = () => {
+    for (const listener of deliveryListeners) listener();
+  };
+  const host = {
+    clock,
+    get now() {
+      return clock.now();
+    },
+    store: null,
+    datagramBytes: cluster.datagramBytes,
+    deliveryListeners,
+    totalBlockedMs: () => 0,
+    explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),
+    report: () => [],
+    submit(request, onResult) {
+      const { operation, extendDeadline } = request;
+      const now = clock.now();
+      sent.push({ ...request, at: now, queueMs: Math.max(0, busyUntil - now) });
+      busyUntil = Math.max(busyUntil, now) + (isProbe(operation) ? 0 : cluster.workMs);
+      const answerAt = cluster.ignores(operation)
+        ? Infinity
+        : Math.ceil(busyUntil + cluster.latencyMs);
+      const waitUntil = (deadline) =>
+        clock.scheduleAt(Math.min(answerAt, deadline), () => {
+          const isAnswered = answerAt <= deadline;
+          if (!isAnswered && extendDeadline?.(deadline) > deadline)
+            return waitUntil(extendDeadline(deadline));
+          onResult(isAnswered ? { kind: "committed" } : { kind: "unknown", reason: "deadline" });
+          clock.defer(onDelivered);
+        });
+      waitUntil(request.deadline);
+    },
+  };
+  const window = new CallWindow(host);
+  let openCount = 0;
+  function call(operation, timeoutMs?, signal?) {
+    const madeAt = clock.now();
+    const made = {};
+    openCount += 1;
+    made.ticket = window.submit({
+      operation,
+      deadline: madeAt + (timeoutMs ?? 5000),
+      timeout: timeoutMs === undefined ? "default" : "fixed",
+      signal,
+      onResult({ kind }, wait) {
+        openCount -= 1;
+        Object.assign(made, { kind, text: explainWait(wait), ms: clock.now() - madeAt });
+      },
+    });
+    return made;
+  }
+  const burst = (count, operation, timeoutMs?, signal?) =>
+    Array.from({ length: count }, () => call(operation, timeoutMs, signal));
+  function finish() {
+    while (openCount > 0) clock.runNext();
+  }
+  /** Lets the window measure the latency on an idle cluster. */
+  function warmUp() {
+    const { workMs } = cluster;
+    cluster.workMs = 0;
+    const [put, get] = [putOperation("k", new Uint8Array(1)), getOperation("other")];
+    for (const operation of [put, put, get, get]) finish(call(operation));
+    cluster.workMs = workMs;
+  }
+  return { clock, cluster, host, window, sent, call, burst, finish, warmUp };
+}

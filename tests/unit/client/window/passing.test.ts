@@ -1,0 +1,214 @@
+/** Calls that would be quick without a window must not wait for a burst. */
+import { describe, expect, test } from "bun:test";
+import { seededRandom } from "../../../../src/base/random.ts";
+import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { play } from "../../../support/harness/window-model.ts";
+
+const putOf = (key, bytes = 1) => putOperation(key, new Uint8Array(bytes));
+const scanOf = (prefix) => ({ kind: "count", revision: 0, prefix });
+const txnOf = (success) => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success,
+  failure: [],
+});
+const upload = putOf("k", 1 << 20);
+const manySteps = txnOf(Array(1000).fill(putOf("k", 100)));
+const [network, loopback] = [1100, 60_000];
+const stateOf = ({ ticket }) => ticket.state;
+
+describe("a write that fits in a datagram", () => {
+  test.each([
+    [40_000, "uploads", loopback, "sent", upload, 60],
+    [40_000, "uploads", network, "waiting", upload, 60],
+    [70_000, "uploads", loopback, "waiting", upload, 60],
+    [5000, "large transactions", loopback, "sent", manySteps, 60],
+    [5000, "large transactions", network, "waiting", manySteps, 60],
+    [1050, "large transactions", network, "sent", manySteps, 60],
+    [15_000, "values of its size", loopback, "sent", putOf("k", 15_000), 1000],
+  ])(
+    "%i bytes behind %s, in datagrams of %i, are %s",
+    (bytes, _, datagramBytes, state, ...rest) => {
+      const { burst, call, clock } = play({ workMs: 5, datagramBytes });
+      burst(rest[1], rest[0]);
+      clock.advance(1);
+      expect(stateOf(call(putOf("other", bytes)))).toBe(state);
+    },
+  );
+
+  test("passes the uploads in flight, until the writes of its turn fill the datagram", () => {
+    const { burst, clock, sent } = play({ workMs: 50, datagramBytes: loopback });
+    burst(60, upload);
+    for (const key of ["a", "b"]) {
+      expect(burst(2, putOf(key, 40_000)).map(stateOf)).toEqual(["sent", "waiting"]);
+      expect(sent.at(-1).order()).toBe("any");
+      clock.advance(1);
+    }
+  });
+
+  test("keeps its place in a burst of its own size, even if that has no backlog yet", () => {
+    const { call, finish, sent } = play({ workMs: 1, datagramBytes: loopback });
+    const puts = Array.from({ length: 900 }, (_, at) => putOf(`${at}`, 20_000));
+    for (const put of puts) call(put);
+    const orders = sent.slice(3).map(({ order }) => order());
+    expect([...new Set(orders)]).toEqual(["in-order"]);
+    finish();
+    const keys = sent.flatMap(({ operation }) => operation.key ?? []);
+    expect(keys).toEqual(puts.map(({ key }) => key));
+  });
+});
+
+describe("a hurried write to the key of an upload", () => {
+  const [shared, own] = [{}, {}];
+
+  test.each([
+    ["its own signal", undefined, own, "sent"],
+    ["a signal that the uploads do not share", shared, own, "sent"],
+    ["the uploads' signal", shared, shared, "waiting"],
+  ])("with %s", (_, ofUploads, signal, state) => {
+    const { burst, call } = play({ workMs: 50 });
+    burst(60, upload, undefined, ofUploads);
+    expect(stateOf(call(putOf("k"), undefined, signal))).toBe(state);
+  });
+
+  test("passes the uploads in flight too", () => {
+    const { burst, call, sent } = play({ workMs: 50 });
+    burst(60, upload);
+    call(putOf("k"), 1000);
+    expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([putOf("k"), "any"]);
+  });
+
+  test("waits if the session is full, as it would without a window", () => {
+    const { burst, call } = play({ workMs: 5 });
+    burst(1100, upload);
+    expect(stateOf(call(putOf("k"), 1000))).toBe("waiting");
+  });
+
+  test("is not hurried because of a long timeout before the client was idle", () => {
+    const { burst, call, finish } = play({ workMs: 50 });
+    finish(call(putOf("k"), 600_000));
+    burst(60, upload);
+    expect(stateOf(call(putOf("k"), 10_000))).toBe("waiting");
+  });
+
+  test("takes along exactly the small writes that it must follow", () => {
+    const { burst, call, sent } = play({ workMs: 50 });
+    burst(60, upload);
+    burst(1, putOf("unrelated", 1 << 20));
+    const needed = [txnOf([putOf("k"), putOf("a")]), txnOf([putOf("a"), putOf("b")])];
+    for (const write of [needed[0], putOf("unrelated"), needed[1], putOf("k")]) call(write);
+    const count = sent.length;
+    call(putOf("b"), 1000);
+    expect(sent.slice(count).map(({ operation }) => operation)).toEqual([...needed, putOf("b")]);
+  });
+
+  test.each([
+    [60, "sent"],
+    [12, "waiting"],
+  ])("behind %i large transactions on its key is %s", (count, state) => {
+    const { burst, call } = play({ workMs: 50 });
+    burst(count, manySteps);
+    expect(stateOf(call(putOf("k"), 1000))).toBe(state);
+  });
+
+  test("does not delay the release of a lock, even in a burst", () => {
+    const { burst, call, clock, window } = play({ workMs: 1, datagramBytes: loopback });
+    const guard = { validUntil: Infinity };
+    window.addGuard(guard);
+    burst(20, upload);
+    const puts = Array.from({ length: 600 }, (_, at) => call(putOf(`${at}`, 40_000), 4000));
+    let isLastSent = null;
+    const onSend = () => (isLastSent = stateOf(puts.at(-1)) !== "waiting");
+    const place = { operation: null, writtenKeys: [], deadline: 9000, timeout: "fixed" };
+    window.submit({ ...place, guard, onSend });
+    while (isLastSent === null) clock.runNext();
+    expect(isLastSent).toBe(false);
+  });
+
+  for (const datagramBytes of [network, loopback])
+    test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+      `only a write that exceeds a datagram of ${datagramBytes} bytes is passed (seed %i)`,
+      (seed) => {
+        const random = seededRandom(seed);
+        const pick = (values) => values[random.below(values.length)];
+        const { clock, call, finish, sent } = play({ workMs: 3, datagramBytes });
+        const made = [];
+        for (let at = 0; at < 500; at++)
+          clock.after(random.below(40), () => {
+            const bytes = pick([1, 1, 5000, 40_000, 300_000]);
+            const keys = Array.from({ length: pick([1, 1, 2]) }, () => `${random.below(60)}`);
+            const operation = txnOf(keys.map((key, at) => putOf(key, at === 0 ? bytes : 1)));
+            call(operation, pick([undefined, undefined, undefined, 4000]));
+            made.push({ operation, keys, fits: bytes < datagramBytes });
+          });
+        while (made.length < 500) clock.runNext();
+        finish();
+        const positions = new Map(sent.map(({ operation }, at) => [operation, at]));
+        const swaps = made.flatMap((later, at) =>
+          made
+            .slice(0, at)
+            .filter(({ keys }) => keys.some((key) => later.keys.includes(key)))
+            .filter(({ operation }) => positions.get(operation) > positions.get(later.operation))
+            .map((earlier) => `${later.fits} passes ${earlier.fits}`),
+        );
+        expect([...new Set(swaps)]).toEqual(["true passes false"]);
+      },
+    );
+});
+
+describe("beside a burst of scans", () => {
+  function start() {
+    const world = play({ workMs: 5 });
+    world.warmUp();
+    const scans = [...world.burst(300, scanOf("a/")), ...world.burst(300, scanOf("bb/"))];
+    const waitingCount = () => scans.filter((scan) => stateOf(scan) === "waiting").length;
+    return { ...world, waitingCount };
+  }
+
+  test.each([
+    ["a get", getOperation("k")],
+    ["a scan with less time", scanOf("c/"), 1000],
+    ["a scan with a signal", scanOf("c/"), undefined, {}],
+    ["a put outside their ranges", putOf("b/1")],
+    ["an upload", upload],
+  ])("%s from the same turn is sent at once, and the scans keep waiting", (_, ...args) => {
+    const { call, waitingCount } = start();
+    expect(stateOf(call(...args))).toBe("sent");
+    expect(waitingCount()).toBeGreaterThan(400);
+  });
+
+  test.each(["a/1", "bb/1"])("a put of %s sends them first, and holds up no other call", (key) => {
+    const { call, clock, sent, waitingCount } = start();
+    expect([stateOf(call(putOf(key))), waitingCount()]).toEqual(["sent", 0]);
+    expect(sent.at(-1).operation).toEqual(putOf(key));
+    clock.advance(1);
+    const visitors = [putOf("k"), scanOf("c/"), getOperation("k")];
+    expect(visitors.map((visitor) => stateOf(call(visitor)))).toEqual(["sent", "sent", "sent"]);
+  });
+
+  test("no more reads are sent early than may be in flight", () => {
+    const { burst, call, finish, sent } = play({ workMs: 0.1 });
+    burst(9000, scanOf(""));
+    expect(stateOf(call(putOf("k")))).toBe("waiting");
+    expect(sent.length).toBeWithin(8192, 8300);
+    finish();
+    const kinds = sent.map(({ operation }) => operation.kind);
+    expect(kinds.indexOf("put")).toBeGreaterThan(kinds.lastIndexOf("count"));
+  });
+
+  test("a write at the front of the line passes the scans in flight", () => {
+    const { call, window } = play({ workMs: 5 });
+    let last = call(scanOf("a/"));
+    while (stateOf(last) === "sent") last = call(scanOf("a/"));
+    window.cancel(last.ticket);
+    expect(stateOf(call(putOf("k")))).toBe("sent");
+  });
+
+  test("the scans leave the overtaking lane free, even while an upload is in flight", () => {
+    const { burst, call, clock } = play({ workMs: 5 });
+    call(upload);
+    burst(600, scanOf("a/"));
+    clock.advance(1);
+    expect(stateOf(call(getOperation("other")))).toBe("sent");
+  });
+});
