@@ -33,7 +33,8 @@ import { type Guard, Guards } from "./guards.ts";
 import { Passing } from "./passing.ts";
 import { Progress } from "./progress.ts";
 import { type Hooks, ReadHolds } from "./read-holds.ts";
-import { fitsDatagram, type Size, sizeOf } from "./size.ts";
+import { type Size, sizeOf } from "./size.ts";
+import { TimeLimits } from "./time-limits.ts";
 import { WaitingCalls } from "./waiting-calls.ts";
 import type { CallKind } from "./window-size.ts";
 import { type Exit, WriteOrder } from "./write-order.ts";
@@ -54,11 +55,12 @@ const { defaultTimeoutMs } = backlogLimits;
 export type Ticket = {
   readonly call: Call;
   readonly kind: CallKind;
-  /** For a call that is sent alone, this is only measured when another call is made. */
+  /** For a call that is sent alone, these four fields are only set when another call is made. */
   size: Size;
+  fitsDatagram: boolean;
   /** True if it is tiny, or would share a datagram with the earlier such writes of its turn. */
   isLight: boolean;
-  /** True if the caller may give up on this call before the calls ahead of it have timed out. */
+  /** See time-limits.ts. */
   isHurried: boolean;
   /** Counts the calls in the order in which they were made. */
   readonly serial: number;
@@ -86,9 +88,9 @@ type Departure = { readonly lane: Lane | null; readonly wasFirst: boolean };
 const fromFront: Departure = { lane: "in-order", wasFirst: true };
 const pastLine: Departure = { lane: null, wasFirst: false };
 
-/** A call does not wait for a burst of another kind, or for one that has more time. */
+/** A call does not wait for a burst of other operations, or for one that has more time. */
 const groupNameOf = ({ isHurried, call }: Ticket): string | undefined =>
-  isHurried ? "hurried" : call.operation?.kind;
+  isHurried ? `hurried ${call.operation?.kind}` : call.operation?.kind;
 
 export class CallWindow {
   /** Writes up to this size arrive in order without a window, so small writes must not pass them. */
@@ -98,6 +100,7 @@ export class CallWindow {
   readonly #progress = new Progress(defaultTimeoutMs);
   readonly #holds = new ReadHolds();
   readonly #guards = new Guards();
+  readonly #timeLimits = new TimeLimits();
   readonly #waiting = new WaitingCalls<Ticket>();
   readonly #passing = new Passing<Ticket>(this);
   /** The waiting calls with a default timeout, which expire in this order. The others have timers. */
@@ -115,8 +118,6 @@ export class CallWindow {
   #isAdvancing = false;
   /** The tiers (passing.ts) and the groups (waiting-calls.ts) take turns to overtake. */
   #isTiersTurn = false;
-  /** The latest deadline of any call since the client was last idle. */
-  #latestDeadline = 0;
   /** While a place is sending its requests, this says how they are sent. */
   #place: (Departure & { readonly order: () => SendOrder }) | null = null;
   readonly isSessionFull = (): boolean => this.#writeCount > storeLimits.sessionWindow;
@@ -146,10 +147,6 @@ export class CallWindow {
     return !this.#waiting.isEmpty;
   }
 
-  get datagramBytes(): number {
-    return this.#host.datagramBytes;
-  }
-
   /** Sends the call now, or when its turn has come. Its callbacks can run before this returns. */
   submit(call: Call, now: Millis = this.#host.now): Ticket {
     const blockedMs = this.#host.totalBlockedMs(now);
@@ -157,6 +154,7 @@ export class CallWindow {
       call,
       kind: kindOf(call.operation),
       size: "tiny",
+      fitsDatagram: true,
       isLight: true,
       isHurried: false,
       serial: this.#nextSerial++,
@@ -173,8 +171,7 @@ export class CallWindow {
     };
     if (ticket.kind === "write") this.#writeCount += 1;
     this.#callCount += 1;
-    if (this.#callCount === 1 || call.deadline > this.#latestDeadline)
-      this.#latestDeadline = call.deadline;
+    if (this.#callCount === 1) this.#timeLimits.clear();
     // A call that a starting watch has held back may need its deadline moved first.
     const isAlone = this.#callCount === 1 && call.deadline > now;
     if (isAlone && call.operation !== null && this.#flight.isQuick[ticket.kind]) {
@@ -182,9 +179,7 @@ export class CallWindow {
       return ticket;
     }
     if (this.#alone !== null) this.#measureAlone(this.#alone);
-    ticket.size = sizeOf(call, this.orderedBytes);
-    ticket.isLight = this.#weigh(ticket);
-    ticket.isHurried = this.#isHurried(call);
+    this.#classify(ticket);
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);
     if (call.operation !== null && call.isUrgent === true) this.#send(ticket, pastLine, now);
     // Uploads with a timeout can take any time, so they do not start a line. The core paces them.
@@ -254,18 +249,21 @@ export class CallWindow {
     if (this.#guards.remove(guard) && reason === "lost") this.#onGuardLost();
   }
 
-  /** Returns whether the call is light, and counts its bytes toward this turn's datagram. */
-  #weigh({ call, kind, size }: Ticket): boolean {
-    if (size === "tiny" || call.operation === null) return true;
-    if (kind === "read" || !fitsDatagram(call, this.datagramBytes)) return false;
-    this.#bytesOfTurn += payloadBytes(call.operation);
-    this.#endTurnSoon();
-    return this.#bytesOfTurn <= this.datagramBytes;
-  }
-
-  #isHurried({ timeout, deadline, signal }: Call): boolean {
-    if (timeout === "fixed" && deadline < this.#latestDeadline) return true;
-    return signal !== undefined && signal !== this.#waiting.first?.call.signal;
+  /** Sets the fields that decide what the call may pass, and what may pass it. */
+  #classify(ticket: Ticket): void {
+    const { call, kind } = ticket;
+    const { datagramBytes } = this.#host;
+    const bytes = call.operation === null ? 0 : payloadBytes(call.operation);
+    ticket.size = sizeOf(call, this.orderedBytes);
+    ticket.fitsDatagram = bytes <= datagramBytes;
+    ticket.isLight = ticket.size === "tiny";
+    if (kind === "write" && ticket.fitsDatagram && !ticket.isLight) {
+      this.#bytesOfTurn += bytes;
+      ticket.isLight = this.#bytesOfTurn <= datagramBytes;
+      this.#endTurnSoon();
+    }
+    ticket.isHurried = this.#timeLimits.isHurried(ticket, this.#waiting.first);
+    this.#timeLimits.add(ticket);
   }
 
   /** Stops the writes that have been made so far from arriving minutes after the next holder's. */
@@ -376,12 +374,18 @@ export class CallWindow {
     const isDraining = flight.closedUntil !== null;
     if (first === null || (isDraining && !flight.hasCallsInOrder && !this.#writeOrder.hasUploads))
       return false;
-    const next = this.#passing.next(first.kind === "read");
+    const { next } = this.#passing;
     const fromTiers = next !== null && this.#canOvertake(next) ? next : null;
-    const read = fromTiers === null ? null : this.#passing.readBefore(fromTiers);
+    const heavy = next === null && this.#canHeavyPass(first) ? this.#passing.firstHeavy : null;
+    const write = fromTiers ?? heavy;
+    const read = write === null ? null : this.#passing.readBefore(write);
     // Until its reads are sent, a write holds up its whole tier.
     if (read !== null && flight.hasSpace("early", "read")) {
       this.#sendWaiting(read, { lane: "early", wasFirst: read === first }, now);
+      return true;
+    }
+    if (read === null && heavy !== null) {
+      this.#sendWaiting(heavy, { lane: "heavy", wasFirst: heavy === first }, now);
       return true;
     }
     const overtaker = this.#takeOvertaker(read === null ? fromTiers : null);
@@ -415,6 +419,13 @@ export class CallWindow {
     return fromGroups;
   }
 
+  /** Heavy writes can only pass reads. */
+  #canHeavyPass(first: Ticket): boolean {
+    const flight = this.#flight;
+    const hasReadsAhead = first.kind === "read" || flight.hasReadsInOrder || flight.hasEarlyReads;
+    return hasReadsAhead && flight.hasSpace("heavy", "write");
+  }
+
   #canOvertake(ticket: Ticket): boolean {
     return !this.#passesNothing(ticket) && this.#flight.hasSpace("overtaking", ticket.kind);
   }
@@ -426,7 +437,7 @@ export class CallWindow {
     );
   }
 
-  /** The first call in the line can still pass the calls in flight, unless they are of its kind. */
+  /** At the front of the line, a write can still pass reads in flight, and any call can pass uploads. */
   #passesNothing(ticket: Ticket): boolean {
     const { hasEarlyReads, hasReadsInOrder } = this.#flight;
     const { hasUploads } = this.#writeOrder;
@@ -465,12 +476,12 @@ export class CallWindow {
       : this.#writeOrder.passable[exit];
     const order = isOrderedWrite ? writeOrder : hooks?.order;
     const isStreamed = isOrderedWrite && ticket.size !== "tiny";
-    if (isStreamed) this.#writeOrder.countStreamed(call.operation, ticket.size, 1);
+    if (isStreamed) this.#writeOrder.countStreamed(ticket, 1);
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
       hooks?.onEnd();
       if (isSmall) this.#writeOrder.endSmall();
-      if (isStreamed) this.#writeOrder.countStreamed(call.operation, ticket.size, -1);
+      if (isStreamed) this.#writeOrder.countStreamed(ticket, -1);
       this.#end(ticket);
       call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
     });
@@ -483,9 +494,11 @@ export class CallWindow {
 
   #canPassUploads(ticket: Ticket): boolean {
     const { operation } = ticket.call;
-    if (operation === null || this.#passing.ignoresLargeWrites(ticket)) return true;
+    if (operation === null) return true;
+    if (this.#passing.ignoresLargeWrites(ticket))
+      return !this.#writeOrder.conflictsWithStream(operation, "fitting");
     if (!ticket.isLight && ticket.size !== "small") return false;
-    return !this.#writeOrder.conflictsWithStream(operation);
+    return !this.#writeOrder.conflictsWithStream(operation, "all");
   }
 
   #keepOrder({ kind, size, followsWrites }: Ticket, { operation }: RequestCall): Hooks | null {
@@ -532,7 +545,7 @@ export class CallWindow {
     host.submit({ operation, consistency, retryOf, pin, deadline, extendDeadline }, (result) => {
       const { now } = host;
       this.#alone = null;
-      if (ticket.size !== "tiny") this.#writeOrder.countStreamed(operation, ticket.size, -1);
+      if (ticket.size !== "tiny") this.#writeOrder.countStreamed(ticket, -1);
       if (now - ticket.createdAt > quickMs) {
         this.#flight.isQuick[ticket.kind] = false;
         if (!isTimeout(result))
@@ -545,10 +558,9 @@ export class CallWindow {
 
   /** If the call is a large write, other writes to its key must not pass it. */
   #measureAlone(ticket: Ticket): void {
-    const operation = must(ticket.call.operation, "a place is never sent alone");
     this.#alone = null;
-    ticket.size = sizeOf(ticket.call, this.orderedBytes);
-    if (ticket.size !== "tiny") this.#writeOrder.countStreamed(operation, ticket.size, 1);
+    this.#classify(ticket);
+    if (ticket.size !== "tiny") this.#writeOrder.countStreamed(ticket, 1);
   }
 
   #transmit(

@@ -24,8 +24,13 @@ export type FlightHost = {
 /** Returns the *active time*, which stands still while the event loop is blocked. */
 export const activeTime = (host: FlightHost, now: Millis): number => now - host.totalBlockedMs(now);
 
-/** The "early" lane is for reads that hold up a write. It limits their number, but not their work. */
-export type Lane = "in-order" | "overtaking" | "early";
+/**
+ * The "early" lane is for reads that hold up a write, and limits only their number. The "heavy" lane
+ * is for heavy writes (passing.ts) that pass reads. These two lanes take no space from the others.
+ */
+export type Lane = "in-order" | "overtaking" | "early" | "heavy";
+
+type Load = { calls: number; workUs: number };
 
 /** More writes would only wait in the client's session, where renewals need space too. */
 const callsMax: Readonly<Record<CallKind, number>> = {
@@ -67,9 +72,12 @@ export class Flight {
   readonly #progress: Progress;
   readonly #consistency: ReadConsistency;
   readonly #size = new WindowSize();
-  readonly #inOrder = { calls: 0, workUs: 0 };
-  readonly #overtaking = { calls: 0, workUs: 0 };
-  readonly #early = { calls: 0, workUs: 0 };
+  readonly #loads: Readonly<Record<Lane, Load>> = {
+    "in-order": { calls: 0, workUs: 0 },
+    overtaking: { calls: 0, workUs: 0 },
+    early: { calls: 0, workUs: 0 },
+    heavy: { calls: 0, workUs: 0 },
+  };
   readonly #calls: Record<CallKind, number> = { read: 0, write: 0 };
   readonly #overtakingCalls: Record<CallKind, number> = { read: 0, write: 0 };
   /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
@@ -83,19 +91,19 @@ export class Flight {
   }
 
   get #usedUs(): number {
-    return this.#inOrder.workUs + this.#overtaking.workUs;
+    return this.#loads["in-order"].workUs + this.#loads.overtaking.workUs;
   }
 
   get hasEarlyReads(): boolean {
-    return this.#early.calls > 0;
+    return this.#loads.early.calls > 0;
   }
 
   get hasReadsInOrder(): boolean {
-    return this.#calls.read > this.#overtakingCalls.read + this.#early.calls;
+    return this.#calls.read > this.#overtakingCalls.read + this.#loads.early.calls;
   }
 
   get hasCallsInOrder(): boolean {
-    return this.#inOrder.calls > 0;
+    return this.#loads["in-order"].calls > 0;
   }
 
   /** See `WindowSize.closedUntil`. */
@@ -109,11 +117,14 @@ export class Flight {
     const { sizeUs } = this.#size;
     const freeCalls = callsMax[kind] - this.#calls[kind];
     if (lane === "early") return freeCalls > 0;
+    if (lane === "heavy") return freeCalls > 0 && this.#loads.heavy.workUs < sizeUs / 2;
     if (lane === "in-order")
-      return this.#inOrder.calls < callsInFlightMin || (this.#usedUs < sizeUs && freeCalls > 0);
+      return (
+        this.#loads["in-order"].calls < callsInFlightMin || (this.#usedUs < sizeUs && freeCalls > 0)
+      );
     const hasFreeCall =
       this.#overtakingCalls[kind] < callsMax[kind] / 2 && freeCalls > -reservedCalls;
-    return hasFreeCall && this.#overtaking.workUs < sizeUs / 2;
+    return hasFreeCall && this.#loads.overtaking.workUs < sizeUs / 2;
   }
 
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
@@ -148,8 +159,7 @@ export class Flight {
 
   /** Hands a request to the client, and counts it until its result arrives. */
   send(request: Request, lane: Lane, onResult: OnResult): void {
-    const load =
-      lane === "in-order" ? this.#inOrder : lane === "early" ? this.#early : this.#overtaking;
+    const load = this.#loads[lane];
     const kind = kindOf(request.operation);
     const workUs = estimateWorkUs(request.operation);
     load.calls += 1;
@@ -174,7 +184,7 @@ export class Flight {
       }
       // Calls that keep overtaking must not prolong a drain that waits for an ignored call.
       const isBesideDrain =
-        lane === "overtaking" && this.closedUntil !== null && this.hasCallsInOrder;
+        lane !== "in-order" && this.closedUntil !== null && this.hasCallsInOrder;
       if (!isTimeout(result) && !isBesideDrain)
         this.#size.onAnswered(workUs, lane === "in-order", activeTime(this.#host, this.#host.now));
       onResult(result);

@@ -18,10 +18,9 @@
  * A write joins a heavier tier if that tier may change the same key, so the writes to one key keep
  * their order. Jobs count as different keys.
  *
- * A *hurried* call has its own signal, or an earlier deadline than a call ahead of it. It could time
- * out in a heavier tier, so a hurried write that fits in a datagram keeps only the order that it has
- * without a window. It passes the writes to its keys that exceed a datagram, and takes the others
- * along into its own tier.
+ * A hurried write (time-limits.ts) could time out in a heavier tier. If it fits in a datagram, it
+ * therefore keeps only the order that it has without a window. It passes the writes to its keys that
+ * exceed a datagram, and moves the other writes to those keys to its own tier.
  *
  * A read joins the light tier if it has to follow a write that would already be at the leader. All
  * other reads are served round-robin (waiting-calls.ts), even if a write to their key is waiting.
@@ -38,7 +37,7 @@ import {
   type KeysAndPrefixes,
 } from "./key-counts.ts";
 import { OrderedCalls } from "./ordered-calls.ts";
-import { fitsDatagram, type Size } from "./size.ts";
+import type { Size } from "./size.ts";
 import { WaitingReads } from "./waiting-reads.ts";
 import type { CallKind } from "./window-size.ts";
 
@@ -48,6 +47,7 @@ type Waiting = {
   readonly call: Call;
   readonly kind: CallKind;
   readonly size: Size;
+  readonly fitsDatagram: boolean;
   readonly isLight: boolean;
   readonly isHurried: boolean;
   readonly serial: number;
@@ -56,7 +56,6 @@ type Waiting = {
 
 export type PassingHost = {
   readonly orderedBytes: number;
-  readonly datagramBytes: number;
   readonly isSessionFull: () => boolean;
 };
 
@@ -77,18 +76,28 @@ export class Passing<Ticket extends Waiting> {
   #mediumBytes = 0;
   /** The serial number of the last write to join the medium tier, except places and uploads. */
   #lastMediumSerial = -1;
+  /**
+   * The serial number of the last write that has moved others to the light tier. Medium writes may
+   * have to follow those, so the light tier goes first until that write has been sent.
+   */
+  #lastMoverSerial = -1;
   readonly #reads = new WaitingReads<Ticket>();
 
   constructor(host: PassingHost) {
     this.#host = host;
   }
 
-  /**
-   * Returns the call that is next. Heavy writes have only reads to pass, so they are left out unless
-   * a read is at the front of the line.
-   */
-  next(isReadFirst: boolean): Ticket | null {
-    return this.#nextInTiers ?? (isReadFirst ? this.#heavy.first : null);
+  /** Returns the light or medium call that is next. */
+  get next(): Ticket | null {
+    const light = this.#light.first;
+    const medium = this.#medium.first;
+    if (light === null || medium === null) return light ?? medium;
+    const isEarlier = light.serial < medium.serial || light.serial <= this.#lastMoverSerial;
+    return this.#canPassMedium || isEarlier ? light : medium;
+  }
+
+  get firstHeavy(): Ticket | null {
+    return this.#heavy.first;
   }
 
   /** Returns a waiting read that must be sent before the call, if there is one. */
@@ -96,21 +105,13 @@ export class Passing<Ticket extends Waiting> {
     return this.#reads.nextBefore(ticket);
   }
 
-  get #nextInTiers(): Ticket | null {
-    const light = this.#light.first;
-    const medium = this.#medium.first;
-    if (light === null || medium === null) return light ?? medium;
-    return this.#canPassMedium || light.serial < medium.serial ? light : medium;
-  }
-
   get #canPassMedium(): boolean {
     return this.#mediumBytes > promptBytesMax && !this.#host.isSessionFull();
   }
 
   /** Returns whether a write may pass writes to its own keys that exceed a datagram. */
-  ignoresLargeWrites({ isHurried, call }: Ticket): boolean {
-    if (!isHurried || call.operation === null) return false;
-    return fitsDatagram(call, this.#host.datagramBytes) && !this.#host.isSessionFull();
+  ignoresLargeWrites({ isHurried, fitsDatagram, call }: Ticket): boolean {
+    return isHurried && fitsDatagram && call.operation !== null && !this.#host.isSessionFull();
   }
 
   /** Returns whether a new read of a range must follow the waiting light and medium writes. */
@@ -158,12 +159,13 @@ export class Passing<Ticket extends Waiting> {
       return this.#join(ownTier, ticket, changes);
     const tier = this.#canPassMedium ? ownTier : "medium";
     const passed = [...(tier === "light" ? this.#medium.entries() : []), ...this.#heavy.entries()];
-    const small = passed.filter(([{ call }]) => fitsDatagram(call, this.#host.datagramBytes));
+    const small = passed.filter(([write]) => write.fitsDatagram);
     for (const [write, itsChanges] of findPredecessors(small, changes)) {
       this.#leaveTier(write);
       this.#join(tier, write, itsChanges);
     }
     this.#join(tier, ticket, changes);
+    if (tier === "light") this.#lastMoverSerial = ticket.serial;
   }
 
   #join(tier: TierName, ticket: Ticket, changes: KeysAndPrefixes): void {
@@ -174,7 +176,7 @@ export class Passing<Ticket extends Waiting> {
       this.#medium.add(ticket, changes);
       this.#countMedium(ticket, changes, 1);
       if (ticket.call.operation !== null && ticket.size !== "upload")
-        this.#lastMediumSerial = ticket.serial;
+        this.#lastMediumSerial = Math.max(this.#lastMediumSerial, ticket.serial);
     } else {
       this.#heavy.add(ticket, changes);
       this.#heavyKeys.count(changes, 1);

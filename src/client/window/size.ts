@@ -12,9 +12,6 @@ export type Size = "tiny" | "small" | "many-steps" | "upload";
 
 const tinyBytesMax = 1000;
 
-export const fitsDatagram = ({ operation }: Call, datagramBytes: number): boolean =>
-  operation === null || payloadBytes(operation) <= datagramBytes;
-
 /** See `CallWindow.orderedBytes` for the second parameter. */
 export function sizeOf({ operation }: Call, orderedBytes: number): Size {
   if (operation === null) return "tiny";

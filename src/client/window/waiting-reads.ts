@@ -79,7 +79,7 @@ export class WaitingReads<Call extends Waiting> {
   }
 }
 
-/** A range is compared only with the common prefix, because a burst would take quadratic time. */
+/** A deleted range is compared only with the common prefix, to avoid quadratic time in a burst. */
 function maySee<Call>(scans: Scans<Call>, changes: KeysAndPrefixes): boolean {
   if (!overlapsPrefix(changes, scans.prefix)) return false;
   if (changes.prefixes.length > 0 || changes.keys.includes(queuesPrefix)) return true;

@@ -5,13 +5,17 @@
  *
  * The client's core calls these functions in the order of the writes, just before it sends each one.
  */
+import { must } from "../../base/assert.ts";
 import type { Operation } from "../../store/operations/command.ts";
 import type { SendOrder } from "../request.ts";
+import type { Call } from "./call.ts";
 import { changesOf, KeyCounts } from "./key-counts.ts";
 import type { Size } from "./size.ts";
 
 /** How a write has left the window: without a wait, from the front of the line, or past the line. */
 export type Exit = "direct" | "front" | "passing";
+
+type Streamed = { readonly call: Call; readonly size: Size; readonly fitsDatagram: boolean };
 
 type Orders = Readonly<Record<Exit, () => SendOrder>>;
 
@@ -22,8 +26,8 @@ export class WriteOrder {
   #uploadCount = 0;
   #smallCount = 0;
   #hasSmallInOrder = false;
-  /** What the streamed writes in flight may change. */
-  readonly #streamedKeys = new KeyCounts();
+  /** What the streamed writes in flight may change: all of them, and those that fit in a datagram. */
+  readonly #streamedKeys = { all: new KeyCounts(), fitting: new KeyCounts() };
 
   /** `isSessionFull` is true if small writes would wait for the uploads even without a window. */
   constructor(hasBacklog: () => boolean, isSessionFull: () => boolean) {
@@ -40,15 +44,18 @@ export class WriteOrder {
     return this.#uploadCount > 0;
   }
 
-  /** Reports that a write that exceeds a datagram is being sent (1), or has its result (-1). */
-  countStreamed(operation: Operation, size: Size, by: 1 | -1): void {
+  /** Reports that a write that is not tiny is being sent (1), or has its result (-1). */
+  countStreamed({ call, size, fitsDatagram }: Streamed, by: 1 | -1): void {
     if (size === "upload") this.#uploadCount += by;
-    this.#streamedKeys.count(changesOf(operation), by);
+    const changes = changesOf(must(call.operation, "a place is tiny"));
+    this.#streamedKeys.all.count(changes, by);
+    if (fitsDatagram) this.#streamedKeys.fitting.count(changes, by);
   }
 
   /** Returns whether the operation may change the same key as a streamed write in flight. */
-  conflictsWithStream(operation: Operation): boolean {
-    return this.#streamedKeys.size > 0 && this.#streamedKeys.overlaps(changesOf(operation));
+  conflictsWithStream(operation: Operation, which: "all" | "fitting"): boolean {
+    const keys = this.#streamedKeys[which];
+    return keys.size > 0 && keys.overlaps(changesOf(operation));
   }
 
   /** Returns the order of a write that is not an upload. Call `endSmall` when it has its result. */

@@ -1,6 +1,7 @@
 /** Calls that would be quick without a window must not wait for a burst. */
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
+import { WaitingReads } from "../../../../src/client/window/waiting-reads.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 import { play } from "../../../support/harness/window-model.ts";
 
@@ -15,6 +16,13 @@ const txnOf = (success) => ({
 const upload = putOf("k", 1 << 20);
 const manySteps = txnOf(Array(1000).fill(putOf("k", 100)));
 const [network, loopback] = [1100, 60_000];
+const place = {
+  operation: null,
+  writtenKeys: [],
+  deadline: Infinity,
+  timeout: "fixed",
+  onSend() {},
+};
 const stateOf = ({ ticket }) => ticket.state;
 
 describe("a write that fits in a datagram", () => {
@@ -44,6 +52,16 @@ describe("a write that fits in a datagram", () => {
       expect(sent.at(-1).order()).toBe("any");
       clock.advance(1);
     }
+  });
+
+  test("counts only the writes of its own turn, even if those did not wait", () => {
+    const { burst, call, clock } = play({ workMs: 50, datagramBytes: loopback });
+    call(putOf("a", 40_000));
+    call(scanOf("a"));
+    clock.advance(1);
+    burst(60, upload);
+    call(getOperation("r".repeat(30_000)));
+    expect(stateOf(call(putOf("b", 40_000)))).toBe("sent");
   });
 
   test("keeps its place in a burst of its own size, even if that has no backlog yet", () => {
@@ -119,10 +137,79 @@ describe("a hurried write to the key of an upload", () => {
     const puts = Array.from({ length: 600 }, (_, at) => call(putOf(`${at}`, 40_000), 4000));
     let isLastSent = null;
     const onSend = () => (isLastSent = stateOf(puts.at(-1)) !== "waiting");
-    const place = { operation: null, writtenKeys: [], deadline: 9000, timeout: "fixed" };
     window.submit({ ...place, guard, onSend });
     while (isLastSent === null) clock.runNext();
     expect(isLastSent).toBe(false);
+  });
+
+  test.each([
+    ["a release without a deadline", ({ window }) => window.submit(place), [30_000]],
+    ["a small write without a timeout", ({ call }) => call(putOf("x"), Infinity), [30_000]],
+    ["a read without a timeout", ({ call }) => call(scanOf("x"), Infinity), [30_000]],
+    ["a burst that does not share their signal", () => {}, [undefined, shared]],
+  ])("two writes with the same limit keep their order after %s", (_, callBefore, limits) => {
+    const world = play({ workMs: 50 });
+    world.burst(60, putOf("other", 1 << 20));
+    callBefore(world);
+    world.call(upload, ...limits);
+    expect(stateOf(world.call(putOf("k"), ...limits))).toBe("waiting");
+  });
+
+  test("a write with the default timeout is never hurried by a longer one", () => {
+    const { burst, call } = play({ workMs: 50 });
+    burst(60, upload);
+    call(upload, 60_000);
+    expect(stateOf(call(putOf("k")))).toBe("waiting");
+  });
+
+  test("follows a value in flight that fits in a datagram too", () => {
+    const { burst, call, sent } = play({ workMs: 50, datagramBytes: loopback });
+    burst(2, putOf("k", 40_000));
+    burst(60, upload);
+    call(putOf("k"), 1000);
+    expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([putOf("k"), "in-order"]);
+  });
+
+  test("moves an earlier medium value for its key along", () => {
+    const { burst, call, sent } = play({ workMs: 1, datagramBytes: loopback });
+    burst(900, putOf("other", 15_000));
+    const writes = [putOf("k", 15_000), putOf("k")];
+    const calls = [call(writes[0]), call(writes[1], 1000)];
+    expect(calls.map(stateOf)).toEqual(["sent", "sent"]);
+    expect(sent.slice(-2).map(({ operation }) => operation)).toEqual(writes);
+  });
+
+  test.each([16, 17, 18])("the writes that it moves stay ahead of medium ones (%i)", (count) => {
+    const { burst, call, finish, sent } = play({ workMs: 1 });
+    burst(count, txnOf(Array(1000).fill(putOf("x", 100))));
+    const writes = [txnOf(["x", "k", "j"].map((key) => putOf(key))), putOf("k", 5000)];
+    for (const write of writes) call(write);
+    burst(600, putOf("other"));
+    call(putOf("j"), 4000);
+    finish();
+    const operations = sent.map(({ operation }) => operation);
+    expect(operations.filter((operation) => writes.includes(operation))).toEqual(writes);
+  });
+
+  test("a release still follows the medium writes under its lock", () => {
+    const { burst, call, clock, window } = play({ workMs: 1, datagramBytes: loopback });
+    const guard = { validUntil: Infinity };
+    burst(20, upload);
+    call(putOf("k"));
+    window.addGuard(guard);
+    const puts = burst(850, putOf("other", 15_000));
+    call(putOf("k", 40_000), 4000);
+    let stateOfLast = null;
+    window.submit({ ...place, guard, onSend: () => (stateOfLast = stateOf(puts.at(-1))) });
+    while (stateOfLast === null) clock.runNext();
+    expect(stateOfLast).toBe("sent");
+  });
+
+  test("a release with less time still follows a deletion of its key", () => {
+    const { burst, call, window } = play({ workMs: 50 });
+    burst(60, upload);
+    call({ kind: "delete-range", prefix: "" });
+    expect(window.submit({ ...place, writtenKeys: ["l"], deadline: 1000 }).state).toBe("waiting");
   });
 
   for (const datagramBytes of [network, loopback])
@@ -186,6 +273,33 @@ describe("beside a burst of scans", () => {
     expect(visitors.map((visitor) => stateOf(call(visitor)))).toEqual(["sent", "sent", "sent"]);
   });
 
+  test("a hurried get does not wait for scans that each have a signal", () => {
+    const { call } = play({ workMs: 5 });
+    for (let at = 0; at < 600; at++) call(scanOf("a/"), undefined, {});
+    expect(stateOf(call(getOperation("k"), 1000))).toBe("sent");
+  });
+
+  test("uploads that pass them are bounded, and leave space for small calls", () => {
+    const { burst, call, clock } = start();
+    const uploads = burst(30, upload).filter((one) => stateOf(one) === "sent");
+    expect(uploads.length).toBeWithin(1, 10);
+    clock.advance(1);
+    expect([call(getOperation("x")), call(putOf("x"))].map(stateOf)).toEqual(["sent", "sent"]);
+  });
+
+  test("an upload in their range follows them without a wait", () => {
+    const { call, sent, waitingCount } = start();
+    expect([stateOf(call(putOf("a/1", 1 << 20))), waitingCount()]).toEqual(["sent", 0]);
+    expect(sent.at(-1).operation.key).toBe("a/1");
+  });
+
+  test("the deletion of another range does not send them early", () => {
+    const { burst, call } = play({ workMs: 5 });
+    const scans = burst(600, scanOf("a/"));
+    const deletion = call({ kind: "delete-range", prefix: "b/" });
+    expect([deletion, scans.at(-1)].map(stateOf)).toEqual(["sent", "waiting"]);
+  });
+
   test("no more reads are sent early than may be in flight", () => {
     const { burst, call, finish, sent } = play({ workMs: 0.1 });
     burst(9000, scanOf(""));
@@ -212,3 +326,17 @@ describe("beside a burst of scans", () => {
     expect(stateOf(call(getOperation("other")))).toBe("sent");
   });
 });
+
+test.each([scanOf(""), getOperation("k")])(
+  "a write follows only the earlier reads (%#)",
+  (read) => {
+    const reads = new WaitingReads();
+    const [before, write, after] = [0, 1, 2].map((serial) => ({ serial, writtenKeys: ["k"] }));
+    reads.addRead(before, read);
+    reads.addWrite(write, { keys: ["k"], prefixes: [] });
+    reads.addRead(after, read);
+    expect(reads.nextBefore(write)).toBe(before);
+    reads.remove(before);
+    expect(reads.nextBefore(write)).toBeNull();
+  },
+);
