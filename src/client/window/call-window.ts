@@ -357,6 +357,7 @@ export class CallWindow {
     try {
       if (this.#guards.checkExpiry(now)) this.#onGuardLost();
       if (this.hasBacklog) this.#flight.resize(this.#writeCount > 0 ? "write" : "read", now);
+      this.#passing.moveHurried();
       while (this.#sendNext(now));
     } finally {
       this.#isAdvancing = false;

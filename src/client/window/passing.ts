@@ -65,6 +65,15 @@ const promptBytesMax = 1 << 20;
 /** While the session is full, a prefix is compared with at most this many waiting keys. */
 const scannedKeysMax = 1024;
 
+const isHurriedDatagram = ({ isHurried, fitsDatagram, call }: Waiting): boolean =>
+  isHurried && fitsDatagram && call.operation !== null;
+
+/** Returns the tier of a write that has no other writes to follow. */
+function ownTierOf(write: Waiting): TierName {
+  if (write.isLight) return "light";
+  return write.size === "upload" && !isHurriedDatagram(write) ? "heavy" : "medium";
+}
+
 export class Passing<Ticket extends Waiting> {
   readonly #host: PassingHost;
   readonly #light = new OrderedCalls<Ticket>();
@@ -76,11 +85,13 @@ export class Passing<Ticket extends Waiting> {
   #mediumBytes = 0;
   /** The serial number of the last write to join the medium tier, except places and uploads. */
   #lastMediumSerial = -1;
+  #lastSerial = -1;
   /**
-   * The serial number of the last write that has moved others to the light tier. Medium writes may
-   * have to follow those, so the light tier goes first until that write has been sent.
+   * The light calls up to this serial number go first. Writes have been moved to the end of the light
+   * tier, and medium writes may have to follow those.
    */
-  #lastMoverSerial = -1;
+  #lightFirstUntil = -1;
+  readonly #hurried = new Map<Ticket, KeysAndPrefixes>();
   readonly #reads = new WaitingReads<Ticket>();
 
   constructor(host: PassingHost) {
@@ -92,7 +103,7 @@ export class Passing<Ticket extends Waiting> {
     const light = this.#light.first;
     const medium = this.#medium.first;
     if (light === null || medium === null) return light ?? medium;
-    const isEarlier = light.serial < medium.serial || light.serial <= this.#lastMoverSerial;
+    const isEarlier = light.serial < medium.serial || light.serial <= this.#lightFirstUntil;
     return this.#canPassMedium || isEarlier ? light : medium;
   }
 
@@ -110,8 +121,8 @@ export class Passing<Ticket extends Waiting> {
   }
 
   /** Returns whether a write may pass writes to its own keys that exceed a datagram. */
-  ignoresLargeWrites({ isHurried, fitsDatagram, call }: Ticket): boolean {
-    return isHurried && fitsDatagram && call.operation !== null && !this.#host.isSessionFull();
+  ignoresLargeWrites(ticket: Ticket): boolean {
+    return isHurriedDatagram(ticket) && !this.#host.isSessionFull();
   }
 
   /** Returns whether a new read of a range must follow the waiting light and medium writes. */
@@ -138,12 +149,15 @@ export class Passing<Ticket extends Waiting> {
   addWrite(ticket: Ticket, guardedFrom: number): void {
     const changes = this.#changesOf(ticket);
     this.#reads.addWrite(ticket, changes);
-    if (this.ignoresLargeWrites(ticket)) this.#addHurried(ticket, changes);
-    else this.#join(this.#tierOf(ticket, changes, guardedFrom), ticket, changes);
+    const tier = this.#tierOf(ticket, changes, guardedFrom);
+    this.#join(tier, ticket, changes);
+    this.#lastSerial = ticket.serial;
+    if (isHurriedDatagram(ticket) && tier !== ownTierOf(ticket)) this.#hurried.set(ticket, changes);
   }
 
   remove(ticket: Ticket): void {
     this.#reads.remove(ticket);
+    this.#hurried.delete(ticket);
     if (ticket.kind === "read") this.#light.remove(ticket);
     else this.#leaveTier(ticket);
   }
@@ -152,20 +166,28 @@ export class Passing<Ticket extends Waiting> {
     this.#reads.endTurn();
   }
 
-  /** The session is not full, so this looks at no more than a session's worth of writes. */
-  #addHurried(ticket: Ticket, changes: KeysAndPrefixes): void {
-    const ownTier = ticket.isLight ? "light" : "medium";
-    if (!this.#heavyKeys.overlaps(changes) && !this.#mediumKeys.overlaps(changes))
-      return this.#join(ownTier, ticket, changes);
-    const tier = this.#canPassMedium ? ownTier : "medium";
-    const passed = [...(tier === "light" ? this.#medium.entries() : []), ...this.#heavy.entries()];
-    const small = passed.filter(([write]) => write.fitsDatagram);
-    for (const [write, itsChanges] of findPredecessors(small, changes)) {
-      this.#leaveTier(write);
-      this.#join(tier, write, itsChanges);
+  /**
+   * Moves the hurried writes that wait behind writes to their keys to their own tiers. Without a
+   * window, they would wait while the session is full. That also limits the writes to look at.
+   */
+  moveHurried(): void {
+    if (this.#hurried.size === 0 || this.#host.isSessionFull()) return;
+    for (const [ticket, changes] of this.#hurried) {
+      const tier = this.#canPassMedium ? ownTierOf(ticket) : "medium";
+      const passed = [
+        ...(tier === "light" ? this.#medium.entries() : []),
+        ...this.#heavy.entries(),
+      ];
+      const small = passed.filter(([write]) => write.fitsDatagram && write.serial < ticket.serial);
+      const moved = findPredecessors(small, changes);
+      if (passed.some(([write]) => write === ticket)) moved.push([ticket, changes]);
+      for (const [write, itsChanges] of moved) {
+        this.#leaveTier(write);
+        this.#join(tier, write, itsChanges);
+      }
+      if (tier === "light") this.#lightFirstUntil = this.#lastSerial;
     }
-    this.#join(tier, ticket, changes);
-    if (tier === "light") this.#lastMoverSerial = ticket.serial;
+    this.#hurried.clear();
   }
 
   #join(tier: TierName, ticket: Ticket, changes: KeysAndPrefixes): void {
@@ -201,9 +223,10 @@ export class Passing<Ticket extends Waiting> {
     return this.#host.isSessionFull() ? allKeys : changes;
   }
 
-  #tierOf({ size, isLight }: Ticket, changes: KeysAndPrefixes, guardedFrom: number): TierName {
-    if ((size === "upload" && !isLight) || this.#heavyKeys.overlaps(changes)) return "heavy";
-    if (!isLight || this.#mediumKeys.overlaps(changes)) return "medium";
+  #tierOf(ticket: Ticket, changes: KeysAndPrefixes, guardedFrom: number): TierName {
+    const ownTier = ownTierOf(ticket);
+    if (ownTier === "heavy" || this.#heavyKeys.overlaps(changes)) return "heavy";
+    if (ownTier === "medium" || this.#mediumKeys.overlaps(changes)) return "medium";
     // The end of a lock or job follows the medium writes that may have been made under it.
     const endsGuard = this.#medium.first !== null && guardedFrom <= this.#lastMediumSerial;
     return endsGuard ? "medium" : "light";

@@ -96,10 +96,30 @@ describe("a hurried write to the key of an upload", () => {
     expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([putOf("k"), "any"]);
   });
 
-  test("waits if the session is full, as it would without a window", () => {
-    const { burst, call } = play({ workMs: 5 });
-    burst(1100, upload);
-    expect(stateOf(call(putOf("k"), 1000))).toBe("waiting");
+  test("waits only while the session is full, as it would without a window", () => {
+    const { burst, call, finish, sent } = play({ workMs: 5 });
+    burst(1200, putOf("k", 300_000));
+    call(putOf("k"), 4000);
+    finish();
+    expect(sent.findIndex(({ operation }) => operation.value?.length === 1)).toBeWithin(176, 250);
+  });
+
+  test("passes them to another key even if the session and its turn's datagram are full", () => {
+    const { burst, call } = play({ workMs: 5, datagramBytes: loopback });
+    burst(1200, putOf("k", 300_000));
+    const calls = ["a", "b", "c"].map((key) => call(putOf(key, 40_000), 1000));
+    expect(calls.map(stateOf)).toEqual(["sent", "sent", "sent"]);
+  });
+
+  test("can be canceled while the session is full", () => {
+    const { burst, call, finish, sent, window } = play({ workMs: 5 });
+    burst(1100, putOf("k", 300_000));
+    call(putOf("k"));
+    const { ticket } = call(putOf("k"), 4000);
+    window.cancel(ticket);
+    ticket.call.onResult({}, null);
+    finish();
+    expect(sent.at(-1).operation.value.length).toBe(1);
   });
 
   test("is not hurried because of a long timeout before the client was idle", () => {
@@ -218,17 +238,18 @@ describe("a hurried write to the key of an upload", () => {
       (seed) => {
         const random = seededRandom(seed);
         const pick = (values) => values[random.below(values.length)];
-        const { clock, call, finish, sent } = play({ workMs: 3, datagramBytes });
+        const { clock, call, finish, sent } = play({ workMs: 1, datagramBytes });
         const made = [];
-        for (let at = 0; at < 500; at++)
+        const count = seed % 2 === 0 ? 500 : 1500;
+        for (let at = 0; at < count; at++)
           clock.after(random.below(40), () => {
             const bytes = pick([1, 1, 5000, 40_000, 300_000]);
             const keys = Array.from({ length: pick([1, 1, 2]) }, () => `${random.below(60)}`);
             const operation = txnOf(keys.map((key, at) => putOf(key, at === 0 ? bytes : 1)));
-            call(operation, pick([undefined, undefined, undefined, 4000]));
+            call(operation, pick([undefined, undefined, undefined, 4900]));
             made.push({ operation, keys, fits: bytes < datagramBytes });
           });
-        while (made.length < 500) clock.runNext();
+        while (made.length < count) clock.runNext();
         finish();
         const positions = new Map(sent.map(({ operation }, at) => [operation, at]));
         const swaps = made.flatMap((later, at) =>
