@@ -141,6 +141,7 @@ export class Passing<Ticket extends Waiting> {
   }
 
   addRead(ticket: Ticket, mustFollow: boolean): void {
+    this.#lastSerial = ticket.serial;
     if (mustFollow) this.#light.add(ticket, null);
     else this.#reads.addRead(ticket, must(ticket.call.operation, "a place is not a read"));
   }

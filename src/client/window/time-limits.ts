@@ -34,7 +34,7 @@ export class TimeLimits {
     const latest = kind === "read" ? this.#latestReadDeadline : this.#latestWriteDeadline;
     if (timeout === "fixed" && deadline < latest) return true;
     if (signal === undefined) return false;
-    if (kind === "read") return signal !== first?.call.signal;
+    if (kind === "read") return first !== null && signal !== first.call.signal;
     return this.#signalsOfWrites?.has(signal) !== true;
   }
 }

@@ -1,6 +1,7 @@
 /** Calls that would be quick without a window must not wait for a burst. */
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../../src/base/random.ts";
+import { TimeLimits } from "../../../../src/client/window/time-limits.ts";
 import { WaitingReads } from "../../../../src/client/window/waiting-reads.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 import { play } from "../../../support/harness/window-model.ts";
@@ -175,6 +176,37 @@ describe("a hurried write to the key of an upload", () => {
     expect(stateOf(world.call(putOf("k"), ...limits))).toBe("waiting");
   });
 
+  test("travels behind the uploads in flight while the session is full", () => {
+    const { burst, call, sent } = play({ workMs: 5 });
+    burst(3, putOf("first", 300_000));
+    burst(1100, putOf("k", 300_000));
+    call(putOf("first"), 1000);
+    expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([putOf("first"), "in-order"]);
+  });
+
+  test("keeps its place if it is already in the medium tier", () => {
+    const { burst, call, finish, sent } = play({ workMs: 1 });
+    burst(1030, putOf("other"));
+    const writes = [putOf("k", 2000), putOf("k", 1), putOf("k", 2)];
+    for (const [at, write] of writes.entries()) call(write, at === 1 ? 4000 : undefined);
+    burst(100, putOf("other"));
+    finish();
+    const operations = sent.map(({ operation }) => operation);
+    expect(operations.filter(({ key }) => key === "k")).toEqual(writes);
+  });
+
+  test("is moved only once while it waits for space", () => {
+    const { burst, call, finish, sent } = play({ workMs: 1 });
+    burst(40, upload);
+    burst(700, putOf("other"));
+    const writes = [putOf("k", 1), putOf("later", 2)];
+    for (const write of writes) call(write, 4000);
+    burst(100, putOf("other"));
+    finish();
+    const operations = sent.map(({ operation }) => operation);
+    expect(operations.filter((operation) => writes.includes(operation))).toEqual(writes);
+  });
+
   test("a write with the default timeout is never hurried by a longer one", () => {
     const { burst, call } = play({ workMs: 50 });
     burst(60, upload);
@@ -210,6 +242,31 @@ describe("a hurried write to the key of an upload", () => {
     const operations = sent.map(({ operation }) => operation);
     expect(operations.filter((operation) => writes.includes(operation))).toEqual(writes);
   });
+
+  test.each([800, 850, 880, 900])(
+    "they also stay ahead if a get has joined the tier in the meantime (%i)",
+    (count) => {
+      const { burst, call, clock, finish, sent, warmUp, window } = play({ workMs: 1 });
+      const manyStepsOn = (key) => txnOf(Array(1000).fill(putOf(key, 100)));
+      warmUp();
+      burst(100, putOf("upload", 1 << 20));
+      burst(15, manyStepsOn("x"));
+      const writes = [txnOf(["x", "k", "j"].map((key) => putOf(key))), putOf("k", 5000)];
+      for (const write of writes) call(write);
+      burst(1000 - count, manyStepsOn("y"));
+      burst(count - 150, putOf("other"));
+      call(putOf("read"));
+      burst(60, putOf("other"));
+      call(putOf("j"), undefined, own);
+      call(getOperation("read"));
+      while (window.isSessionFull()) clock.runNext();
+      clock.advance(0);
+      burst(1100, putOf("z"));
+      finish();
+      const operations = sent.map(({ operation }) => operation);
+      expect(operations.filter((operation) => writes.includes(operation))).toEqual(writes);
+    },
+  );
 
   test("a release still follows the medium writes under its lock", () => {
     const { burst, call, clock, window } = play({ workMs: 1, datagramBytes: loopback });
@@ -314,6 +371,49 @@ describe("beside a burst of scans", () => {
     expect(sent.at(-1).operation.key).toBe("a/1");
   });
 
+  test("an upload does not pass a waiting small write to its key", () => {
+    const { burst, call, finish, sent } = start();
+    burst(700, putOf("k"));
+    call(upload);
+    finish();
+    expect(sent.findLast(({ operation }) => operation.key === "k").operation).toBe(upload);
+  });
+
+  test("an upload does not pass the reads that cannot be sent early yet", () => {
+    const { burst, call } = play({ workMs: 0.1 });
+    burst(9000, scanOf(""));
+    expect(stateOf(call(upload))).toBe("waiting");
+  });
+
+  test("an upload passes scans that wait behind a window of uploads", () => {
+    const { burst, call } = play({ workMs: 5 });
+    burst(10, upload);
+    expect(stateOf(burst(600, scanOf("a/")).at(-1))).toBe("waiting");
+    expect(stateOf(call(upload))).toBe("sent");
+  });
+
+  test("an upload at the front of the line passes the scans in flight", () => {
+    const { call, window } = play({ workMs: 5 });
+    let last = call(scanOf("a/"));
+    while (stateOf(last) === "sent") last = call(scanOf("a/"));
+    window.cancel(last.ticket);
+    expect(stateOf(call(upload))).toBe("sent");
+  });
+
+  test("calls do not time out behind the scans that were sent early", () => {
+    const { burst, call, finish, warmUp } = play({ workMs: 20 });
+    warmUp();
+    const calls = [...burst(1000, scanOf("")), call(putOf("k")), ...burst(100, upload)];
+    finish();
+    expect([...new Set(calls.map(({ kind }) => kind))]).toEqual(["committed"]);
+  });
+
+  test("a scan with its own signal passes scans that share another", () => {
+    const { burst, call } = play({ workMs: 5 });
+    burst(600, scanOf("a/"), undefined, {});
+    expect(stateOf(call(scanOf("b/"), undefined, {}))).toBe("sent");
+  });
+
   test("the deletion of another range does not send them early", () => {
     const { burst, call } = play({ workMs: 5 });
     const scans = burst(600, scanOf("a/"));
@@ -361,3 +461,14 @@ test.each([scanOf(""), getOperation("k")])(
     expect(reads.nextBefore(write)).toBeNull();
   },
 );
+
+test("time limits are forgotten when the client is idle", () => {
+  const [limits, signal] = [new TimeLimits(), {}];
+  const timed = (kind, call) => ({ kind, isLight: false, call: { timeout: "fixed", ...call } });
+  limits.add(timed("read", { deadline: 9000 }));
+  limits.add(timed("write", { deadline: 9000, signal }));
+  const calls = [timed("read", { deadline: 1000 }), timed("write", { deadline: 9000, signal })];
+  expect(calls.map((call) => limits.isHurried(call, null))).toEqual([true, false]);
+  limits.clear();
+  expect(calls.map((call) => limits.isHurried(call, null))).toEqual([false, true]);
+});
