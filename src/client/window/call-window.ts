@@ -58,7 +58,7 @@ export type Ticket = {
   /** For a call that is sent alone, these four fields are only set when another call is made. */
   size: Size;
   fitsDatagram: boolean;
-  /** True if it is tiny, or would share a datagram with the earlier such writes of its turn. */
+  /** True for a write that may pass medium writes (passing.ts). */
   isLight: boolean;
   /** See time-limits.ts. */
   isHurried: boolean;
@@ -121,7 +121,7 @@ export class CallWindow {
   /** While a place is sending its requests, this says how they are sent. */
   #place: (Departure & { readonly order: () => SendOrder }) | null = null;
   readonly isSessionFull = (): boolean => this.#writeCount > storeLimits.sessionWindow;
-  readonly #writeOrder = new WriteOrder(() => this.hasBacklog, this.isSessionFull);
+  readonly #writeOrder = new WriteOrder(this);
   /** The call that has been sent alone, until it ends or another call is made. */
   #alone: Ticket | null = null;
   #isTurnOpen = false;
@@ -262,7 +262,10 @@ export class CallWindow {
       ticket.isLight = this.#bytesOfTurn <= datagramBytes;
       this.#endTurnSoon();
     }
-    ticket.isHurried = this.#timeLimits.isHurried(ticket, this.#waiting.first);
+    const { first } = this.#waiting;
+    ticket.isHurried = this.#timeLimits.isHurried(ticket, first);
+    // Without a window, a small batch is sent before the large batches of its turn.
+    ticket.isLight ||= ticket.isHurried && ticket.size === "small" && first?.size === "many-steps";
     this.#timeLimits.add(ticket);
   }
 
@@ -310,12 +313,16 @@ export class CallWindow {
 
   #enqueueWrite(ticket: Ticket): void {
     const { call } = ticket;
-    const guard = call.operation === null ? call.guard : undefined;
     ticket.writtenKeys = call.operation === null ? call.writtenKeys : keysWrittenBy(call.operation);
     const overtakingKey = call.operation && overtakingKeyOf(call.operation);
     ticket.position = this.#waiting.add(ticket, overtakingKey, groupNameOf(ticket));
-    const guardedFrom = guard === undefined ? this.#nextSerial : this.#guards.firstSerialOf(guard);
-    this.#passing.addWrite(ticket, guardedFrom);
+    this.#passing.addWrite(ticket, this.#guardedFrom(call));
+  }
+
+  /** Returns the serial number of the first call under the lock or job that a place is for. */
+  #guardedFrom(call: Call): number {
+    const guard = call.operation === null ? call.guard : undefined;
+    return guard === undefined ? this.#nextSerial : this.#guards.firstSerialOf(guard);
   }
 
   #fixDeadline(ticket: Ticket, timeout: Timeout): void {
@@ -460,7 +467,8 @@ export class CallWindow {
     const exit = this.#exitOf(ticket, departure);
     ticket.state = "sent";
     if (call.operation === null) {
-      this.#place = { ...departure, order: this.#writeOrder.passable[exit] };
+      const order = this.#writeOrder.orderOfPlace(exit, this.#guardedFrom(call));
+      this.#place = { ...departure, order };
       try {
         call.onSend();
       } finally {
@@ -472,20 +480,24 @@ export class CallWindow {
     const hooks = call.isUrgent === true ? null : this.#keepOrder(ticket, call);
     const isOrderedWrite = ticket.kind === "write" && call.isUrgent !== true;
     const isSmall = isOrderedWrite && ticket.size !== "upload";
-    const writeOrder = isSmall
-      ? this.#writeOrder.addSmall(exit, this.#canPassUploads(ticket))
-      : this.#writeOrder.passable[exit];
-    const order = isOrderedWrite ? writeOrder : hooks?.order;
+    const order = isOrderedWrite ? this.#orderOfWrite(ticket, exit) : hooks?.order;
     const isStreamed = isOrderedWrite && ticket.size !== "tiny";
     if (isStreamed) this.#writeOrder.countStreamed(ticket, 1);
     this.#transmit(this.#requestOf(ticket, call, order, now), departure, now, (result) => {
       const { createdAt, timeout } = ticket;
       hooks?.onEnd();
-      if (isSmall) this.#writeOrder.endSmall();
+      if (isSmall) this.#writeOrder.endSmall(ticket);
       if (isStreamed) this.#writeOrder.countStreamed(ticket, -1);
       this.#end(ticket);
       call.onResult(result, hasWaited ? { ms: now - createdAt, timeout } : null);
     });
+  }
+
+  #orderOfWrite(ticket: Ticket, exit: Exit): () => SendOrder {
+    const canPassUploads = this.#canPassUploads(ticket);
+    return ticket.size === "upload"
+      ? this.#writeOrder.orderOfUpload(ticket, exit, canPassUploads)
+      : this.#writeOrder.addSmall(ticket, exit, canPassUploads);
   }
 
   #exitOf(ticket: Ticket, { lane }: Departure): Exit {

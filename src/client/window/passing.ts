@@ -13,7 +13,8 @@
  * | heavy  | uploads                  | light and medium calls                                 |
  *
  * Within a host, datagrams are larger, so the first writes of each turn are light until they fill
- * one. All writes pass reads (waiting-reads.ts).
+ * one. A hurried small write is light behind calls with many steps. All writes pass reads
+ * (waiting-reads.ts).
  *
  * A write joins a heavier tier if that tier may change the same key, so the writes to one key keep
  * their order. Jobs count as different keys.
@@ -37,7 +38,7 @@ import {
   type KeysAndPrefixes,
 } from "./key-counts.ts";
 import { OrderedCalls } from "./ordered-calls.ts";
-import type { Size } from "./size.ts";
+import { promptBytesMax, type Size } from "./size.ts";
 import { WaitingReads } from "./waiting-reads.ts";
 import type { CallKind } from "./window-size.ts";
 
@@ -58,9 +59,6 @@ export type PassingHost = {
   readonly orderedBytes: number;
   readonly isSessionFull: () => boolean;
 };
-
-/** Up to this many bytes reach the leader so quickly that later calls would not pass them. */
-const promptBytesMax = 1 << 20;
 
 /** While the session is full, a prefix is compared with at most this many waiting keys. */
 const scannedKeysMax = 1024;

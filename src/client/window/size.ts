@@ -12,6 +12,9 @@ export type Size = "tiny" | "small" | "many-steps" | "upload";
 
 const tinyBytesMax = 1000;
 
+/** Up to this many bytes reach the leader so quickly that later calls would not pass them. */
+export const promptBytesMax = 1 << 20;
+
 /** See `CallWindow.orderedBytes` for the second parameter. */
 export function sizeOf({ operation }: Call, orderedBytes: number): Size {
   if (operation === null) return "tiny";

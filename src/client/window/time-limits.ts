@@ -11,18 +11,24 @@ type Timed = { readonly call: Call; readonly kind: CallKind; readonly isLight: b
 export class TimeLimits {
   #latestReadDeadline = 0;
   #latestWriteDeadline = 0;
+  #lastReadSignal: object | undefined;
   #signalsOfWrites: WeakSet<object> | null = null;
 
   /** Call it whenever the client has been idle. */
   clear(): void {
     this.#latestReadDeadline = 0;
     this.#latestWriteDeadline = 0;
+    this.#lastReadSignal = undefined;
     this.#signalsOfWrites = null;
   }
 
   add({ call: { deadline, signal }, kind, isLight }: Timed): void {
-    if (kind === "read") this.#latestReadDeadline = Math.max(this.#latestReadDeadline, deadline);
-    if (kind === "read" || isLight) return;
+    if (kind === "read") {
+      this.#latestReadDeadline = Math.max(this.#latestReadDeadline, deadline);
+      this.#lastReadSignal = signal;
+      return;
+    }
+    if (isLight) return;
     this.#latestWriteDeadline = Math.max(this.#latestWriteDeadline, deadline);
     if (signal === undefined) return;
     this.#signalsOfWrites ??= new WeakSet();
@@ -34,7 +40,8 @@ export class TimeLimits {
     const latest = kind === "read" ? this.#latestReadDeadline : this.#latestWriteDeadline;
     if (timeout === "fixed" && deadline < latest) return true;
     if (signal === undefined) return false;
-    if (kind === "read") return first !== null && signal !== first.call.signal;
+    if (kind === "read")
+      return signal !== (first === null ? this.#lastReadSignal : first.call.signal);
     return this.#signalsOfWrites?.has(signal) !== true;
   }
 }

@@ -321,6 +321,80 @@ describe("a hurried write to the key of an upload", () => {
     );
 });
 
+test.each([
+  [5000, "large transactions", 1000, "sent", manySteps, 60],
+  [5000, "large transactions", undefined, "waiting", manySteps, 60],
+  [20_000, "large transactions", 1000, "waiting", manySteps, 60],
+  [5000, "values of 15 kB", 1000, "waiting", putOf("k", 15_000), 1000],
+])("%i bytes behind %s, with the timeout %p, are %s", (bytes, _, timeoutMs, state, ...rest) => {
+  const { burst, call } = play({ workMs: 5 });
+  burst(rest[1], rest[0]);
+  expect(stateOf(call(putOf("other", bytes), timeoutMs))).toBe(state);
+});
+
+describe("behind medium values in flight", () => {
+  /** Returns how the last request travels, if the core asks in the order of the requests. */
+  const lastOrder = (sent) => sent.map(({ order }) => order?.()).at(-1);
+  const medium = putOf("k", 15_000);
+
+  test.each([
+    ["a tiny put", [], putOf("x"), "any"],
+    ["a put of 5 kB", [], putOf("x", 5000), "any"],
+    ["a put of 40 kB", [], putOf("x", 40_000), "any"],
+    [
+      "a tiny put behind a tiny one that travels in order",
+      [putOf("first")],
+      putOf("x"),
+      "in-order",
+    ],
+    ["a tiny put to the key of one", [], putOf("first"), "in-order"],
+    ["40 kB for the key of one", [], putOf("first", 40_000), "in-order"],
+  ])("%s", (_, ahead, write, expected) => {
+    const { burst, call, clock, finish, sent } = play({ workMs: 1, datagramBytes: loopback });
+    // The second round shows that the first has left nothing behind.
+    for (let round = 0; round < 2; round++) {
+      sent.length = 0;
+      call(putOf("first", 15_000));
+      burst(1000, medium);
+      clock.advance(1);
+      for (const one of [...ahead, write]) call(one);
+      const at = sent.findIndex(({ operation }) => operation === write);
+      expect(lastOrder(sent.slice(0, at + 1))).toBe(expected);
+      finish();
+      clock.advance(2000);
+    }
+  });
+
+  test.each([
+    ["they are less than 1 MiB", 50, 0],
+    ["the session is full", 1100, 0],
+    ["an embedded node receives them in order", 1000, 65_000],
+  ])("a tiny put follows them if %s", (_, count, orderedBytes) => {
+    const { burst, call, sent, window } = play({ workMs: 1 });
+    window.orderedBytes = orderedBytes;
+    burst(50, medium);
+    call(putOf("x"));
+    burst(count - 50, medium);
+    burst(600, scanOf("none/"));
+    expect(lastOrder(sent.slice(0, 51))).toBe("in-order");
+  });
+
+  test.each([
+    ["before", "in-order"],
+    ["after", "any"],
+  ])("the release of a lock that was acquired %s them travels as %p", (when, expected) => {
+    const { burst, sent, window } = play({ workMs: 1 });
+    const guard = { validUntil: Infinity };
+    if (when === "before") window.addGuard(guard);
+    burst(400, medium);
+    if (when === "after") window.addGuard(guard);
+    const onSend = () => window.submitAtOnce({ operation: putOf("l"), deadline: 5000 }, () => {});
+    window.submit({ ...place, guard, onSend });
+    burst(500, medium);
+    expect([sent[400].operation, lastOrder(sent.slice(0, 401))]).toEqual([putOf("l"), expected]);
+  });
+});
+
 describe("beside a burst of scans", () => {
   function start() {
     const world = play({ workMs: 5 });
@@ -411,7 +485,7 @@ describe("beside a burst of scans", () => {
   test("a scan with its own signal passes scans that share another", () => {
     const { burst, call } = play({ workMs: 5 });
     burst(600, scanOf("a/"), undefined, {});
-    expect(stateOf(call(scanOf("b/"), undefined, {}))).toBe("sent");
+    expect(burst(2, scanOf("b/"), undefined, {}).map(stateOf)).toEqual(["sent", "sent"]);
   });
 
   test("the deletion of another range does not send them early", () => {
