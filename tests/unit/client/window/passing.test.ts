@@ -483,7 +483,7 @@ describe("beside a burst of scans", () => {
   });
 
   test("a scan with its own signal passes scans that share another", () => {
-    const { burst, call } = play({ workMs: 5 });
+    const { burst } = play({ workMs: 5 });
     burst(600, scanOf("a/"), undefined, {});
     expect(burst(2, scanOf("b/"), undefined, {}).map(stateOf)).toEqual(["sent", "sent"]);
   });
