@@ -186,16 +186,15 @@ describe("a hurried write to the key of an upload", () => {
 
   test("keeps its place if it is already in the medium tier", () => {
     const { burst, call, finish, sent } = play({ workMs: 1 });
-    burst(1030, putOf("other"));
+    burst(1900, putOf("other"));
     const writes = [putOf("k", 2000), putOf("k", 1), putOf("k", 2)];
     for (const [at, write] of writes.entries()) call(write, at === 1 ? 4000 : undefined);
-    burst(100, putOf("other"));
     finish();
     const operations = sent.map(({ operation }) => operation);
     expect(operations.filter(({ key }) => key === "k")).toEqual(writes);
   });
 
-  test("is moved only once while it waits for space", () => {
+  test("stays ahead of later writes while it waits for space", () => {
     const { burst, call, finish, sent } = play({ workMs: 1 });
     burst(40, upload);
     burst(700, putOf("other"));
@@ -332,6 +331,13 @@ test.each([
   expect(stateOf(call(putOf("other", bytes), timeoutMs))).toBe(state);
 });
 
+test("a small write that exceeds a datagram passes the uploads in flight", () => {
+  const { burst, call, sent } = play({ workMs: 5 });
+  burst(60, upload);
+  call(putOf("x", 5000));
+  expect([sent.at(-1).operation.key, sent.at(-1).order()]).toEqual(["x", "any"]);
+});
+
 describe("behind medium values in flight", () => {
   /** Returns how the last request travels, if the core asks in the order of the requests. */
   const lastOrder = (sent) => sent.map(({ order }) => order?.()).at(-1);
@@ -363,6 +369,26 @@ describe("behind medium values in flight", () => {
       finish();
       clock.advance(2000);
     }
+  });
+
+  test("the values keep their own order", () => {
+    const { call, sent } = play({ workMs: 1 });
+    for (let at = 0; at < 1000; at++) call(putOf(`${at}`, 15_000));
+    expect([...new Set(sent.map(({ order }) => order()))]).toEqual(["in-order"]);
+  });
+
+  test("tiny puts pass them again once the one that traveled in order has its result", () => {
+    const { burst, call, finish, sent } = play({ workMs: 1 });
+    const orders = ["first", "x"].map((key) => {
+      sent.length = 0;
+      call(putOf("first", 15_000));
+      burst(1000, medium);
+      call(putOf(key));
+      const order = lastOrder(sent);
+      finish();
+      return order;
+    });
+    expect(orders).toEqual(["in-order", "any"]);
   });
 
   test.each([
