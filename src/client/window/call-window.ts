@@ -171,13 +171,13 @@ export class CallWindow {
     };
     if (ticket.kind === "write") this.#writeCount += 1;
     this.#callCount += 1;
-    if (this.#callCount === 1) this.#timeLimits.clear();
     // A call that a starting watch has held back may need its deadline moved first.
     const isAlone = this.#callCount === 1 && call.deadline > now;
     if (isAlone && call.operation !== null && this.#flight.isQuick[ticket.kind]) {
       this.#sendAlone(ticket, call, now - blockedMs);
       return ticket;
     }
+    if (this.#callCount === 1 || this.#alone !== null) this.#timeLimits.clear();
     if (this.#alone !== null) this.#measureAlone(this.#alone);
     this.#classify(ticket);
     if (!this.hasBacklog) this.#flight.setBacklog(false, now);

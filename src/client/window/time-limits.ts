@@ -14,7 +14,7 @@ export class TimeLimits {
   #lastReadSignal: object | undefined;
   #signalsOfWrites: WeakSet<object> | null = null;
 
-  /** Call it whenever the client has been idle. */
+  /** Call it before adding the first call after the client has been idle. */
   clear(): void {
     this.#latestReadDeadline = 0;
     this.#latestWriteDeadline = 0;

@@ -130,6 +130,19 @@ describe("a hurried write to the key of an upload", () => {
     expect(stateOf(call(putOf("k"), 10_000))).toBe("waiting");
   });
 
+  test.each([
+    ["quick", 1],
+    ["slow", 50],
+  ])("is not compared with uploads that ended before a pause, on a %s cluster", (_, workMs) => {
+    const { burst, call, finish, warmUp } = play({ workMs });
+    // Once the cluster is known to be quick, the first call of a burst is sent alone.
+    if (workMs === 1) warmUp();
+    burst(2, upload, 600_000);
+    finish();
+    burst(60, upload);
+    expect(stateOf(call(putOf("k"), 60_000))).toBe("waiting");
+  });
+
   test("takes along exactly the small writes that it must follow", () => {
     const { burst, call, sent } = play({ workMs: 50 });
     burst(60, upload);
