@@ -24,6 +24,7 @@ export const releaseNames = [
   "b07268c6",
   "d64cebbd",
   "8238368c",
+  "af227e35",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -38,6 +39,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   b07268c6: "b07268c63e2112fbf3dc38f0a23da00664eba3a3",
   d64cebbd: "d64cebbdcb08170784dfb44dae46b3f1774fcd98",
   "8238368c": "8238368cf380c1f1dab8593afe8a16aa927c4ada",
+  af227e35: "af227e357783cccdf500841d459f58b93a43d607",
 };
 
 export type Release = {

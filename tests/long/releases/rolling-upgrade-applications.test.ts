@@ -43,6 +43,7 @@ const releases = [
   { commit: "b07268c6", version: "0.6.0", level: 7 },
   { commit: "d64cebbd", version: "0.7.0", level: 7 },
   { commit: "8238368c", version: "0.8.0", level: 7 },
+  { commit: "af227e35", version: "0.9.0", level: 8 },
 ] as const;
 
 /** Outside a soak run, only the oldest and the last two, so that the gate does not keep growing. */

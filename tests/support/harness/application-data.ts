@@ -32,6 +32,7 @@ export const recordings: readonly Recording[] = [
   { level: 5, release: "ea85b51c", folder: join(fixturesFolder, "level-5") },
   { level: 6, release: "f4ce60a5", folder: join(fixturesFolder, "level-6") },
   { level: 7, release: "b07268c6", folder: join(fixturesFolder, "level-7") },
+  { level: 8, release: "af227e35", folder: join(fixturesFolder, "level-8") },
 ];
 
 /** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */
