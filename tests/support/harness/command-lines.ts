@@ -106,7 +106,7 @@ const clientSteps: readonly Step[] = [
   "client cas c 1 2",
   "client incr c 5",
   ...only(
-    "unreleased",
+    "af227e35",
     "client expire t --ttl 1h",
     "client expire t --expires-at 2040-01-31T17:00Z",
     fails(1, "client expire missing --ttl 1h"),
