@@ -59,7 +59,6 @@ import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.t
 import { derivedClusterId, electionMsMaxFor, type NodeConfig, snapshotModeOf } from "./config.ts";
 import type { NodeClaim } from "./data-folder.ts";
 import { checkFirstStart } from "./first-start.ts";
-import { findBuildOutput } from "./folder-guard.ts";
 import { FolderKeeper } from "./folder-keeper.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
@@ -71,7 +70,7 @@ import { runReplay } from "./replay-runner.ts";
 import { rescueNotices, withRescueAdvice } from "./rescue.ts";
 import { createMemberSearch, observeHellos } from "./search-driver.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
-import { logMemory, outgrownWarning } from "./surroundings.ts";
+import { findBuildOutput, logMemory, outgrownWarning } from "./surroundings.ts";
 
 /** On shutdown, a leader waits up to `waitMs` for another node to take over as leader. */
 const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
@@ -261,7 +260,10 @@ async function serve(config: NodeConfig, log: Logger, context: ServeContext): Pr
   const node: OpenNode = { ...context, ...opened, config, log, disk, keys, monitor, push, failed };
   const checkStart = guardStart(node);
   const onPeer = startMemberSearch(node);
-  const keeper: FolderKeeper = new FolderKeeper(node, () => locationRecorder.rewrite());
+  const keeper: FolderKeeper = new FolderKeeper(node, {
+    clock: systemClock,
+    rewriteLocation: () => locationRecorder.rewrite(),
+  });
   const locationRecorder = startLocationRecorder(node, keeper);
   const { socket, driver, close }: ServedReplica<UdpSocket> = await listen(node, {
     onPeer,

@@ -1,4 +1,6 @@
-/** Logs what a node assumes about its container, and warns about settings that do not suit it. */
+/** Logs what a node assumes about its container, and finds settings that do not suit its surroundings. */
+import { existsSync } from "node:fs";
+import { basename, dirname, join, resolve } from "node:path";
 import { formatAddress, isLoopback } from "../base/address.ts";
 import { formatBytes } from "../base/byte-size.ts";
 import { formatClusterId } from "../base/ids.ts";
@@ -36,4 +38,26 @@ export function warnIfOnlyOnLoopback(config: NodeConfig, log: Logger): void {
   log.warn(
     `n${id} runs in a container and listens only on loopback (${formatAddress(listen)}), so a published port or another container cannot reach it; to change that, give it a secret and --listen '${wanted}'${keepId}`,
   );
+}
+
+/** Folders that build tools and package managers routinely wipe. */
+const toolFolders = [".next", ".nuxt", ".output", ".svelte-kit", ".vercel", "node_modules"];
+/**
+ * Common names for build output folders. These names have other uses too, so a folder is treated as
+ * build output only if it is next to a package.json.
+ */
+const outputFolders = ["dist", "build", "out"];
+
+/**
+ * If `folder` is inside a folder that holds build output or installed packages, returns that
+ * enclosing folder. Otherwise returns null.
+ */
+export function findBuildOutput(folder: string): string | null {
+  for (let path = resolve(folder); path !== dirname(path); path = dirname(path)) {
+    const name = basename(path);
+    if (toolFolders.includes(name)) return path;
+    if (outputFolders.includes(name) && existsSync(join(dirname(path), "package.json")))
+      return path;
+  }
+  return null;
 }

@@ -17,7 +17,7 @@ import { formatError } from "../../src/cli/output/format-error.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { connect } from "../../src/index.ts";
 import { nodeDefaults } from "../../src/node/config.ts";
-import { lossTiming } from "../../src/node/file-replacer.ts";
+import { lossTiming } from "../../src/node/folder-keeper.ts";
 import { createLogger } from "../../src/node/logger.ts";
 import { processHost } from "../../src/node/process-host.ts";
 import { startNode } from "../../src/node/start-node.ts";
@@ -231,6 +231,19 @@ test("an idle node replaces a segment, and then the new snapshot and its locatio
   for (const name of namesIn(folder, /\.snap$|location-/)) truncateSync(join(folder, name));
   await stopAll(nodes);
   expect(warnings[2]).toContain(".snap for its next start, but the file was truncated");
+  expect(await startAndListKeys(folder, 1)).toEqual(keys);
+});
+
+test("a node replaces a snapshot that was cut in half, and starts again", async () => {
+  const { folder, nodes, keys } = await startFilled(1, { snapshotEntries: 9 });
+  await eventually("a snapshot exists", () => namesIn(folder, /\.snap$/)[0] ?? null);
+  await stopAll(nodes);
+  const [node] = start(folder, 1);
+  await node.listening;
+  const file = join(folder, namesIn(folder, /\.snap$/)[0]);
+  truncateSync(file, statSync(file).size >> 1);
+  await node.stop();
+  expect(warnings[0]).toContain(`${file} for its next start, but the file was truncated`);
   expect(await startAndListKeys(folder, 1)).toEqual(keys);
 });
 

@@ -4,7 +4,11 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import { derivedClusterId, parseClusterId } from "../../../src/node/config.ts";
-import { logMemory, warnIfOnlyOnLoopback } from "../../../src/node/surroundings.ts";
+import {
+  findBuildOutput,
+  logMemory,
+  warnIfOnlyOnLoopback,
+} from "../../../src/node/surroundings.ts";
 import { containerMemoryBytes, isInContainer } from "../../../src/platform/resources.ts";
 
 const mib = 2 ** 20;
@@ -61,4 +65,17 @@ test("a container is recognized by its engine's file or variable", () => {
     writeFileSync(join(other, file), "");
     expect(isInContainer(other, {})).toBe(true);
   }
+});
+
+test.each([
+  ["app/.next/standalone/state", "app/.next"],
+  ["app/node_modules/.cache/state", "app/node_modules"],
+  ["app/dist/state", "app/dist"],
+  ["build/app/state", null],
+  ["app/state", null],
+])("the build output folder that contains %s is %p", (folder, output) => {
+  const root = temporaryFolder();
+  mkdirSync(join(root, "app"), { recursive: true });
+  writeFileSync(join(root, "app", "package.json"), "{}");
+  expect(findBuildOutput(join(root, folder))).toBe(output && join(root, output));
 });

@@ -1,9 +1,6 @@
-/**
- * Tests that a node notices when its files disappear, and that it detects a data folder that a
- * build would delete.
- */
+/** Tests that a node notices in time when its active segment disappears or is truncated. */
 
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import {
   cpSync,
   mkdirSync,
@@ -15,16 +12,31 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { millis, nodeId } from "../../../src/base/ids.ts";
-import { findBuildOutput, guardFolder, watchFolder } from "../../../src/node/folder-guard.ts";
+import { millis } from "../../../src/base/ids.ts";
+import { FolderKeeper } from "../../../src/node/folder-keeper.ts";
+import { watchFolder } from "../../../src/node/watch-folder.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
+import { SimClock } from "../../../src/simulator/clock.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-guard-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 const [synced, datagram] = [[{ kind: "synced" }], [{ kind: "datagram" }]] as const;
 const header = new Uint8Array(16).fill(1);
-const alone = { isReplicated: () => false, rescue: () => new Error("rescued") };
+
+/** Returns the check that a node without closed segments or a snapshot runs before each turn. */
+function createCheck(disk: FileDisk, voters = [1]) {
+  disk.create("node1.location-1", header);
+  const node = {
+    disk,
+    journal: { identity: { node: 1 }, index: { closed: [] } },
+    replica: {
+      snapshots: { current: null },
+      state: { membership: { current: { voters, outgoing: [], learners: [] } } },
+    },
+  };
+  return new FolderKeeper(node, { clock: new SimClock() }).beforeTurn;
+}
 
 const losses: Record<string, (folder: string) => void> = {
   deleted: (folder) => rmSync(folder, { recursive: true }),
@@ -37,20 +49,24 @@ const losses: Record<string, (folder: string) => void> = {
   },
 };
 
-test.each(Object.keys(losses))(
-  "if its folder is %s, the node stops before it acknowledges a write, or otherwise within a second",
-  (name) => {
-    const disk = new FileDisk(join(root, name), () => {});
+const lastChances = [
+  ["before it acknowledges a write", 999, synced],
+  ["within a second if it is idle", 1000, datagram],
+] as const;
+
+test.each(Object.keys(losses).flatMap((name) => lastChances.map((chance) => [name, ...chance])))(
+  "if its folder is %s, the node stops %s",
+  (name, _, ms, inputs) => {
+    const disk = new FileDisk(join(root, `${name}-${ms}`), () => {});
     disk.create("node1.log", header);
-    const check = guardFolder(disk, nodeId(1), alone);
+    const check = createCheck(disk);
     // A segment rotation must not be mistaken for a lost file.
     disk.rename("node1.log", "closed");
     disk.create("node1.log", header);
     check(millis(0), synced);
     losses[name]!(disk.folder);
     check(millis(999), datagram);
-    expect(() => check(millis(999), synced)).toThrow("have disappeared from");
-    expect(() => check(millis(1999), [])).toThrow("have disappeared from");
+    expect(() => check(millis(ms), inputs)).toThrow("have disappeared from");
     disk.close();
   },
 );
@@ -61,27 +77,16 @@ test.each([
 ])(
   "1,000 syncs in one second (other voters: %p) cause %p folder checks",
   (isReplicated, expected) => {
-    let checks = 0;
-    const check = guardFolder({ folder: root, check: () => ++checks && "intact" }, nodeId(1), {
-      isReplicated: () => isReplicated,
-    });
-    checks = 0;
+    const disk = new FileDisk(join(root, `counted-${expected}`), () => {});
+    disk.create("node1.log", header);
+    const check = createCheck(disk, isReplicated ? [1, 2] : [1]);
+    const [checks, listings] = [spyOn(disk, "check"), spyOn(disk, "list")];
     for (let ms = 0; ms < 1000; ms++) check(millis(ms), synced);
-    expect(checks).toBe(expected);
+    expect(checks).toHaveBeenCalledTimes(expected);
+    expect(listings).toHaveBeenCalledTimes(1);
+    disk.close();
   },
 );
-
-test.each([
-  ["app/.next/standalone/state", "app/.next"],
-  ["app/node_modules/.cache/state", "app/node_modules"],
-  ["app/dist/state", "app/dist"],
-  ["build/app/state", null],
-  ["app/state", null],
-])("the build output folder that contains %s is %p", (folder, output) => {
-  mkdirSync(join(root, "app"), { recursive: true });
-  writeFileSync(join(root, "app", "package.json"), "{}");
-  expect(findBuildOutput(join(root, folder))).toBe(output && join(root, output));
-});
 
 for (const [name, lose] of Object.entries(losses))
   posixTest(`an idle node is woken when its folder is ${name}`, async () => {
@@ -110,7 +115,7 @@ test.each(Object.keys(sequels))("a truncation is noticed if %s follows it", (nam
   for (const size of [0, 20, 48]) {
     const disk = new FileDisk(join(root, `${name}-${size}`), () => {});
     disk.create("node1.log", header);
-    const check = guardFolder(disk, nodeId(1), alone);
+    const check = createCheck(disk);
     disk.append("node1.log", batch, 16);
     disk.append("node1.log", new Uint8Array(100), 48);
     if (name !== "nothing") check(millis(0), synced);
@@ -118,7 +123,7 @@ test.each(Object.keys(sequels))("a truncation is noticed if %s follows it", (nam
     sequels[name]!(disk);
     // The loss of zeros at the end does no harm.
     if (size === 48) check(millis(1), synced);
-    else expect(() => check(millis(1), synced)).toThrow("rescued");
+    else expect(() => check(millis(1), synced)).toThrow("node1.log was truncated");
     disk.close();
   }
 });
