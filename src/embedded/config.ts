@@ -17,6 +17,7 @@ import {
   parseClusterId,
   parsePeers,
 } from "../node/config.ts";
+import { findRescues } from "../node/rescue-folders.ts";
 import { listFolder } from "../platform/disk.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { memoryLimitBytes, visibleMemoryLimitBytes } from "../platform/resources.ts";
@@ -198,10 +199,12 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
 /**
  * Returns the default node ID, which is the ID of the node whose files are in the folder. Returns 1
  * if the folder has no node files. If the default were always 1, a folder that belongs to node 2
- * would look empty.
+ * would look empty. If the folder has no log, a node that has saved its store there counts too.
  */
 function idInFolder(folder: string, refuse: Refuse): NodeId {
-  const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));
+  const [first, ...others] = nodesInFolder(listFolder(folder));
+  if (first === undefined)
+    return findRescues(folder).find(({ isDeclined }) => !isDeclined)?.node ?? nodeId(1);
   if (others.length > 0)
     refuse(`\`id\` is required, because ${folder} contains nodes ${[first, ...others].join(", ")}`);
   return first;

@@ -67,7 +67,8 @@ import type { Logger } from "./logger.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
-import { rescueNotices, withRescueAdvice } from "./rescue.ts";
+import { rescueNotices, withRescueAdvice } from "./rescue-advice.ts";
+import { checkNoPendingRescue } from "./rescue-guard.ts";
 import { createMemberSearch, observeHellos } from "./search-driver.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 import { findBuildOutput, logMemory, outgrownWarning } from "./surroundings.ts";
@@ -191,6 +192,7 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
       `n${config.id} cannot check that its id matches its address in --peers, because ${obstacle}`,
     );
   using claim = await control.host.claimFolder(config, log);
+  checkNoPendingRescue(config.dataFolder, [config.id]);
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)
     log.warn(
@@ -200,7 +202,10 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
   try {
     await serve(config, log, { control, claim, defer: (close) => closers.unshift(close) });
   } catch (error) {
-    throw withRescueAdvice(error, config);
+    // If the node is restarted automatically, this may be the only error that its operator reads.
+    const isDamaged =
+      error instanceof OperatorError && error.details.exitCode === exitCodes.dataDamaged;
+    throw isDamaged ? withRescueAdvice(error, config.dataFolder, config.id) : error;
   } finally {
     for (const close of closers) close();
   }

@@ -68,14 +68,29 @@ export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complet
  */
 export const rescuedSegmentName = (node: NodeId): string => `node${node}.rescued`;
 
+export const temporaryRescuedSegmentName = (node: NodeId): string => `node${node}.rescued.new`;
+
+/** Returns the name of a node's saved journal, even if its rescue was interrupted, or null. */
+export const findRescuedSegment = (node: NodeId, names: readonly string[]): string | null =>
+  [rescuedSegmentName(node), temporaryRescuedSegmentName(node)].find((name) =>
+    names.includes(name),
+  ) ?? null;
+
 export const rescuedNodes = (names: readonly string[]): readonly NodeId[] =>
-  names.map((name) => Number(/^node(\d+)\.rescued$/.exec(name)?.[1])).filter(isNodeId);
+  names.map((name) => Number(/^node(\d+)\.rescued(\.new)?$/.exec(name)?.[1])).filter(isNodeId);
 
 /**
  * Returns the name under which a damaged file is kept after it has been replaced. `copy` is a
  * number, starting at 1, that distinguishes damaged files with the same original name.
  */
 export const damagedFileName = (name: string, copy: number): string => `${name}.damaged-${copy}`;
+
+/** Returns the first name for a damaged file that is not among `names`. */
+export function freeDamagedName(name: string, names: readonly string[]): string {
+  let copy = 1;
+  while (names.includes(damagedFileName(name, copy))) copy += 1;
+  return damagedFileName(name, copy);
+}
 
 /**
  * Returns the name of the backup file for the bytes truncated from the journal at `offset`. `copy`

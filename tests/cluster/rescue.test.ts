@@ -142,9 +142,13 @@ test("a rescue during a snapshot includes unapplied entries, and a restart point
 
 test("a node that cannot save its store says so, and stops", async () => {
   const folder = temporaryFolder();
-  writeFileSync(join(folder, "rescued"), "");
   const [node] = start(folder, 1);
   await node.listening;
+  const { create } = FileDisk.prototype;
+  using _ = spyOn(FileDisk.prototype, "create").mockImplementation(function (...args) {
+    if (this.folder.endsWith("rescued")) throw new Error("the disk is full");
+    create.apply(this, args);
+  });
   truncateLogs(folder);
   expect((await errorOf(node.stop())).details).toMatchObject({
     code: "folder-lost",
@@ -286,6 +290,9 @@ posixTest(
     const doctor = `cluster doctor --timeout 20ms --nodes 127.0.0.1:${port}`;
     expect((await run("cluster recover --dry-run")).stderr).toContain(advice);
     expect((await run("cluster doctor --timeout 20ms")).stderr).toContain(advice);
+    const [refusal] = await failuresOf(start(folder, 1));
+    expect(await recoverKeys(refusal, 1)).toEqual(keys);
+    writeFileSync(join(rescued, "node1.start-empty"), "");
     expect(await startAndListKeys(folder, 1)).toEqual([]);
     expect(warnings.join()).toContain(advice);
     for (const line of [doctor, "cluster recover --dry-run"]) {

@@ -5,7 +5,6 @@
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
-import { formatAdvice } from "../../../base/command-line.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
@@ -16,7 +15,7 @@ import {
   callControl,
 } from "../../../devcluster/control.ts";
 import type { NodeAction } from "../../../gateway/control-action.ts";
-import { comparisonOfRescues, isRescued } from "../../../node/rescue.ts";
+import { rescueNotices } from "../../../node/rescue-advice.ts";
 import { isProcessRunning } from "../../../platform/process-identity.ts";
 import {
   argument,
@@ -155,15 +154,9 @@ export const downCommand = command({
       return context.output.print(actionResult("", "down", null));
     }
     await waitForExit(supervisor.pid);
-    const hasRescued = file?.nodes.some(({ id }) => isRescued(args.data, id)) === true;
-    if (hasRescued)
-      await context.messages.printLine(
-        formatAdvice([
-          "warning: a node has saved its store because it lost a file; if the cluster does not start again, run ",
-          comparisonOfRescues(args.data),
-          ", and otherwise delete the subfolder `rescued`",
-        ]),
-      );
+    const notices = rescueNotices(args.data);
+    for (const notice of notices) await context.messages.printLine(`warning: ${notice}`);
+    const hasRescued = notices.length > 0;
     return context.output.print(
       actionResult(`stopped the cluster${hasRescued ? "" : "; its data is kept"}`, "down", null),
     );

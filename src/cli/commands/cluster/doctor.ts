@@ -6,7 +6,7 @@
 
 import { join, resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
-import { type ExitCode, exitCodes, OperatorError } from "../../../base/error.ts";
+import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { noStore } from "../../../base/ids.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
@@ -43,7 +43,7 @@ import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { noSuspects } from "../../../library/queue/suspects.ts";
 import { formatHeldBack } from "../../../machine/held-back.ts";
 import { formatSlowFollower } from "../../../machine/slowdown.ts";
-import { comparisonOfRescues, findRescue, rescueNotices } from "../../../node/rescue.ts";
+import { rescueJson, rescueNotices, withRescueAdvice } from "../../../node/rescue-advice.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
@@ -75,14 +75,6 @@ import { throwIfDenied } from "./status-errors.ts";
  */
 const observedMs = 1000;
 
-/** A folder that has lost all its logs looks as if it had no cluster, but may hold a rescued store. */
-function withRescue(error: unknown, folder: string): unknown {
-  if (!(error instanceof OperatorError) || findRescue(folder) === null) return error;
-  const rescue = { ...comparisonOfRescues(folder), purpose: "use the store that a node has saved" };
-  const { details } = error;
-  return new OperatorError({ ...details, suggestions: [rescue, ...details.suggestions] });
-}
-
 export const doctorCommand = command({
   description:
     "Explain why there is no leader, or which node needs attention. Exit 1 if a node needs attention, 4 if there is no leader, 3 if no node responds.",
@@ -97,7 +89,8 @@ export const doctorCommand = command({
   },
   async run({ args, context }) {
     const target = await resolveTarget(args).catch((error: unknown) => {
-      throw withRescue(error, args.data);
+      // A folder that has lost all its logs looks as if it had no cluster.
+      throw withRescueAdvice(error, args.data);
     });
     const observer = new ClusterObserver({ ...target, timeoutMs: args.timeout });
     const earlier = await observer.observe();
@@ -169,7 +162,7 @@ export const doctorCommand = command({
       json: () => ({
         ...diagnosis,
         stopped: stopped.map(stoppedNodeJson),
-        rescued: findRescue(args.data) ?? undefined,
+        rescued: rescueJson(args.data),
         notReady,
         slowFollowers,
         slowLeader,

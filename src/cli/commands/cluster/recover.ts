@@ -11,7 +11,13 @@ import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-f
 import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.ts";
 import { nodeLimits } from "../../../node/config.ts";
 import { withClaimedDisk } from "../../../node/executable-claim.ts";
-import { comparisonOfRescues, findRescue, rescueNotices } from "../../../node/rescue.ts";
+import {
+  freeRecoveryFolder,
+  rescueJson,
+  rescueNotices,
+  siblingNotices,
+  withRescueAdvice,
+} from "../../../node/rescue-advice.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { isExportedPipe } from "../../../platform/input-file.ts";
 import { secretPath } from "../../../platform/secret-file.ts";
@@ -71,7 +77,7 @@ export const recoverCommand = command({
     const nodes = [...new Set([...nodesInFolder(names), ...rescuedNodes(names)])].sort(
       (a, b) => a - b,
     );
-    if (nodes.length === 0) throw noReadableLogError(args.data, []);
+    if (nodes.length === 0) throw withRescueAdvice(noReadableLogError(args.data, []), args.data);
     const report = await withClaimedDisk(args.data, { purpose: "recover", nodes }, (disk) =>
       recover(disk, nodes, args),
     );
@@ -98,7 +104,7 @@ async function recover(
       : readCandidate(disk, node, restoreStore),
   );
   const best = mostUpToDate(candidates);
-  if (best === null) throw noReadableLogError(args.data, candidates);
+  if (best === null) throw withRescueAdvice(noReadableLogError(args.data, candidates), args.data);
   const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
   const loss = estimateLoss(source, candidates);
   const isRejected = disk.list().includes(rejectionMarkName(source.node));
@@ -137,7 +143,7 @@ function planRecoveredCluster(args: RecoverFlags, source: ReadableCandidate): Cl
       code: out === undefined ? "missing-flag" : "not-empty",
       message: out === undefined ? "`cluster recover` needs --out FOLDER" : `${out} is not empty`,
       reason: "the new cluster's files must be written to a separate, empty folder",
-      suggestions: ["--out recovered"],
+      suggestions: [`--out ${freeRecoveryFolder()}`],
     });
   }
   const old = readClusterFile(args.data);
@@ -237,7 +243,7 @@ function printReport(context: CommandContext, report: RecoveryReport): Promise<v
       best: report.best.node,
       last: source.last,
       candidates: candidates.map(candidateJson),
-      rescued: findRescue(report.folder) ?? undefined,
+      rescued: rescueJson(report.folder),
       ...loss,
       ...(report.hasRevokedKeys === true ? { namedKeysRevoked: true } : {}),
       cluster: created === null ? null : formatClusterId(created.file.clusterId),
@@ -275,9 +281,10 @@ function formatReport({
     lines.push(
       ...formatLoss(loss, { folder, last: best.last.index, isOutdated, isAlone, hasRescued }),
     );
-  lines.push(...rescueNotices(folder).map((notice) => `warning: ${notice}`));
+  const notices = [...rescueNotices(folder), ...siblingNotices(folder)];
+  lines.push(...notices.map((notice) => `warning: ${notice}`));
   if (created === null) {
-    const flags = `--data ${shellQuote(folder)} --from ${source.node} --out recovered`;
+    const flags = `--data ${shellQuote(folder)} --from ${source.node} --out ${freeRecoveryFolder()}`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
     return lines;
   }
@@ -410,12 +417,7 @@ const noReadableLogError = (
       candidates.length === 0
         ? "the folder contains no logs"
         : candidates.map(formatCandidate).join("; "),
-    suggestions: [
-      ...(findRescue(folder) === null
-        ? []
-        : [{ ...comparisonOfRescues(folder), purpose: "use the store that a node has saved" }]),
-      "select the folder that contains the nodes' data: --data FOLDER",
-    ],
+    suggestions: ["select the folder that contains the nodes' data: --data FOLDER"],
     exitCode: candidates.length === 0 ? exitCodeWithoutLog(folder) : exitCodes.dataDamaged,
     effect: "nothing was changed",
   });
