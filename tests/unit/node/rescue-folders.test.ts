@@ -20,6 +20,7 @@ import { checkNoPendingRescue } from "../../../src/node/rescue-guard.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { recordLocation } from "../../../src/storage/copy-detection.ts";
+import { encodeSegmentHeader } from "../../../src/storage/record.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { posixTest } from "../../support/harness/skip.ts";
@@ -94,6 +95,30 @@ for (const [names, isRefused] of [
     expect(readdirSync(folder)).not.toContain(snapshot);
     expect(refusalOf(folder, [2]) === null).toBe(other === null);
   });
+
+test("a node that records its end just before its rescue has not run since", () => {
+  const folder = folderWith("node2.location-1 rescued/node2.rescued");
+  utimesSync(join(folder, "node2.location-1"), 1, 1);
+  expect(nextRescueFolder(folder, 1)).toBe(join(folder, "rescued"));
+});
+
+test("a node that crashed during a rotation has a log, and starts beside its rescue", () => {
+  const folder = folderWith("rescued/node1.rescued");
+  const header = encodeSegmentHeader({
+    identity: { node: 1, cluster: 7, incarnation: 1 },
+    ...{ segment: 2, previousChecksum: 0, previous: { index: 0, term: 0 }, commitIndex: 0 },
+    ...{ hardState: { term: 0, votedFor: null }, openCount: 0, snapshot: null, peers: new Map() },
+    configuration: { voters: [1], outgoing: [], learners: [] },
+  });
+  writeFileSync(join(folder, "node1.log.new"), header);
+  expect(refusalOf(folder)).toBeNull();
+});
+
+test("an earlier rescue that was interrupted is not offered for recovery", () => {
+  const { details } = refusalOf(folderWith(`rescued/${snapshot} rescued-2/node1.rescued`));
+  expect(JSON.stringify(details.suggestions)).not.toContain("earlier store");
+  expect(details.suggestions).toContainEqual(expect.stringContaining("move them back"));
+});
 
 test("advice lists every saved store, the newest first", () => {
   const folder = folderWith(
