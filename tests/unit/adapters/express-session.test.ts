@@ -1,26 +1,15 @@
-/** Tests the session store on a simulated cluster, alone and with the real session packages. */
-import { describe, expect, test } from "bun:test";
-import { once } from "node:events";
-import { promisify } from "node:util";
-import fastifyCookie from "@fastify/cookie";
-import fastifySession from "@fastify/session";
-import express from "express";
+/** Tests the session store's methods on a simulated cluster. */
+import { expect, onTestFinished, spyOn, test } from "bun:test";
 import session from "express-session";
-import fastify from "fastify";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
 import { useWarnings } from "../library/jobs/support.ts";
-import { errorOf, gate, times, useBench } from "../library/recipe-support.ts";
+import { errorOf, times, useBench } from "../library/recipe-support.ts";
+import { call, dayMs, hourMs, lasting, minuteMs } from "./session-support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
-const [minuteMs, hourMs, dayMs] = [60_000, 3_600_000, 86_400_000];
 const key = "express-session/a";
 
-const call = (target: object, method: string, ...args: unknown[]) =>
-  promisify(target[method]).apply(target, args);
-const lasting = (ms: number, originalMaxAge: number | null = ms) => ({
-  cookie: { expires: new Date(Date.now() + ms), originalMaxAge },
-});
 const minutesLeft = async (name = key) => Math.round((await t.boat.ttl(name))! / minuteMs);
 
 test.each([
@@ -29,7 +18,6 @@ test.each([
   ["only `expires`", () => lasting(hourMs, null), { ttlMs: 100 }, 60],
   ["an outdated `expires`", () => lasting(-dayMs, hourMs), {}, 60],
   ["an extended `expires`", () => lasting(hourMs, minuteMs), {}, 60],
-  ["an expired cookie", () => lasting(-dayMs), {}, 0],
   ["an endless cookie", () => lasting(1e15), {}, 9e12 / minuteMs],
 ])("a session with %s gets the right TTL", async (_, create, options, minutes) => {
   await call(new BoatStore(t.boat, options), "set", "a", create());
@@ -92,6 +80,7 @@ test("a session without Fastify's metadata has its ID as its generation", async 
 test("an error goes to the callback, or else becomes a warning", async () => {
   const store = new BoatStore(t.other);
   store.destroy("a");
+  store.get("a");
   await t.cluster.advance(100);
   t.other.close();
   expect((await errorOf(call(store, "get", "a"))).code).toBe("closed");
@@ -114,79 +103,95 @@ test("bad arguments are rejected at once", () => {
   );
 });
 
-const sessionOptions = () => ({
-  store: new BoatStore(t.boat),
-  secret: "s".repeat(32),
-  saveUninitialized: false,
-  cookie: { maxAge: hourMs, secure: false },
+test.each([0, -dayMs, null, undefined])(
+  "a past `expires` with an `originalMaxAge` of %p deletes the session",
+  async (originalMaxAge) => {
+    const store = new BoatStore(t.boat);
+    const expired = { cookie: { expires: new Date(), originalMaxAge } };
+    for (const [method, ...args] of [["set"], ["touch"], ["compareAndSet", "a"]]) {
+      await call(store, "set", "a", lasting(hourMs));
+      await call(store, method, "a", ...args, expired);
+      expect([method, await call(store, "length")]).toEqual([method, 0]);
+    }
+  },
+);
+
+test("an expired session whose key remains is neither returned nor renewed", async () => {
+  const store = new BoatStore(t.boat);
+  await t.boat.put(key, JSON.stringify(lasting(0)), { ttlMs: minuteMs });
+  await call(store, "touch", "a", lasting(hourMs));
+  expect((await errorOf(call(store, "compareAndSet", "a", "a", {}))).code).toBe("ENOENT");
+  expect(await call(store, "get", "a")).toBeNull();
+  expect([await call(store, "all"), await minutesLeft()]).toEqual([[], 1]);
 });
 
-const expressWith = (options: object) => async (handle) => {
-  const app = express().use(session({ ...sessionOptions(), ...options }));
-  app.get("/:id", async (request, response) => response.send(await handle(request)));
-  const server = app.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  return server;
-};
+test("a session that only `touch` has kept alive is returned after its stored `expires`", async () => {
+  const store = new BoatStore(t.boat);
+  await call(store, "set", "a", { ...lasting(-dayMs, hourMs), user: "ann" });
+  expect(await call(store, "get", "a")).toMatchObject({ user: "ann" });
+  expect(await call(store, "all")).toHaveLength(1);
+});
 
-async function withFastify(handle) {
-  const app = fastify().register(fastifyCookie).register(fastifySession, sessionOptions());
-  await app.get("/:id", handle).listen({ port: 0, host: "127.0.0.1" });
-  return app.server;
-}
-
-describe.each([
-  ["express-session", expressWith({ resave: false })],
-  ["express-session with `resave`", expressWith({ resave: true })],
-  ["@fastify/session", withFastify],
-])("%s", (_, listen) => {
-  /** Starts a server and logs in. `visit` runs an action in a request, and returns the user. */
-  async function logIn() {
-    const actions = [];
-    const server = await listen(async (request) => {
-      await actions[request.params.id](request);
-      return request.session?.user ?? "guest";
-    });
-    let cookie = "";
-    async function visit(action = (_request): unknown => undefined): Promise<string> {
-      const url = `http://127.0.0.1:${server.address().port}/${actions.push(action) - 1}`;
-      const response = await fetch(url, { headers: { cookie, connection: "close" } });
-      expect(response.status).toBe(200);
-      cookie ||= response.headers.get("set-cookie")!.split(";")[0];
-      return response.text();
-    }
-    await visit(async (request) => {
-      await call(request.session, "regenerate");
-      request.session.user = "ann";
-    });
-    return { visit, [Symbol.dispose]: () => void server.close() };
+test("`touch` can move a fixed expiry, and leaves any other stored cookie alone", async () => {
+  const store = new BoatStore(t.boat);
+  const sessions = { fixed: lasting(minuteMs, null), sliding: lasting(minuteMs), none: {} };
+  const later = lasting(hourMs, null);
+  for (const [id, stored] of Object.entries(sessions)) {
+    await call(store, "set", id, { ...stored, user: "ann" });
+    await call(store, "touch", id, { ...later, user: "bob" });
+    const expected = { ...(id === "fixed" ? later : stored), user: "ann" };
+    expect(JSON.stringify(await call(store, "get", id))).toBe(JSON.stringify(expected));
+    expect(await minutesLeft(`express-session/${id}`)).toBe(60);
   }
+});
 
-  test("a session keeps its changes while it is used, and expires when it is idle", async () => {
-    using site = await logIn();
-    await site.visit((request) => Object.assign(request.session, { user: "bob" }));
-    for (const user of ["bob", "bob", "guest"]) {
-      await t.cluster.skip(user === "guest" ? "61m" : "50m");
-      expect(await Promise.all(times(5, () => site.visit()))).toEqual(times(5, () => user));
-    }
-    expect([await t.boat.count({ prefix: "express-session/" }), warnings]).toEqual([0, []]);
-  });
+test("a `touch` that moves a fixed expiry does not undo a logout", async () => {
+  const [store, other] = [new BoatStore(t.boat), new BoatStore(t.other)];
+  for (let delayMs = 0; delayMs < 8; delayMs++) {
+    await call(store, "set", "a", lasting(minuteMs, null));
+    await Promise.all([
+      call(store, "touch", "a", lasting(hourMs, null)),
+      t.cluster.advance(delayMs).then(() => call(other, "destroy", "a")),
+    ]);
+    expect(await call(store, "length")).toBe(0);
+  }
+});
 
-  test.each([
-    ["destroy", {}],
-    ["destroy", { cart: 1 }],
-    ["regenerate", { cart: 1 }],
-  ])("`%s` is not undone by a request in flight that changes %j", async (method, changes) => {
-    using site = await logIn();
-    const [started, loggedOut] = [gate(), gate()];
-    const slow = site.visit((request) => {
-      Object.assign(request.session, changes);
-      started.open();
-      return loggedOut.opened;
-    });
-    await started.opened;
-    await site.visit((request) => call(request.session, method));
-    loggedOut.open();
-    expect([await slow, await site.visit()]).toEqual(["ann", "guest"]);
-  });
+test.each([
+  [10, 0],
+  [11, 1],
+])("if Fastify would reject a session in %d ms, %d sessions are returned", async (ms, count) => {
+  const now = spyOn(Date, "now").mockReturnValue(Date.now());
+  onTestFinished(() => now.mockRestore());
+  const store = new BoatStore(t.boat);
+  await call(store, "set", "a", { ...lasting(ms, hourMs), __fastifySessionMetadata: {} });
+  expect([await call(store, "get", "a")].filter(Boolean)).toHaveLength(count);
+  expect(await call(store, "all")).toHaveLength(count);
+});
+
+const newSession = (sessionStore) => new session.Session({ sessionID: "a", sessionStore });
+
+test.each([
+  ["the middleware's object", newSession, "a", 0],
+  ["the middleware's object under another ID", newSession, "b", 1],
+  ["a plain object", () => ({}), "a", 1],
+  ["a plain object with fields of the same names", () => ({ id: "a", save: true }), "a", 1],
+])(
+  "after a logout, only a plain object creates its session again: %s",
+  async (_, create, id, count) => {
+    const store = new BoatStore(t.boat);
+    const saved = create(store);
+    await call(store, "set", id, saved);
+    await call(store, "destroy", id);
+    await call(store, "set", id, saved);
+    expect(await call(store, "length")).toBe(count);
+  },
+);
+
+test("if the first save of a session fails, the next save creates it", async () => {
+  const saved = Object.assign(newSession(new BoatStore(t.boat)), { data: "x".repeat(2 << 20) });
+  expect((await errorOf(call(saved, "save"))).applied).toBe("no");
+  saved.data = "";
+  await call(saved, "save");
+  expect(await t.boat.get(key)).not.toBeNull();
 });
