@@ -19,6 +19,7 @@ import {
 } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAction, Partition } from "../gateway/control-action.ts";
+import { challenge } from "../gateway/key-header.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { isSameMac } from "../protocol/encryption.ts";
 import type { SupervisorRecord } from "./cluster-file.ts";
@@ -87,7 +88,7 @@ export function serveControl(
     idleTimeout: 60,
     async fetch(request) {
       if (!isValidToken(request.headers.get("authorization"), token))
-        return new Response("unauthorized\n", { status: 401 });
+        return new Response("unauthorized\n", { status: 401, headers: challenge });
       const reply: ControlReply = await execute((await request.json()) as ControlRequest).then(
         (state) => ({ kind: "done", ...state }),
         (error) => ({ kind: "failed", error: toErrorDetails(error) }),

@@ -32,3 +32,9 @@ export const authorizationsOf = (headers: Headers): readonly string[] =>
     .flatMap((name) => headers.get(name) ?? [])
     // A browser adds the proxy's credentials by itself, even to a request from another site.
     .filter((value) => !/^Basic /i.test(value));
+
+/**
+ * The header that HTTP requires in a response with status 401. Browsers show a login prompt for
+ * schemes such as Basic, but not for Bearer.
+ */
+export const challenge = { "www-authenticate": 'Bearer realm="rusty-boat"' } as const;

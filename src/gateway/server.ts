@@ -69,7 +69,7 @@ import {
 import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
-import { addKeyHeaders, authorizationsOf } from "./key-header.ts";
+import { addKeyHeaders, authorizationsOf, challenge } from "./key-header.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -387,7 +387,7 @@ export class Gateway {
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
     const neededRole = needed === "operator" ? needed : "reader";
     if (!isPublic && !includesRole(role, neededRole))
-      return errorResponse(401, explainMissingKey(route, neededRole, request.headers));
+      return errorResponse(401, explainMissingKey(route, neededRole, request.headers), challenge);
     if (
       this.#isStopping &&
       (route === "GET /client" || route === "GET /feed" || route === "GET /readyz")
@@ -578,8 +578,11 @@ const isBusy = ({ pendingRequests, pendingWebSockets }: Server<RelayedClient>): 
 
 const binary = { "content-type": "application/octet-stream" };
 
-const errorResponse = (status: number, error: string): Response =>
-  Response.json({ error: toSafeMessage(error) }, { status });
+const errorResponse = (
+  status: number,
+  error: string,
+  headers: Record<string, string> = {},
+): Response => Response.json({ error: toSafeMessage(error) }, { status, headers });
 
 /** The server's own node comes first in `nodes`, so that a script can find it there. */
 function statusJson(messages: readonly FeedMessage[], ownNode: NodeAddress | null): object {

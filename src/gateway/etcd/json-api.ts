@@ -2,6 +2,7 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
+import { challenge } from "../key-header.ts";
 import { type Callers, commonNameOf } from "./auth/callers.ts";
 import {
   type CallStart,
@@ -186,8 +187,10 @@ class JsonWriter extends OpenCall implements ResponseWriter<unknown> {
   }
 
   #write(status: number, json: unknown): boolean {
-    if (!this.#response.headersSent)
-      this.#response.writeHead(status, this.method.hasManyResponses ? streamHeaders : jsonHeaders);
+    if (!this.#response.headersSent) {
+      const headers = this.method.hasManyResponses ? streamHeaders : jsonHeaders;
+      this.#response.writeHead(status, status === 401 ? { ...headers, ...challenge } : headers);
+    }
     const end = this.method.hasManyResponses ? "\n" : "";
     return this.#response.write(`${JSON.stringify(json)}${end}`);
   }

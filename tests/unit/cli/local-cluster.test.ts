@@ -234,9 +234,9 @@ describe("the control channel", () => {
       expect(await callControl(record(server.url, "right"), kill, 1000)).toMatchObject(state);
       expect(await callControl(record(server.url, "wrong"), kill, 1000)).toBe("not-running");
       expect(await callControl(record(server.url, ""), kill, 1000)).toBe("not-running");
-      expect((await fetch(server.url, { method: "POST", body: '{"kind":"down"}' })).status).toBe(
-        401,
-      );
+      const refusal = await fetch(server.url, { method: "POST", body: '{"kind":"down"}' });
+      expect(refusal.status).toBe(401);
+      expect(refusal.headers.get("www-authenticate")).toStartWith("Bearer ");
       expect(executed).toEqual(["kill"]);
       for (let repetition = 0; repetition < 4; repetition++) {
         expect(await callControl(record(server.url, "right"), kill, 1000)).toMatchObject(state);

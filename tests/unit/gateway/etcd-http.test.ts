@@ -45,6 +45,22 @@ test("each method has the same JSON API path as in etcd", () => {
 });
 
 describe("the JSON API", () => {
+  test("names the Bearer scheme if it rejects a token", async () => {
+    await using etcd = await servedEtcd();
+    const post = async (path: string, request: object, headers = {}) => {
+      const body = JSON.stringify(request);
+      const response = await etcd.get(`/v3/${path}`, { method: "POST", body, headers });
+      return [response.status, response.headers.get("www-authenticate")];
+    };
+    await post("auth/user/add", { name: "root", options: { no_password: true } });
+    await post("auth/user/grant", { user: "root", role: "root" });
+    expect(await post("auth/enable", {})).toEqual([200, null]);
+    for (const path of ["kv/range", "maintenance/snapshot"])
+      expect(
+        await post(path, path === "kv/range" ? { key: a } : {}, { authorization: "wrong" }),
+      ).toEqual([401, 'Bearer realm="rusty-boat"']);
+  });
+
   test("accepts the paths of earlier API versions, and rejects unknown paths and hosts", async () => {
     await using etcd = await servedEtcd({ hostNames: ["listed.example"] });
     const status = async (path: string, headers = {}) =>

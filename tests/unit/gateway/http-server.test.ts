@@ -151,6 +151,15 @@ describe("every route", () => {
     }
   });
 
+  test("names the Bearer scheme in a response with status 401, and in no other", async () => {
+    using http = startGateway();
+    for (const route of ["GET /session", "HEAD /feed", "POST /control", "GET /", "GET /other"]) {
+      const { status, headers } = await http.ask(route, {});
+      const expected = status === 401 ? 'Bearer realm="rusty-boat"' : null;
+      expect([route, headers.get("www-authenticate")]).toEqual([route, expected]);
+    }
+  });
+
   test("explains which key it requires", async () => {
     using http = startGateway();
     const needs = "GET /session needs a key: Authorization: Bearer reader:…";
