@@ -13,6 +13,8 @@ services:
       RUSTY_BOAT_SECRET_FILE: /secrets/secret
       RUSTY_BOAT_KEEP: 7d
       RUSTY_BOAT_METRICS: "[::]:7099"
+      # The AWS CLI caches a role's credentials in the home folder, so that folder must be writable.
+      HOME: /var/tmp
       # To encrypt the backup, uncomment this line and export the variable. See README.md.
       # RUSTY_BOAT_BACKUP_KEY: ${RUSTY_BOAT_BACKUP_KEY:?}
     depends_on: { copy-operator-key: { condition: service_completed_successfully } }

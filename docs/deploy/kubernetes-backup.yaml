@@ -29,6 +29,8 @@ spec:
             - name: RUSTY_BOAT_NODES
               value: rusty-boat-1.rusty-boat:7101,rusty-boat-2.rusty-boat:7101,rusty-boat-3.rusty-boat:7101
             - { name: RUSTY_BOAT_SECRET_FILE, value: /etc/rusty-boat/secret }
+            # The AWS CLI caches a role's credentials in the home folder, so that folder must be writable.
+            - { name: HOME, value: /var/tmp }
             - { name: RUSTY_BOAT_KEEP, value: 7d }
             - { name: RUSTY_BOAT_METRICS, value: "[::]:7099" }
           ports: [{ name: metrics, containerPort: 7099 }]

@@ -1,7 +1,7 @@
 /** `bun run verify kubernetes`: follows the Kubernetes guide on a cluster that the caller names. */
 import { randomBytes } from "node:crypto";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { delimiter, join } from "node:path";
+import { basename, delimiter, join } from "node:path";
 import { integer, parseCommandLine, pattern, text, toggle } from "../shared/command-line.ts";
 import { temporaryFolder } from "../shared/leftovers.ts";
 import { blocksIn } from "../shared/manual.ts";
@@ -55,10 +55,13 @@ const adapt = (manifest: string, image = images.new): string =>
 /** Creates a folder with the manifests, and a `kubectl` that is bound to the context and namespace. */
 async function prepareFolder(): Promise<string> {
   const folder = temporaryFolder();
-  for (const path of ["docs/deploy", "old/docs/deploy", "bin"])
+  for (const path of ["docs/deploy/restore", "old/docs/deploy", "bin"])
     mkdirSync(join(folder, path), { recursive: true });
-  for (const name of readdirSync(join(root, "docs/deploy"))) {
-    if (!name.startsWith("kubernetes")) continue;
+  for (const name of readdirSync(join(root, "docs/deploy"), {
+    recursive: true,
+    encoding: "utf8",
+  })) {
+    if (!basename(name).startsWith("kubernetes")) continue;
     const manifest = readFileSync(join(root, "docs/deploy", name), "utf8");
     writeFileSync(join(folder, "docs/deploy", name), adapt(manifest));
   }

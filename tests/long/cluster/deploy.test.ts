@@ -110,7 +110,9 @@ test("the images copy no executable from the host, and .dockerignore allows exac
 test("the pods reserve their memory, listen on IPv4 and IPv6, and are restarted only by evictions", () => {
   const { resources } = container as never as { resources: Record<string, { memory: string }> };
   expect(resources["limits"]).toEqual({ memory: resources["requests"]!.memory });
-  for (const file of readdirSync(join(import.meta.dir, "../../../docs/deploy")))
+  for (const file of readdirSync(join(import.meta.dir, "../../../docs/deploy"), {
+    recursive: true,
+  }))
     if (/yaml|Dockerfile/.test(file)) expect(read(file)).not.toContain("0.0.0.0");
   expect(Bun.YAML.parse(read("kubernetes.yaml"))).toMatchObject([
     { spec: { ipFamilyPolicy: "PreferDualStack" } },
@@ -119,20 +121,36 @@ test("the pods reserve their memory, listen on IPv4 and IPv6, and are restarted 
   ]);
 });
 
-test.each(["", "-app", "-backup", "-embedded", "-restore"])(
-  "kubernetes%s.yaml has the settings of the restricted level, and patient probes",
-  (suffix) => {
-    const { spec } = [Bun.YAML.parse(read(`kubernetes${suffix}.yaml`))].flat().at(-1).spec.template;
-    expect(spec).toMatchObject({
-      securityContext: { runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } },
-      containers: [
-        { securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } } },
-      ],
-    });
-    for (const [name, probe] of Object.entries(spec.containers[0]))
-      if (name.endsWith("Probe")) expect(probe.timeoutSeconds).toBeGreaterThanOrEqual(5);
-  },
-);
+const restoreManifest = "restore/kubernetes-restore.yaml";
+const podOf = (file: string) => [Bun.YAML.parse(read(file))].flat().at(-1).spec.template.spec;
+
+test("applying the whole folder starts no restore", () => {
+  for (const file of readdirSync(join(import.meta.dir, "../../../docs/deploy")))
+    if (file.endsWith(".yaml")) expect(read(file)).not.toContain("--overwrite");
+});
+
+test.each(["kubernetes-backup.yaml", restoreManifest])("%s has a writable home folder", (file) => {
+  const { containers, volumes } = podOf(file);
+  const [{ env, volumeMounts }] = containers;
+  const home = env.find(({ name }) => name === "HOME").value;
+  const { name } = volumeMounts.find(({ mountPath }) => mountPath === home);
+  expect(volumes).toContainEqual({ name, emptyDir: {} });
+});
+
+test.each([
+  ...["", "-app", "-backup", "-embedded"].map((suffix) => `kubernetes${suffix}.yaml`),
+  restoreManifest,
+])("%s has the settings of the restricted level, and patient probes", (file) => {
+  const spec = podOf(file);
+  expect(spec).toMatchObject({
+    securityContext: { runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } },
+    containers: [
+      { securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } } },
+    ],
+  });
+  for (const [name, probe] of Object.entries(spec.containers[0]))
+    if (name.endsWith("Probe")) expect(probe.timeoutSeconds).toBeGreaterThanOrEqual(5);
+});
 
 test.each(["rusty-boat.service", "rusty-boat-backup.service"])(
   "%s may list the machine's addresses",

@@ -1,4 +1,5 @@
-# Replaces the store's contents with the backup from kubernetes-backup.yaml. README.md has the steps.
+# Replaces the store's contents with the backup from kubernetes-backup.yaml. ../README.md has the steps.
+# This file has its own folder so that `kubectl apply -f docs/deploy/` does not start a restore.
 apiVersion: batch/v1
 kind: Job
 metadata: { name: rusty-boat-restore }
@@ -22,6 +23,8 @@ spec:
             - name: RUSTY_BOAT_NODES
               value: rusty-boat-1.rusty-boat:7101,rusty-boat-2.rusty-boat:7101,rusty-boat-3.rusty-boat:7101
             - { name: RUSTY_BOAT_SECRET_FILE, value: /etc/rusty-boat/secret }
+            # The AWS CLI caches a role's credentials in the home folder, so that folder must be writable.
+            - { name: HOME, value: /var/tmp }
           resources: { requests: { cpu: 50m, memory: 256Mi } }
           securityContext:
             allowPrivilegeEscalation: false
