@@ -49,6 +49,20 @@ test.each([
   expect(await elapsedMs(times(30, () => "a"))).toBeLessThan(max * differentMs);
 });
 
+test("with a slow disk, a save waits for at most two commits", async () => {
+  await t.restart({ prepare: (server) => (server.nextSyncMs = () => 300) });
+  const [store] = await storesOf(1);
+  const saves = [];
+  for (let at = 0; at < 20; at++) {
+    saves.push(save(store, sessionWith({ at })));
+    await t.cluster.advance(10);
+  }
+  let outcomes: unknown;
+  void Promise.all(saves).then((all) => (outcomes = all));
+  await t.cluster.advance(600);
+  expect(outcomes).toEqual(times(20, () => "saved"));
+});
+
 test("saves that arrive during a transaction share the next one, and the last save wins", async () => {
   const [store] = await storesOf(1);
   const saves = [];
