@@ -28,6 +28,28 @@ test("a cancellation notifies a queue's workers only about that queue's running 
   done.open();
 });
 
+test("`tx.cancel` aborts a job that a worker claims between the lookup and the commit", async () => {
+  const q = t.boat.queue("q");
+  await q.add(1, { id: "a" });
+  const started = Promise.withResolvers<AbortSignal>();
+  const done = gate();
+  const isCancelled = await t.boat.transact(async (tx) => {
+    const result = await tx.cancel(q, "a");
+    await t.other.queue("q").work(async (_job, { signal, tx }) => {
+      started.resolve(signal);
+      await done.opened;
+      tx.put("shipped", "");
+    });
+    await t.cluster.advance(100);
+    return result;
+  });
+  await t.cluster.advance("1s");
+  expect([isCancelled, (await started.promise).aborted]).toEqual([true, true]);
+  done.open();
+  await t.cluster.advance("1s");
+  expect([await t.boat.get("shipped"), await q.get("a")]).toEqual([null, null]);
+});
+
 test("`tx.cancel` does not remove a failed job or free its ID", async () => {
   const q = t.boat.queue("q");
   await t.boat.put(`${keys.failed}a`, record);

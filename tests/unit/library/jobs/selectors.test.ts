@@ -256,6 +256,15 @@ describe("removing a queue", () => {
     },
   );
 
+  test("as part of a larger range also deletes the keys before and after the queue", async () => {
+    await t.boat.txn({ do: ["cache/a", "user/a"].map((put) => ({ put, value: "" })) });
+    await t.boat.queue("a").add(0);
+    await t.boat.queue("q").addMany(times(1100, (at) => ({ data: 0, id: `${at}`.padEnd(500) })));
+    const count = await t.boat.count({ prefix: "" });
+    expect(await t.boat.delete({ prefix: "" }, { inParts: true })).toBe(count);
+    expect(await t.boat.count({ prefix: "" })).toBe(0);
+  });
+
   test("does not apply to namespaced keys that only look like a queue, which are deleted normally", async () => {
     const boat = t.boat.namespace("app/");
     await boat.txn({ do: times(1100, (at) => ({ put: `queue/q/:${at}`.padEnd(500), value: "" })) });
