@@ -68,7 +68,7 @@ export const sharedLimits = {
   },
   sessions: {
     title: "the session limit",
-    label: "Sessions",
+    label: "Clients that wrote in the last hour",
     unit: "clients that have written in the last hour",
     advice:
       "At the limit, a retried write can have an unknown outcome. Use a single client per application.",
