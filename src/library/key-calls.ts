@@ -18,7 +18,16 @@ import {
   sweepQueue,
 } from "./queue-requests.ts";
 import type { Range } from "./range.ts";
-import { count, get, type ListOptions, list, readClock, readTime } from "./reads.ts";
+import {
+  count,
+  get,
+  type ListOptions,
+  list,
+  type PagesOptions,
+  pages,
+  readClock,
+  readTime,
+} from "./reads.ts";
 import { type AnyTxnResult, type AnyTxnStep, type Transaction, transact } from "./transaction.ts";
 
 /** @internal */
@@ -26,6 +35,7 @@ export type KeyCalls = {
   get(key: string, options?: ReadOptions): Promise<Entry | null>;
   list(range: Range, options: ListOptions & { keysOnly: true }): Promise<Listed<ListedKey>>;
   list(range: Range, options?: ListOptions): Promise<Listed>;
+  pages(range: Range, options?: PagesOptions): AsyncIterable<Listed>;
   count(range: Range, options?: ReadOptions): Promise<number>;
   txn(transaction: Transaction<AnyTxnStep>, options?: CallOptions): Promise<AnyTxnResult>;
   readClock(key: string, options?: CallOptions): Promise<number>;
@@ -54,6 +64,7 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   get: (key, options = {}) => get(requests, key, options),
   list: (range: Range, options: ListOptions = {}) =>
     list(requests, range, options) as Promise<Listed>,
+  pages: (range, options = {}) => pages(requests, range, options) as AsyncIterable<Listed>,
   count: (range, options = {}) => count(requests, range, options),
   txn: (transaction, options = {}) => transact(requests, transaction, options),
   readClock: (key, options = {}) => readClock(requests, key, options),

@@ -17,8 +17,10 @@ import {
   encodeGroup,
   type JobSelector,
   type Selection,
+  type Sweep,
 } from "./job-selector.ts";
-import { checkJobId, type QueueKeys } from "./jobs.ts";
+import { checkJobId, presentRevision, type QueueKeys } from "./jobs.ts";
+import { retryCoalescingJobs } from "./ordered-retry.ts";
 
 /**
  * Options for calls that change many jobs. `timeoutMs` applies to each step rather than to the
@@ -43,9 +45,10 @@ export async function changeJobs(
   options: BulkOptions,
 ): Promise<number> {
   const selection = checkSelector(selector, call);
-  const action = call === "retry" ? "retry" : "delete";
   return await sumSteps(call, options, (limits) =>
-    pagesAtAnyLevel(root, keys, { action, selection }, limits),
+    call === "retry"
+      ? retryPages(root, keys, selection, limits)
+      : pagesAtAnyLevel(root, keys, { action: "delete", selection }, limits),
   );
 }
 
@@ -87,7 +90,32 @@ export async function countSelected(
   return jobs;
 }
 
-type Sweep = { readonly action: "count" | "delete" | "retry"; readonly selection: Selection };
+/**
+ * Retries the selected jobs, and yields the number of jobs in each step. The store's sweep goes by
+ * job ID, so the coalescing jobs are retried before it, in the order in which they were added.
+ */
+async function* retryPages(
+  root: KeyCalls,
+  keys: QueueKeys,
+  selection: Selection,
+  options: CallOptions,
+): AsyncGenerator<number, undefined> {
+  const action = "retry";
+  // A coalescing job has no group.
+  if (selection.group !== undefined)
+    return yield* pagesAtAnyLevel(root, keys, { action, selection }, options);
+  const now = async (): Promise<number> => (await root.readTime(options)).unixMs;
+  const untilRevision = await presentRevision(root, keys, options);
+  const failedUntil =
+    selection.olderThanMs === undefined ? undefined : (await now()) - selection.olderThanMs;
+  yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil }, options);
+  // Keep both cutoffs, so that the sweep does not pick up coalescing jobs that have failed or
+  // become old enough in the meantime.
+  const olderThanMs =
+    failedUntil === undefined ? undefined : Math.max(0, (await now()) - failedUntil);
+  const rest = { ...selection, olderThanMs };
+  yield* pagesAtAnyLevel(root, keys, { action, selection: rest, untilRevision }, options);
+}
 
 /**
  * Processes the selected jobs page by page, and yields the number of jobs in each page. This
@@ -111,7 +139,7 @@ async function* pagesAtAnyLevel(
 async function* sweepPages(
   root: KeyCalls,
   keys: QueueKeys,
-  { action, selection }: Sweep,
+  { action, selection, untilRevision }: Sweep,
   options: CallOptions,
 ): AsyncGenerator<number, undefined> {
   const { olderThanMs } = selection;
@@ -129,7 +157,6 @@ async function* sweepPages(
   // catches such jobs. Few jobs are left by then, so the second pass is fast enough to reach each
   // job before its state changes again.
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
-  let untilRevision: number | undefined;
   for (const state of passes)
     for (let after: string | null = ""; after !== null; ) {
       const reply = await root.sweepQueue({ ...fields, state, after, untilRevision }, options);

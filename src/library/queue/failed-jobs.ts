@@ -12,7 +12,7 @@ import type { AnyTxnStep } from "../transaction.ts";
 import { describeThrown } from "./job-errors.ts";
 import { failureKey } from "./job-list.ts";
 import { failedJob } from "./job-lookup.ts";
-import type { Selection } from "./job-selector.ts";
+import type { Sweep } from "./job-selector.ts";
 import {
   type CheckedJob,
   checkJobId,
@@ -139,7 +139,7 @@ type Resolution = {
   readonly action: Action;
   readonly entry: Entry;
   /** The fields that a retry replaces. */
-  readonly changes?: Pick<JobRecord, "data">;
+  readonly changes?: Partial<Pick<JobRecord, "data" | "priority">>;
 };
 
 /**
@@ -149,9 +149,28 @@ type Resolution = {
 export async function resolveFailedJob(
   boat: KeyCalls,
   keys: QueueKeys,
-  { action, entry, changes }: Resolution,
+  resolution: Resolution,
   options: CallOptions,
 ): Promise<boolean> {
+  return await resolveTogether(boat, keys, [resolution], options);
+}
+
+/**
+ * @internal Like `resolveFailedJob`, for several jobs in one commit. If any job has changed, the
+ * commit changes nothing.
+ */
+export async function resolveTogether(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  resolutions: readonly Resolution[],
+  options: CallOptions,
+): Promise<boolean> {
+  const areUnchanged = resolutions.map(({ entry: { key, revision } }) => ({ key, revision }));
+  const steps = resolutions.flatMap((resolution) => resolutionSteps(keys, resolution));
+  return (await boat.txn({ if: areUnchanged, do: steps }, options)).succeeded;
+}
+
+function resolutionSteps(keys: QueueKeys, { action, entry, changes }: Resolution): AnyTxnStep[] {
   const { record } = failedJob(keys, entry);
   const again = {
     ...record,
@@ -163,14 +182,12 @@ export async function resolveFailedJob(
     failedAt: undefined,
     progress: undefined,
   };
-  const steps: AnyTxnStep[] = [
+  return [
     ...[entry.key, failureKey(keys, record)].flatMap((key) =>
       key === null ? [] : { delete: key },
     ),
     ...(action === "retry" ? enqueueAgain(keys, again, { delayMs: 0 }) : deleteId(keys, record)),
   ];
-  const isUnchanged = { key: entry.key, revision: entry.revision };
-  return (await boat.txn({ if: [isUnchanged], do: steps }, options)).succeeded;
 }
 
 /**
@@ -180,7 +197,7 @@ export async function resolveFailedJob(
 export async function* resolveFailedOneByOne(
   boat: KeyCalls,
   keys: QueueKeys,
-  { action, selection }: { readonly action: Action | "count"; readonly selection: Selection },
+  { action, selection, untilRevision = Number.POSITIVE_INFINITY }: Sweep,
   options: CallOptions,
 ): AsyncGenerator<number, undefined> {
   const { group, olderThanMs } = selection;
@@ -189,6 +206,7 @@ export async function* resolveFailedOneByOne(
       ? Number.POSITIVE_INFINITY
       : (await boat.readTime(options)).unixMs - olderThanMs;
   const isSelected = (entry: Entry): boolean => {
+    if (entry.revision > untilRevision) return false;
     const { record } = failedJob(keys, entry);
     return (group === undefined || record.group === group) && failureTimeOf(record) <= until;
   };

@@ -41,6 +41,14 @@ export type Selection = {
   readonly olderThanMs: number | undefined;
 };
 
+/** @internal What a bulk call does, and to which jobs. */
+export type Sweep = {
+  readonly action: "count" | "delete" | "retry";
+  readonly selection: Selection;
+  /** Leaves out the jobs that were added or finished later. Default: the first step's revision. */
+  readonly untilRevision?: number;
+};
+
 /**
  * @internal The job states that each bulk call accepts. Jobs can change state during a call, so
  * `cancel` visits the states in the order in which jobs normally pass through them.

@@ -313,6 +313,9 @@ export class Queue<Data = unknown, Result = unknown> {
   /**
    * Retries one failed job, or all failed jobs that match a selector. Each job goes to the end of
    * the queue with its attempt count reset. Returns the number of jobs retried.
+   *
+   * With a selector, the jobs of a coalescing key are retried in the order in which they were added.
+   * A retried job can still run after a newer job with its key has completed.
    */
   retry(id: string | JobSelector<"failed">, options: FailedSelection = {}): Promise<number> {
     return resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options);

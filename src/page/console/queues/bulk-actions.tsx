@@ -24,6 +24,9 @@ export const doneTexts = {
   discard: "discarded",
 } as const;
 
+export const lateRetryText =
+  "A retried job runs with its old data, even if a newer job with the same coalescing key has already completed.";
+
 export function BulkActions(props: {
   readonly queue: string;
   readonly state: JobState;
@@ -78,6 +81,7 @@ export function BulkActions(props: {
           key={call}
           type="button"
           disabled={isBusy || olderThanMs === null}
+          title={call === "retry" && group === undefined ? lateRetryText : undefined}
           onClick={() => perform(call)}
         >
           {upperFirst(call)} {olderThanMs === undefined ? "all" : "older"}
