@@ -30,6 +30,7 @@ import {
   type Producer,
   ruleOptions,
 } from "./jobs.ts";
+import { noteName, warnOfMixedNames } from "./mixed-names.ts";
 import { explainFullStore } from "./queue-groups.ts";
 
 /** Options for `queue`. */
@@ -197,9 +198,12 @@ async function commitJobs(
   options: CallOptions,
 ): Promise<AddedJob[]> {
   const steps = jobs.map(({ step }) => withTrace(keys, step, trace));
+  for (const job of jobs) noteName(host, keys, job);
   try {
     const { results } = await host.root.txn({ do: steps }, options);
-    return jobs.map((job, at) => outcomeOfAdd(job, results[at] as Scheduled));
+    const committed = jobs.map((job, at) => ({ keys, job, result: results[at] as Scheduled }));
+    await warnOfMixedNames(host, committed, options);
+    return committed.map(({ job, result }) => outcomeOfAdd(job, result));
   } catch (error) {
     await explainFullStore(host, keys, error);
     throw await explainFullGroup(host, error);

@@ -107,9 +107,9 @@ export type JobOptions = JobTime &
     readonly name?: string;
     /**
      * A coalescing key, such as "page/7". Jobs with the same key run one at a time. If a job with
-     * this key has not been claimed yet, it gets the new data and no job is added. Otherwise the new
-     * job waits until the earlier one has ended. At most 236 bytes. Cannot be combined with `id` or
-     * `group`. Requires feature level 8.
+     * this key has not been claimed yet, it gets the new data but keeps its `name`, and no job is
+     * added. Otherwise the new job waits until the earlier one has ended. At most 236 bytes. Cannot
+     * be combined with `id` or `group`. Requires feature level 8.
      */
     readonly coalesce?: string;
     /**
@@ -475,6 +475,7 @@ export function withDefaults<Options extends JobOptions>(
  */
 export type CheckedJob = {
   readonly id: string;
+  readonly name: string | undefined;
   readonly step: TxnTimedStep;
   readonly bytes: number;
   readonly coalesces: boolean;
@@ -512,7 +513,7 @@ export function newJob(
   };
   const value = encodeJob(record, checkJobData(keys, data, call), call);
   const step = scheduleStep(keys, record, { value, coalesce: coalescing?.mode, ...time });
-  return { id, step, bytes: value.length, coalesces: coalescing !== null };
+  return { id, name: rules.name, step, bytes: value.length, coalesces: coalescing !== null };
 }
 
 /** @internal Returns whether a job's step added it, and the ID to report to the caller. */

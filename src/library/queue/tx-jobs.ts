@@ -13,6 +13,7 @@ import { cancelSteps, signalStep } from "./job-changes.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
+  type CheckedJob,
   checkJobId,
   coalesceKeyOf,
   type JobDefaults,
@@ -24,6 +25,7 @@ import {
   outcomeOfAdd,
   type QueueKeys,
 } from "./jobs.ts";
+import { type CommittedAdd, noteName, warnOfMixedNames } from "./mixed-names.ts";
 
 /** Options for `tx.add`. */
 export type TxJobOptions = JobOptions & {
@@ -56,7 +58,7 @@ type Transaction = {
 type Part = { readonly keys: QueueKeys; readonly id: string; steps: AnyTxnStep[] } & (
   | {
       readonly kind: "add";
-      readonly coalesces: boolean;
+      readonly job: CheckedJob;
       readonly onDuplicate: TxJobOptions["onDuplicate"];
     }
   | { readonly kind: "cancel"; isRunning?: boolean }
@@ -99,13 +101,11 @@ export class TxJobs {
       call,
     );
     const { defaults = {} } = queue as { readonly defaults?: JobDefaults };
-    const { id, step, coalesces } = newJob(
-      { host: this.#host, keys, defaults },
-      { data, call: "add" },
-      options,
-    );
+    const job = newJob({ host: this.#host, keys, defaults }, { data, call: "add" }, options);
+    const { id, step } = job;
     this.#transaction.reserve([step], call);
-    const part: Part = { kind: "add", keys, id, steps: [step], coalesces, onDuplicate };
+    noteName(this.#host, keys, job);
+    const part: Part = { kind: "add", keys, id, steps: [step], job, onDuplicate };
     void traceAdd({ keys, operation: "create", id, name: options.name }, async (trace) => {
       if (trace !== undefined) part.steps = [withTrace(keys, step, trace)];
     });
@@ -211,19 +211,22 @@ export class TxJobs {
    */
   onCommitted(results: AnyTxnResult["results"]): void {
     let at = results.length - this.#parts.reduce((sum, { steps }) => sum + steps.length, 0);
+    const committed: CommittedAdd[] = [];
     for (const part of this.#parts) {
       const result = results[at];
       at += part.steps.length;
       if (part.kind !== "add" || part.steps.length === 0) continue;
-      const { id, added } = outcomeOfAdd(part, result as Scheduled);
+      const { keys, job, onDuplicate } = part;
+      committed.push({ keys, job, result: result as Scheduled });
+      const { id, added } = outcomeOfAdd(job, result as Scheduled);
       if (added) continue;
-      const { keys, coalesces, onDuplicate } = part;
       if (onDuplicate !== undefined) notify(() => onDuplicate(id));
-      else if (!coalesces) {
+      else if (!job.coalesces) {
         const text = `tx.add did not add a job, because queue ${JSON.stringify(keys.name)} already has one with this id. If that is intended, pass \`onDuplicate\``;
         warnOnce("job-not-added", text);
       }
     }
+    void warnOfMixedNames(this.#host, committed, {});
   }
 }
 

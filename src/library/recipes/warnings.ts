@@ -8,6 +8,7 @@ import { toSafeMessage } from "../../base/safe-message.ts";
 export type WarningCode =
   | "ambiguous-time-zone"
   | "buffer-in-job"
+  | "coalesce-names"
   | "cron-days"
   | "cron-fields"
   | "cron-step"
