@@ -4,17 +4,16 @@ import { parseDuration } from "../../../base/duration.ts";
 import { getStoredJob } from "../../../library/queue/job-lookup.ts";
 import { dataTextOf, parseDataText } from "../../../library/queue/job-text.ts";
 import type { StoredJob } from "../../../library/queue/job-types.ts";
+import { type JobOptions, keysOfQueue, newJob } from "../../../library/queue/jobs.ts";
 import {
-  coalesceKeyOf,
-  type JobOptions,
-  keysOfQueue,
-  newJob,
-} from "../../../library/queue/jobs.ts";
-import { inheritedOptions, retryWithData } from "../../../library/queue/manual-jobs.ts";
+  inheritedOptions,
+  overlapOfCopy,
+  retryWithData,
+} from "../../../library/queue/manual-jobs.ts";
 import type { Scheduled } from "../../../library/transaction.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { Name } from "../../components/stored-text.tsx";
-import { toKey } from "../../format.ts";
+import { toKey, upperFirst } from "../../format.ts";
 import { indentJson } from "../../model/value-text.ts";
 import { useAction } from "../controls.tsx";
 import { TextField } from "../text-field.tsx";
@@ -89,6 +88,7 @@ export function JobForm(props: {
   const { queue, draft, onClose } = props;
   const source = draft.kind === "new" ? null : draft;
   const inherited = source === null ? {} : inheritedOptions(source.job.record);
+  const overlap = draft.kind === "copy" ? overlapOfCopy(draft.job.record) : undefined;
   const [text, setText] = useState(() => indentJson(source?.original ?? "{}"));
   // Only edited fields are read back, because an input drops the line breaks of a name or group.
   const [edits, setEdits] = useState<Edits>({});
@@ -117,13 +117,7 @@ export function JobForm(props: {
       <h2>
         {titles[draft.kind]} {source === null ? null : <Name name={toKey(source.job.record.id)} />}
       </h2>
-      {draft.kind === "copy" && draft.job.record.overlap !== undefined ? (
-        <p class="note">
-          {coalesceKeyOf(draft.job.record) === undefined
-            ? "A copy can overlap with the schedule's runs. To prevent that, run the schedule instead."
-            : "A copy has no coalescing key, so it can overlap with the jobs that have this key."}
-        </p>
-      ) : null}
+      {overlap === undefined ? null : <p class="note">{upperFirst(overlap)}.</p>}
       {draft.kind === "correction" ? null : (
         <div class="job-options">
           {fields.map(({ name, label, placeholder }) => (
