@@ -26,13 +26,20 @@ import {
   checkTtl,
 } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
-import type { Entry } from "../entry.ts";
+import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 import { warnOnce } from "../recipes/warnings.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
-import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import {
+  limitsIn,
+  needsLevel4,
+  needsLevel5,
+  needsLevel6,
+  type QueueCalls,
+  type QueueKeys,
+} from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
@@ -52,6 +59,7 @@ export type SetLimitsOptions = CallOptions & {
  * - "pause": the queue is paused, or every group with waiting jobs is paused.
  * - "rate": the queue's `rate` limit or its workers' `limit` is reached.
  * - "running": the `running` limit is reached, or every group with waiting jobs is at its limit.
+ *   This is also the value if jobs wait for an earlier job with the same coalescing key or schedule.
  * - "no-worker": no job holds a lease, and no job has started for a second.
  */
 export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
@@ -64,6 +72,8 @@ export const blockedByOfCause = {
   "worker-rate": "rate",
   "queue-running": "running",
   "group-running": "running",
+  "earlier-job": "running",
+  "group-running-or-earlier-job": "running",
   "no-worker": "no-worker",
 } as const satisfies Record<string, BlockedBy>;
 
@@ -76,6 +86,7 @@ export type BlockCause = keyof typeof blockedByOfCause;
  */
 const idleMsMin = 1000;
 const windowsMax = 20;
+const listedGroupsMax = 100;
 const mergeAttemptsMax = 100;
 const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
 
@@ -227,7 +238,26 @@ export async function findBlocker(
   // it blocks that schedule's later jobs.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
   if (running >= (limits.running ?? Number.POSITIVE_INFINITY)) return "queue-running";
-  return hasFreeJob ? undefined : "group-running";
+  return hasFreeJob ? undefined : await explainHeldGroups(root, queue, limitsIn(at));
+}
+
+/**
+ * Tells the groups that have reached `runningPerGroup` from the coalescing keys and schedules that
+ * run one job at a time. The node counts both kinds as full, but lists only the real groups.
+ */
+async function explainHeldGroups(
+  root: KeyCalls,
+  { keys, limits: { runningPerGroup }, waiting, running, groups }: QueueState,
+  options: CallOptions,
+): Promise<BlockCause> {
+  if (runningPerGroup === undefined || running < runningPerGroup) return "earlier-job";
+  if (groups === null) return "group-running-or-earlier-job";
+  const query = { topic: "groups", prefix: encodeKey(keys.all), limit: listedGroupsMax } as const;
+  const { items } = await root.queryQueue(query, options);
+  if (items.reduce((sum, group) => sum + group.waiting, 0) >= waiting) return "group-running";
+  const mayBeAtLimit =
+    items.length === listedGroupsMax || items.some((group) => group.waiting > 0 && !group.isPaused);
+  return mayBeAtLimit ? "group-running-or-earlier-job" : "earlier-job";
 }
 
 /** Returns the keys of the rate limits that have been reached. */

@@ -28,7 +28,16 @@ export const blockTexts: Readonly<Record<BlockCause, Record<"label" | "reason", 
   },
   "group-running": {
     label: "running limit",
-    reason: "every group or coalescing key with waiting jobs has reached its limit on running jobs",
+    reason: "every group with waiting jobs has reached its limit on running jobs",
+  },
+  "earlier-job": {
+    label: "behind earlier jobs",
+    reason: "an earlier job with the same coalescing key or schedule has not finished",
+  },
+  "group-running-or-earlier-job": {
+    label: "running limit",
+    reason:
+      "their group has reached its limit on running jobs, or an earlier job with the same coalescing key or schedule has not finished",
   },
   "no-worker": { label: "no worker", reason: "no worker is taking jobs" },
 };

@@ -404,6 +404,36 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await worker.stop({ timeoutMs: 0 });
   });
 
+  test("coalescing jobs are explained, copied with a note and retried in order", async () => {
+    const queue = boat.queue<number>("index");
+    const failing = await queue.work(() => Promise.reject(new Error("down")), {
+      backoffMs: 600_000,
+      onError() {},
+    });
+    const versions = [0, 1, 2, 3, 4];
+    for (const version of versions) {
+      const { id } = await queue.add(version, { coalesce: "page/7", attempts: 1 });
+      await queue.result(id).catch(() => undefined);
+    }
+    await queue.add(5, { coalesce: "page/7" });
+    await eventually("the backoff", async () => (await queue.counts()).delayed || null);
+    await queue.add(6, { coalesce: "page/7" });
+    await failing.stop();
+    await show("#view=queues&queue=index&state=failed");
+    await page.getByText("an earlier job with the same coalescing key").waitFor();
+    expect(await page.locator(".queue-label").textContent()).toBe("behind earlier jobs");
+    await page.getByText("A retried job runs with its old data").waitFor();
+    expect(await button(page, "Retry all").getAttribute("title")).toContain("its old data");
+    await button(page, "Copy").first().click();
+    await page.getByText("A copy has no coalescing key").waitFor();
+    const seen: number[] = [];
+    const worker = await queue.work(({ data }) => void seen.push(data));
+    await button(page, "Retry all").click();
+    await eventually("the retried jobs", () => seen[versions.length - 1] ?? null);
+    expect(seen).toEqual(versions);
+    await worker.stop();
+  });
+
   test("an operator can cap, pause and cancel a group that floods a queue, then remove the queue", async () => {
     const queue = boat.queue("hooks");
     await queue.addMany(Array.from({ length: 1200 }, () => ({ data: {}, group: "<b>acme" })));

@@ -5,7 +5,7 @@
 import { expect, spyOn, test } from "bun:test";
 import * as questions from "../../../src/cli/confirm.ts";
 import { PermanentError } from "../../../src/index.ts";
-import { times, useBench } from "../library/recipe-support.ts";
+import { gate, times, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
 
 const t = useBench();
@@ -28,6 +28,86 @@ test("a coalescing job is shown with its key, and not as the job of a schedule",
     expect(stdout).not.toContain("schedule");
   }
 });
+
+const earlierJob = "an earlier job with the same coalescing key or schedule has not finished";
+const eitherReason = `their group has reached its limit on running jobs, or ${earlierJob}`;
+const inGroups = (count: number, options = {}) =>
+  times(count, (at) => ({ data: 0, group: `g${at}`, ...options }));
+
+test.each([
+  ["is in its backoff", earlierJob, { fails: true }],
+  ["is running", earlierJob, {}],
+  ["is running beside a group without a backlog", earlierJob, { limit: 1, jobs: inGroups(1) }],
+  ["is running beside a paused group", earlierJob, { limit: 1, jobs: inGroups(1), pauses: true }],
+  [
+    "is in its backoff beside many idle groups",
+    earlierJob,
+    { limit: 1, fails: true, jobs: inGroups(100, { delayMs: 1e6 }) },
+  ],
+  [
+    "is running beside a full group",
+    eitherReason,
+    { limit: 1, jobs: [...inGroups(2), ...inGroups(1)] },
+  ],
+  [
+    "is running beside more groups than are listed",
+    eitherReason,
+    { limit: 1, jobs: inGroups(100, { delayMs: 1e6 }) },
+  ],
+])("a job waits for an earlier job of its key, which %s", async (_, reason, setup) => {
+  const { fails = false, pauses = false, limit, jobs = [] } = setup;
+  const queue = t.boat.queue("q");
+  await queue.setLimits({ runningPerGroup: limit });
+  if (pauses) await queue.pause({ group: "g0" });
+  await queue.addMany([{ data: 0, coalesce: "k" }, ...jobs]);
+  const handler = () => (fails ? Promise.reject(new Error()) : gate().opened);
+  await queue.work(handler, { concurrency: 9, backoffMs: 1e6, onError() {} });
+  await t.cluster.advance(100);
+  await queue.add(1, { coalesce: "k" });
+  await t.cluster.advance("2s");
+  const run = await queueCommands(t);
+  expect(/\nwaits because +(.*)/.exec((await run("show q")).stdout)?.[1]).toBe(reason);
+  const label = reason === earlierJob ? "behind earlier jobs" : "running limit";
+  expect((await run("ls")).stdout).toEndWith(`q  (${label})\n`);
+  expect(JSON.parse((await run("show q --json")).stdout).blockedBy).toBe("running");
+});
+
+test("a job that waits for its schedule's earlier run is not blamed on a limit", async () => {
+  const queue = t.boat.queue("q");
+  await queue.repeat("digest", 0, { everyMs: 1000, overlap: "wait" });
+  await queue.work(() => gate().opened, { concurrency: 2 });
+  await t.cluster.advance(3500);
+  const run = await queueCommands(t);
+  expect((await run("show q")).stdout).toContain(earlierJob);
+  const [{ id }] = await queue.list({ state: "waiting" });
+  expect((await run(`add q --from ${id}`)).stderr).toBe(
+    "warning: a copy can overlap with the schedule's runs; to prevent that, run the schedule instead\n",
+  );
+});
+
+test.each(["waiting", "completed", "failed"])(
+  "the copy of a %s coalescing job leaves the key's newer data alone, and warns",
+  async (state) => {
+    const queue = t.boat.queue("q");
+    const { id } = await queue.add("old", { coalesce: "k" });
+    if (state !== "waiting") {
+      const handler = () => state === "completed" || Promise.reject(new Error());
+      const worker = await queue.work(handler, { attempts: 1, onError() {} });
+      await t.cluster.advance(100);
+      await worker.stop();
+    }
+    const newer = await queue.add("new", { coalesce: "k" });
+    const run = await queueCommands(t);
+    expect(await run(`add q --from ${id} --id copy`)).toMatchObject({
+      exit: 0,
+      stderr:
+        "warning: a copy has no coalescing key, so it can overlap with the jobs that have the original's key\n",
+    });
+    expect((await queue.get(newer.id)).data).toBe("new");
+    for (const line of [`add q --from ${id} --id copy`, "add q --from copy"])
+      expect((await run(line)).stderr).toBe("");
+  },
+);
 
 test("a group that floods a queue can be found, capped, paused and cancelled", async () => {
   const { queue, run } = await flood();

@@ -216,8 +216,7 @@ test("`show` reports which running limit is holding jobs back", async () => {
   await t.cluster.advance(100);
   const run = await commandLine();
   const reason = async () => /\nwaits because +(.*)/.exec((await run("show mail")).stdout)?.[1];
-  const ofGroups =
-    "every group or coalescing key with waiting jobs has reached its limit on running jobs";
+  const ofGroups = "every group with waiting jobs has reached its limit on running jobs";
   expect(await reason()).toBe(ofGroups);
   await queue.setLimits({ runningPerGroup: 1 });
   expect(await reason()).toBe(ofGroups);
@@ -227,8 +226,7 @@ test("`show` reports which running limit is holding jobs back", async () => {
 
 const slow = { jobs: 1, windowMs: 60_000 };
 const workerRate = "a worker's rate limit has been reached";
-const groupsFull =
-  "every group or coalescing key with waiting jobs has reached its limit on running jobs";
+const groupsFull = "every group with waiting jobs has reached its limit on running jobs";
 test.each([
   ["pause", "paused", "the queue is paused", { pause: {} }],
   ["pause", "groups paused", "every group with waiting jobs is paused", { pause: { group: "g" } }],
