@@ -3,10 +3,16 @@
  * individually. Also adds a job directly to that list.
  */
 import { decodeUtf8 } from "../../base/bytes.ts";
+import { ifSupported } from "../../connection/features.ts";
 import { storeLimits } from "../../store/operations/command.ts";
+import {
+  groupOf,
+  isSuccessorRecord,
+  RecordFields,
+} from "../../store/operations/queues/job-record.ts";
 import { checkCount, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
-import type { Entry } from "../entry.ts";
+import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { describeThrown } from "./job-errors.ts";
@@ -16,6 +22,7 @@ import type { Sweep } from "./job-selector.ts";
 import {
   type CheckedJob,
   checkJobId,
+  coalesceKeyOf,
   deleteId,
   enqueueAgain,
   type JobRecord,
@@ -166,12 +173,67 @@ export async function resolveTogether(
   options: CallOptions,
 ): Promise<boolean> {
   const areUnchanged = resolutions.map(({ entry: { key, revision } }) => ({ key, revision }));
-  const steps = resolutions.flatMap((resolution) => resolutionSteps(keys, resolution));
-  return (await boat.txn({ if: areUnchanged, do: steps }, options)).succeeded;
+  const backoffs: Backoffs = new Map();
+  const steps = await Promise.all(
+    resolutions.map(async (resolution) => {
+      const { record } = failedJob(keys, resolution.entry);
+      const waitsInLine =
+        resolution.action === "retry" &&
+        (await shouldWaitInLine(boat, keys, { record, backoffs }, options));
+      return resolutionSteps(keys, resolution, { record, waitsInLine });
+    }),
+  );
+  return (await boat.txn({ if: areUnchanged, do: steps.flat() }, options)).succeeded;
 }
 
-function resolutionSteps(keys: QueueKeys, { action, entry, changes }: Resolution): AnyTxnStep[] {
-  const { record } = failedJob(keys, entry);
+/** The results of `readNewestBackoff` by group, so that a commit looks up each key once. */
+type Backoffs = Map<string, Promise<number>>;
+
+/**
+ * Returns whether a retried coalescing job should be stored without a delay (see `enqueueAgain`).
+ *
+ * Among the jobs of one key, those that were stored with a delay start before all others, even
+ * before an older job that a worker has returned or that is in its backoff. Retried jobs therefore
+ * stay in order only without a delay. The exception is a newer job in its backoff, which they must
+ * overtake, so that the newest data runs last.
+ */
+async function shouldWaitInLine(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  { record, backoffs }: { readonly record: JobRecord; readonly backoffs: Backoffs },
+  options: CallOptions,
+): Promise<boolean> {
+  if (coalesceKeyOf(record) === undefined) return false;
+  const group = groupOf(record)!;
+  if (!backoffs.has(group)) backoffs.set(group, readNewestBackoff(boat, keys, group, options));
+  return (await backoffs.get(group)!) < (record.addedAt ?? 0);
+}
+
+/** Returns when the newest of a group's jobs in backoff was added, or 0 if there is no such job. */
+async function readNewestBackoff(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  group: string,
+  options: CallOptions,
+): Promise<number> {
+  // A key normally has at most two delayed jobs: one in its backoff, and its successor.
+  const query = {
+    topic: "delayed",
+    prefix: encodeKey(keys.all),
+    group: encodeKey(group),
+    limit: 2,
+  } as const;
+  const page = await ifSupported(boat.queryQueue(query, options));
+  const records = (page?.items ?? []).map(({ value }) => new RecordFields(value!));
+  const inBackoff = records.filter((record) => !isSuccessorRecord(record));
+  return Math.max(0, ...inBackoff.map((record) => record.number("addedAt") ?? 0));
+}
+
+function resolutionSteps(
+  keys: QueueKeys,
+  { action, entry, changes }: Resolution,
+  { record, waitsInLine }: { readonly record: JobRecord; readonly waitsInLine: boolean },
+): AnyTxnStep[] {
   const again = {
     ...record,
     ...changes,
@@ -186,7 +248,9 @@ function resolutionSteps(keys: QueueKeys, { action, entry, changes }: Resolution
     ...[entry.key, failureKey(keys, record)].flatMap((key) =>
       key === null ? [] : { delete: key },
     ),
-    ...(action === "retry" ? enqueueAgain(keys, again, { delayMs: 0 }) : deleteId(keys, record)),
+    ...(action === "retry"
+      ? enqueueAgain(keys, again, { delayMs: 0 }, { waitsInLine })
+      : deleteId(keys, record)),
   ];
 }
 

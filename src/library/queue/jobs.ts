@@ -582,13 +582,19 @@ export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
 
 /**
  * @internal Returns the steps that requeue a job. The caller must delete the job's current key
- * first.
+ * first. With `waitsInLine`, the job does not hold back the other jobs of its schedule or key.
  */
-export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
+export function enqueueAgain(
+  keys: QueueKeys,
+  record: JobRecord,
+  time: DueTime,
+  { waitsInLine = false }: { readonly waitsInLine?: boolean } = {},
+): AnyTxnStep[] {
   // If the job's schedule forbids overlapping runs, delay the job by at least 1 ms. A delayed job
   // continues to block the schedule's next run. If the job were due immediately, the next run could
   // overtake the job.
-  const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
+  const keepsPlace =
+    !waitsInLine && record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
     value: { ...record, runAt: runAtOf(time), trace: linkedTrace(record) },
     ...(keepsPlace ? { delayMs: 1 } : time),

@@ -4,7 +4,7 @@ import type { JobOptions, Queue } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
 import { orderedRetryLimits } from "../../../../src/library/queue/ordered-retry.ts";
 import { queueCommands } from "../../cli/queue-support.ts";
-import { errorOf, requestsOf, times, useBench } from "../recipe-support.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { atLevel, none } from "./support.ts";
 
 const t = useBench();
@@ -191,12 +191,43 @@ test("a call that is aborted and repeated keeps the order", async () => {
 });
 
 test("the retried jobs run before a newer job that is in its backoff", async () => {
-  const q = await outage({ keys: 1 });
+  const q = await outage({ keys: 1, optionsOf: () => ({ coalesce: "ü~" }) });
   const worker = await q.work(() => Promise.reject(new Error()), { backoffMs: 3000, onError() {} });
-  await q.add({ key: 0, version: 3 }, { coalesce: "0" });
+  await q.add({ key: 0, version: 3 }, { coalesce: "ü~" });
   await t.cluster.advance(100);
   await worker.stop();
+  await q.add({ key: 0, version: 4 }, { coalesce: "ü~", delayMs: 1000 });
   await q.retry({ all: true });
+  expect(await ordersOf(q)).toEqual(["01234"]);
+});
+
+const retryAll = (q: Queue) => q.retry({ all: true });
+async function retryByIds(q: Queue): Promise<void> {
+  for (const { id } of (await q.list({ state: "failed" })).reverse()) await q.retry(id);
+}
+
+test.each([retryAll, retryByIds])(
+  "a job that a worker returns keeps its turn (%p)",
+  async (retry) => {
+    const q = await outage();
+    // A delayed successor must not be mistaken for a job in its backoff.
+    await q.addMany(times(6, (key) => ({ data: 0, coalesce: `${key}`, delayMs: 1e6 })));
+    await retry(q);
+    const worker = await q.work(() => gate().opened, { concurrency: 6 });
+    await t.cluster.advance(100);
+    await worker.stop({ timeoutMs: 0 });
+    await t.cluster.advance("1m");
+    expect(await ordersOf(q)).toEqual(["012"]);
+  },
+);
+
+test("the later jobs wait for a retried job that is in its backoff", async () => {
+  const q = await outage({ keys: 1, versions: 4 });
+  expect(await q.retry({ olderThanMs: 2500 })).toBe(2);
+  const worker = await q.work(() => Promise.reject(new Error()), { backoffMs: 3000, onError() {} });
+  await t.cluster.advance(100);
+  await worker.stop();
+  await retryAll(q);
   expect(await ordersOf(q)).toEqual(["0123"]);
 });
 
@@ -229,3 +260,30 @@ test.each([2, 4, 8])(
     expect(await q.counts()).toEqual({ ...none, waiting: 3 });
   },
 );
+
+test.each([4, 7])(
+  "imported jobs are retried once and in order at feature level %d",
+  async (level) => {
+    await outage();
+    const saved = await t.boat.list({ prefix: failedPrefix });
+    await t.restart(atLevel(level));
+    await t.boat.txn({ do: saved.map(({ key, bytes }) => ({ put: key, value: bytes })) });
+    const q = t.boat.queue("q");
+    limitRounds(2);
+    const worker = await fail(q);
+    expect(await retryAll(q)).toBe(18);
+    await t.cluster.advance("1s");
+    await worker.stop();
+    expect([await retryAll(q), await ordersOf(q)]).toEqual([18, ["012"]]);
+  },
+);
+
+test("the order holds with a slow disk", async () => {
+  let syncMs = 0;
+  await t.restart({ prepare: (server) => (server.nextSyncMs = () => syncMs) });
+  const q = await outage();
+  const orders = await recordOrders(q);
+  limitRounds(4);
+  syncMs = 200;
+  expect([await retryAll(q), await orders()]).toEqual([18, ["012"]]);
+});
