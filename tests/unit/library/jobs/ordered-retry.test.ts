@@ -122,6 +122,13 @@ test("large jobs are spread over commits that the store accepts", async () => {
   expect([await ordersOf(q), progress]).toEqual([["012"], [1, 2, 3, 3]]);
 });
 
+test("a long queue name counts toward the size of a commit", async () => {
+  const q = await outage({ q: t.boat.queue("q".repeat(800)), keys: 40 });
+  const progress = [];
+  expect(await q.retry({ all: true }, { onProgress: (jobs) => progress.push(jobs) })).toBe(120);
+  expect(progress[0]).toBeLessThan(100);
+});
+
 test.each([2, 9])("the order and priorities hold across rounds of %d jobs", async (roundJobs) => {
   const q = await outage({ optionsOf: (version) => ({ priority: [0, 5, -5][version] }) });
   limitRounds(roundJobs);
@@ -256,7 +263,10 @@ test.each([2, 4, 8])(
     const worker = await fail(q);
     await t.cluster.advance("1s");
     await worker.stop();
-    expect(await requestsOf(() => q.retry({ all: true }))).not.toContain("get");
+    const progress = [];
+    const retry = () => q.retry({ all: true }, { onProgress: (jobs) => progress.push(jobs) });
+    expect(await requestsOf(retry)).not.toContain("get");
+    expect(progress).toEqual([3]);
     expect(await q.counts()).toEqual({ ...none, waiting: 3 });
   },
 );
