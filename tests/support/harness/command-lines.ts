@@ -103,6 +103,8 @@ const clientSteps: readonly Step[] = [
   "client put c 1 --if-absent --sexpr",
   "client put t 1 --ttl 1h --sexpr",
   { line: "client put v --stdin", stdin: "value" },
+  // `inspect --at 100` must find a binary value. On a busy machine, `j` is imported after entry 100.
+  ...only("unreleased", { line: "client import -", stdin: '{"key":"w","value":{"b64":"/w=="}}\n' }),
   "client cas c 1 2",
   "client incr c 5",
   ...only(
