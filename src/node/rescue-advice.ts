@@ -63,25 +63,32 @@ function savedStores(dataFolder: string): readonly SavedStore[] {
   }));
 }
 
-function formatNotice({ folder, rescues }: SavedStore): string {
+function formatNotice({ folder, rescues }: SavedStore, description = "a store"): string {
   const renamed = rescues.some(({ hasRenamedStore }) => hasRenamedStore) ? renamedStoreNote : "";
   return formatAdvice([
-    `${folder} holds a store that a node saved at ${formatSavedAt(rescues[0]!)} when it lost a file${renamed}; if the cluster does not start or data is missing, run `,
+    `${folder} holds ${description} that a node saved at ${formatSavedAt(rescues[0]!)} when it lost a file${renamed}; if the cluster does not start or data is missing, run `,
     comparisonOfRescues(folder),
   ]);
 }
 
 /** Returns a sentence for each saved store in a data folder, newest first. */
 export const rescueNotices = (dataFolder: string): readonly string[] =>
-  savedStores(dataFolder).map(formatNotice);
+  savedStores(dataFolder).map((store) => formatNotice(store));
 
-/** If `folder` is the subfolder of a rescue, returns a sentence for each other store beside it. */
+/**
+ * If `folder` is the subfolder of a rescue, returns a sentence for each other store beside it, which
+ * says whether that store is newer or older.
+ */
 export function siblingNotices(folder: string): readonly string[] {
   const path = resolve(folder);
-  if (parseRescueFolderName(basename(path)) === null) return [];
+  const number = parseRescueFolderName(basename(path));
+  if (number === null) return [];
   return savedStores(dirname(path))
     .filter((store) => store.folder !== path)
-    .map(formatNotice);
+    .map((store) => {
+      const isNewer = parseRescueFolderName(basename(store.folder))! > number;
+      return formatNotice(store, isNewer ? "a newer store" : "an older store");
+    });
 }
 
 type StoreJson = { readonly folder: string; readonly nodes: readonly NodeId[] };

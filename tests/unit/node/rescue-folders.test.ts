@@ -135,7 +135,8 @@ test("advice lists every saved store, the newest first", () => {
     expect.stringMatching(/rescued-2 holds .* at 1970-01-01T00:00:03Z when it lost a file; /),
     expect.stringMatching(/rescued holds .*damaged-N hold an earlier store/),
   ]);
-  expect(siblingNotices(first)).toEqual([notices[0]]);
+  expect(siblingNotices(first)).toEqual([notices[0].replace("a store", "a newer store")]);
+  expect(siblingNotices(second)).toEqual([notices[1].replace("a store", "an older store")]);
   expect(siblingNotices(join(folder, "other"))).toEqual([]);
   const error = refusalOf(folder);
   const foldersIn = ({ details }) => details.suggestions.flatMap((one) => one.options?.data ?? []);
