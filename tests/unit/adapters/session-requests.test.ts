@@ -19,6 +19,7 @@ import { call, hourMs, minuteMs } from "./session-support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
+const manual = await Bun.file(join(import.meta.dir, "../../../docs/reference/adapters.md")).text();
 const secret = "s".repeat(32);
 const common = () => ({
   secret,
@@ -170,8 +171,7 @@ describe.each([
 });
 
 test("with the manual's routes, another process sees a login and a logout at the redirect", async () => {
-  const page = await Bun.file(join(import.meta.dir, "../../../docs/reference/adapters.md")).text();
-  const [, routes] = /```js\n(app\.post.*?)```/s.exec(page);
+  const [, routes] = /```js\n(app\.post.*?)```/s.exec(manual);
   const app = express().use(session({ ...common(), store: new BoatStore(t.boat), resave: false }));
   new Function("app", "checkPassword", routes)(app, (_, response, next) => {
     response.locals.user = "ann";
@@ -210,6 +210,24 @@ describe("@fastify/session", () => {
       const visits = await Promise.all(times(parallel, () => visit(cookie)));
       expect(visits).toMatchObject(times(parallel, () => ({ user: "guest" })));
     }
+  });
+
+  test.each([
+    ["overwrites a change", {}, "ann"],
+    ["keeps a change if its path is excluded", { rolling: { excluded: ["/1"] } }, "bob"],
+  ])("a slow request that only reads %s", async (_, options, user) => {
+    const visit = await startSite(fastifyWith(options), t.boat);
+    const { cookie } = await visit("", logIn("ann"));
+    await visit(cookie, () => visit(cookie, ({ session }) => session.set("user", "bob")));
+    expect(await visit(cookie)).toMatchObject({ user });
+  });
+
+  test("with the manual's cookie options, a user can log in over plain HTTP", async () => {
+    const [, literal] = /app\.register\(session.*?cookie: (\{.*?\})/s.exec(manual);
+    const options = { cookie: new Function(`return ${literal}`)() };
+    const visit = await startSite(fastifyWith(options), t.boat);
+    const { cookie } = await visit("", logIn("ann"));
+    expect(await visit(cookie)).toMatchObject({ user: "ann" });
   });
 
   test("with `rolling: false`, only a change renews the session", async () => {
