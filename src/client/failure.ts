@@ -106,6 +106,12 @@ export const errorTable = {
     exitCode: negative,
     advice: "read the current values and start over",
   },
+  overwritten: {
+    library: "revision-unavailable",
+    commandLine: "revision-unavailable",
+    exitCode: negative,
+    advice: "wait for the result of the `get` before you write its key again",
+  },
   "outcome-unknown": {
     library: "outcome-unknown",
     commandLine: "outcome-unknown",
@@ -190,6 +196,11 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         return { ...refusal(reason.kind, text), advice: unrelatedStoreAdvice };
       }
       return refusal(reason.kind, `${storeReplaced}; the request belongs to the previous store`);
+    case "overwritten":
+      return refusal(
+        reason.kind,
+        "this client wrote the key again before the `get` could be sent, and the earlier value is no longer available",
+      );
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));
     case "refused":

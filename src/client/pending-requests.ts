@@ -20,6 +20,7 @@ import { canChangeStore } from "../store/operations/declarations.ts";
 import { encodeCommand } from "../store/operations/encoding.ts";
 import type { OutgoingRequest } from "../store/operations/messages.ts";
 import { isPlainPut } from "../store/operations/plain-put.ts";
+import type { Link } from "./link.ts";
 import type { Node } from "./nodes.ts";
 import type {
   CompletedRequest,
@@ -69,6 +70,8 @@ export type Attempt = {
    * new ID later, see ClientCore.#onReplyLost().
    */
   readonly requestId: RequestId | null;
+  /** Whether the attempt names writes that it must follow (`RequestOf.after`). */
+  readonly hasPredecessors: boolean;
 };
 
 export type PendingRequest = {
@@ -90,7 +93,10 @@ export type PendingRequest = {
   store: KnownStore | null;
   readonly submittedAt: Millis;
   deadline: Millis;
-  readonly order: Request["order"];
+  readonly lane: Request["lane"];
+  readonly link: Request["link"];
+  /** Orders the requests by submission. A no-op inherits it from the write that it replaces. */
+  readonly position: number;
   readonly extendDeadline: Request["extendDeadline"];
   /**
    * The write's session, assigned when the write is first sent. Null if the write retries an
@@ -145,7 +151,8 @@ export type PendingRequest = {
 type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
   /** The ID of the earlier write that this request retries, or null for a new request. */
   readonly retryOf: RequestId | null;
-  readonly order?: Request["order"];
+  readonly lane?: Request["lane"];
+  readonly link?: Request["link"];
   readonly extendDeadline?: Request["extendDeadline"];
   readonly onBehalfOf?: string | undefined;
   readonly pin?: StorePin | undefined;
@@ -173,6 +180,8 @@ export class PendingRequests {
   completed: CompletedRequest[] = [];
   /** A lower bound on the time of the next deadline or retry. */
   nextTimeoutAt: Millis = noDeadline;
+  /** True if a write may be queued ahead of a predecessor. */
+  isQueueUnsorted = false;
   #nextHandle = 1;
   #nextAttemptId: number;
   readonly #attempts = new SequentialMap<Attempt>();
@@ -183,8 +192,11 @@ export class PendingRequests {
 
   add(request: NewRequest, now: Millis): PendingRequest {
     const { spec, deadline, retryOf, onBehalfOf, pin, takesToken = false, store = null } = request;
+    const { link } = request;
+    const handle = this.#nextHandle++;
+    const replaced = link === undefined || link.request === null ? null : requestOf(link);
     const pending: PendingRequest = {
-      handle: this.#nextHandle++,
+      handle,
       spec,
       onBehalfOf,
       pin,
@@ -192,7 +204,9 @@ export class PendingRequests {
       store,
       submittedAt: now,
       deadline,
-      order: request.order,
+      lane: request.lane,
+      link,
+      position: replaced?.position ?? handle,
       extendDeadline: request.extendDeadline,
       session: null,
       requestId: retryOf,
@@ -209,6 +223,8 @@ export class PendingRequests {
       mayHaveApplied: retryOf !== null,
       refusal: null,
     };
+    if (link !== undefined) link.request = pending;
+    if (replaced !== null) takeOverSequence(pending, replaced);
     this.active.add(pending.handle, pending);
     if (deadline < this.nextTimeoutAt) this.nextTimeoutAt = deadline;
     this.enqueue(pending);
@@ -220,6 +236,8 @@ export class PendingRequests {
     assert(pending.state === "waiting", "a request is queued once");
     pending.state = "queued";
     this.queue.push(pending);
+    const isRetry = pending.attemptCount > 0 || pending.requestId !== null;
+    if (isRetry && pending.link !== undefined) this.isQueueUnsorted = true;
   }
 
   /** Schedules the request to be sent again at `until`, unless a response arrives first. */
@@ -245,7 +263,10 @@ export class PendingRequests {
 
   addAttempt(
     pending: PendingRequest,
-    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "store" | "storeId" | "mayArriveTwice">,
+    options: Pick<
+      Attempt,
+      "node" | "sentAt" | "epoch" | "store" | "storeId" | "mayArriveTwice" | "hasPredecessors"
+    >,
   ): Attempt {
     const { node, sentAt, epoch, mayArriveTwice } = options;
     const { requestId } = pending;
@@ -259,6 +280,7 @@ export class PendingRequests {
       storeId: options.storeId,
       mayArriveTwice,
       requestId,
+      hasPredecessors: options.hasPredecessors,
     };
     this.#attempts.add(attempt.id, attempt);
     if (pending.openAttempts.length >= clientLimits.openAttemptsMax) {
@@ -299,6 +321,20 @@ export class PendingRequests {
       for (const attempt of pending.openAttempts) this.#attempts.remove(attempt.id);
     if (result !== null) this.completed.push({ handle: pending.handle, result });
   }
+}
+
+export const requestOf = ({ request }: Link): PendingRequest =>
+  must(request, "a predecessor is submitted first") as PendingRequest;
+
+/**
+ * Lets a no-op continue in the session of the write that it replaces. Without the session's
+ * acknowledgments, the no-op could fall outside the window that the store knows. It would then let
+ * its successors through, but leave the request ID unused.
+ */
+function takeOverSequence(noop: PendingRequest, { session, store }: PendingRequest): void {
+  noop.session = session;
+  noop.store = store;
+  session?.markPending(must(noop.requestId, "a no-op names the write that it replaces").sequence);
 }
 
 const timeoutOf = ({ deadline, state, retryAt }: PendingRequest): Millis =>

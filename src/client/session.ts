@@ -56,7 +56,7 @@ export class ClientSession {
    * wait for replies. If the result is "exhausted", the caller must register a new session.
    */
   state(now: Millis): "open" | "full" | "exhausted" {
-    if (this.#pendingCount === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
+    if (now - this.usedAt >= this.#idleMsMax && this.#pendingCount === 0) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
     // A full window normally drains as replies arrive. However, if the oldest write in the window
     // has timed out, only a retry of that write can unblock the window. The caller may never retry,
@@ -93,6 +93,11 @@ export class ClientSession {
   /** Records that a write timed out with an unknown outcome. */
   markUnknown(sequence: number): void {
     this.#unknown.add(sequence);
+  }
+
+  /** Records that a write with an unknown outcome is being sent again. */
+  markPending(sequence: number): void {
+    this.#unknown.delete(sequence);
   }
 
   /** Acknowledges a write whose unknown outcome has been resolved by a retry. */

@@ -32,7 +32,7 @@ import {
   type SecureSocket,
   thisMachine,
 } from "../platform/secure-socket.ts";
-import { processName, randomId } from "../platform/system.ts";
+import { heapBytesMax, processName, randomId } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { WatchStream } from "./watch-stream.ts";
@@ -57,6 +57,8 @@ export type ClientMachine = Machine & {
    * The name recorded as the holder of a lock or a job. Defaults to the host name and process ID.
    */
   readonly holder?: string;
+  /** The heap that long-lived objects may fill. Omitted if the runtime reports no limit. */
+  readonly heapBytesMax?: () => number | undefined;
   /**
    * Registers a listener that is called when a test changes the wall-clock time. The timers of
    * `clock` do not notice such a change, so code that is waiting for a wall-clock deadline should
@@ -76,6 +78,7 @@ export const realMachine: ClientMachine = {
   ...thisMachine,
   openSocket: openClientSocket,
   wait: (promise) => promise,
+  heapBytesMax,
 };
 
 /** The cluster to connect to, and the settings for the connection. */
@@ -112,6 +115,8 @@ export class Client {
   readonly deliveryListeners = new Set<() => void>();
   /** See `Stalls.totalMs`. */
   readonly totalBlockedMs: (now: Millis) => number;
+  /** See `ClientMachine.heapBytesMax`. */
+  readonly heapBytesMax: ClientMachine["heapBytesMax"];
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
@@ -138,8 +143,10 @@ export class Client {
 
   readonly #keys: RoleKeys;
 
-  private constructor(core: ClientCore, socket: SecureSocket, clock: Clock, keys: RoleKeys) {
-    this.#keys = keys;
+  private constructor(core: ClientCore, socket: SecureSocket, target: ClientTarget) {
+    const { clock, heapBytesMax } = machineOf(target);
+    this.#keys = target.keys;
+    this.heapBytesMax = heapBytesMax;
     this.clock = clock;
     this.#loop = new EventLoop(clock, (now) => this.#turn(now));
     this.#core = core;
@@ -155,7 +162,7 @@ export class Client {
     const options = { ...coreOptions(target), streamTo, probePort, isNodeReplaying };
     const core = new ClientCore(options, clock.now());
     const socket = await openSocket(target, core, () => client.#loop.schedule());
-    const client = new Client(core, socket, clock, target.keys);
+    const client = new Client(core, socket, target);
     machineOf(target).onOpened?.(client);
     return client;
   }
@@ -178,11 +185,6 @@ export class Client {
 
   get levelMax(): number {
     return this.#core.levelMax;
-  }
-
-  /** @internal The size of the largest command that fits in one datagram. */
-  get datagramBytes(): number {
-    return this.#core.datagramBytes;
   }
 
   /** When the leader last replied to a write or a linearizable read. */

@@ -610,8 +610,8 @@ export class Boat {
    * Shuts the client down gracefully. `await using` does the same.
    *
    * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
-   * its locks and waits for those callbacks to return. Finally, the client sends a burst's
-   * queued writes, releases all locks and leases, and closes its connection. Other pending calls
+   * its locks and waits for those callbacks to return. Finally, the client waits for its
+   * earlier writes, releases all locks and leases, and closes its connection. Other pending calls
    * fail. Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run

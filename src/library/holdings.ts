@@ -135,17 +135,21 @@ export class Holdings {
         Promise.allSettled(running),
         limits?.workMs ?? Math.max(windDownMs, timeoutMs),
       );
-    if (window.hasBacklog) await this.#sendWaitingWrites(sendsUntil - client.now);
+    if (window.hasBacklog || window.hasWrites(null))
+      await this.#finishWrites(sendsUntil - client.now);
     if (closed.aborted) return;
     this.#releases ??= this.#release();
     await (limits === undefined ? this.#releases : this.#waitFor(this.#releases, limits.releaseMs));
   }
 
-  /** Gives the waiting writes `ms` to complete. Those that have not been sent by then fail. */
-  async #sendWaitingWrites(ms: number): Promise<void> {
+  /** Gives the earlier writes `ms` to complete. Those that have not been sent by then fail. */
+  async #finishWrites(ms: number): Promise<void> {
     const calls = this.#calls;
     calls.discardWaiting("reads");
-    await this.#waitFor(new Promise<void>((resolve) => calls.window.afterWrites(resolve)), ms);
+    await this.#waitFor(
+      new Promise<void>((resolve) => calls.window.afterWrites(null, resolve)),
+      ms,
+    );
     calls.discardWaiting("all");
   }
 

@@ -15,7 +15,8 @@ import { BoatError } from "./errors.ts";
  *
  * - The cluster is known not to support tracing.
  * - The transaction was rejected, and tracing may be the cause. Tracing makes the transaction
- *   larger and adds a step that checks the feature level.
+ *   larger and adds a step that checks the feature level. However, if the store has refused it and a
+ *   later write shares one of its keys, a retry would take effect out of order.
  */
 export async function sendTraced(
   calls: Requests,
@@ -24,8 +25,12 @@ export async function sendTraced(
 ): Promise<Committed | null> {
   if (calls.supports?.("job-traces") === false) return null;
   try {
-    const committed = await calls.send(encode(), options);
-    return committed.reply.kind === "transacted" ? committed : null;
+    let isFollowed = false;
+    const onFollowed = (): void => {
+      isFollowed = true;
+    };
+    const committed = await calls.send(encode(), options, { onFollowed });
+    return committed.reply.kind === "transacted" || isFollowed ? committed : null;
   } catch (error) {
     const codes = ["level-too-low", "transaction-too-large", "not-permitted"];
     if (error instanceof BoatError && codes.includes(error.code)) return null;

@@ -260,7 +260,8 @@ export async function transact(
   return { succeeded, revision: reply.revision, results };
 }
 
-function encodeTransaction(
+/** @internal */
+export function encodeTransaction(
   transaction: Transaction<AnyTxnStep>,
 ): Extract<Operation, { kind: "txn" }> {
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");

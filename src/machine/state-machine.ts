@@ -21,6 +21,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   requestIdOf?(command: Uint8Array): WriteId | null;
   /** Returns a smaller command with the same reply if this one is already applied, or else itself. */
   shortenRetry?(command: Uint8Array): Uint8Array;
+  /** Returns true if the request has been executed, or never can be. */
+  isSettled?(request: { readonly session: SessionId; readonly sequence: number }): boolean;
   /**
    * Applies a committed command and returns the reply. `decoded` comes from `validate` if this
    * server proposed the command. If the command is unknown, the method leaves the state unchanged

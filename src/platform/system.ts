@@ -76,3 +76,17 @@ export function processName(): string {
     return `process ${pid}`;
   }
 }
+
+/** V8's heap limit includes a young generation of up to this size, in which no object stays. */
+const youngGenerationBytesMax = 192 << 20;
+
+/**
+ * Returns the size of the heap that long-lived objects may fill, or undefined if the runtime reports
+ * no limit. Bun reports one for compatibility with Node.js, but does not enforce it.
+ */
+export function heapBytesMax(): number | undefined {
+  const runtime = globalThis.process;
+  if (runtime?.versions?.bun !== undefined) return undefined;
+  const limit = runtime?.getBuiltinModule?.("node:v8").getHeapStatistics().heap_size_limit;
+  return limit ? Math.max(limit - youngGenerationBytesMax, limit / 4) : undefined;
+}

@@ -15,14 +15,29 @@ export type PeerFeatures = {
    * True if the process is a client that can decode key timestamps. Releases up to 0.2.0 cannot.
    */
   readonly knowsTimes: boolean;
+  /**
+   * True if the process is a node that keeps a write behind the writes that it names
+   * (`RequestOf.after`). Releases up to 0.9.0 do not.
+   */
+  readonly checksOrder: boolean;
 };
 
-export const firstReleaseFeatures: PeerFeatures = { isFirstRelease: true, knowsTimes: false };
+export const firstReleaseFeatures: PeerFeatures = {
+  isFirstRelease: true,
+  knowsTimes: false,
+  checksOrder: false,
+};
 
-/**
- * The features that we assume a process has if it is a node, or if we have no open channel to it.
- */
-export const basicFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: false };
+/** The features that we assume a process has if we have no open channel to it. */
+export const basicFeatures: PeerFeatures = {
+  isFirstRelease: false,
+  knowsTimes: false,
+  checksOrder: false,
+};
 
-/** The features of a client running this release. */
-export const ownFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: true };
+/** The features of a process running this release. */
+export const ownFeatures: PeerFeatures = {
+  isFirstRelease: false,
+  knowsTimes: true,
+  checksOrder: true,
+};

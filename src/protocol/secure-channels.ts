@@ -107,6 +107,8 @@ export type SecureChannelsOptions = {
   readonly supportsNoise?: boolean;
   /** If false, the process behaves like release 0.5.0, which never repeats a key exchange. */
   readonly supportsReExchange?: boolean;
+  /** Set to false to announce the features of a release up to 0.9.0 (`PeerFeatures.checksOrder`). */
+  readonly checksOrder?: boolean;
   /** Sends encrypted datagrams. Their bytes are valid only during the call. */
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
   /**
@@ -708,6 +710,7 @@ function createHost(
     legacyPolicy,
     supportsNoise = true,
     supportsReExchange = true,
+    checksOrder = true,
   } = options;
   const randomBytes = (length: number): Uint8Array => {
     const bytes = new Uint8Array(length);
@@ -723,6 +726,7 @@ function createHost(
     randomBytes,
     supportsNoise,
     supportsReExchange,
+    checksOrder,
     supportsStreams: options.streams !== undefined,
     newEphemeralKey: options.newEphemeralKey ?? (() => ephemeralKeyOf(randomBytes(32))),
     admitLegacy(peer) {

@@ -148,6 +148,7 @@ export class SimClient {
   readonly #consumers = new Map<Watch, SimWatchConsumer & { isReadScheduled: boolean }>();
   #cancelAlarm: () => void = () => {};
   readonly #deliveryListeners = new Set<() => void>();
+  #hasWindow = false;
   #isClosed = false;
 
   constructor(options: SimClientOptions) {
@@ -201,6 +202,7 @@ export class SimClient {
 
   /** Returns what a `CallWindow` needs to run on this client. `submit` itself has no window. */
   windowHost(): WindowHost {
+    this.#hasWindow = true;
     const core = this.#core;
     const clock = this.#clock;
     return {
@@ -210,9 +212,6 @@ export class SimClient {
       },
       get store() {
         return core.store;
-      },
-      get datagramBytes() {
-        return core.datagramBytes;
       },
       submit: (request, onResult) => {
         const handle = core.submit(request, clock.now());
@@ -357,6 +356,9 @@ export class SimClient {
       this.#pending.delete(handle);
       request.onResult(result);
     }
-    if (completed.length > 0) for (const listener of this.#deliveryListeners) listener();
+    if (completed.length === 0 || !this.#hasWindow) return;
+    for (const listener of this.#deliveryListeners) listener();
+    // The window has closed the links of these requests, which can unblock their successors.
+    this.#flushSoon();
   }
 }

@@ -211,7 +211,11 @@ export class StoreChanges {
    * was rejected.
    */
   rejectIfOutdated(pending: PendingRequest): boolean {
-    if (!isOutdated(pending)) return false;
+    const { pin, store, spec, requestId } = pending;
+    const isOutdated =
+      pin?.store?.isReplaced === true ||
+      (store?.isReplaced === true && "operation" in spec && refersToStore(spec.operation));
+    if (!isOutdated || requestId !== null) return false;
     this.#options.core.reject(pending, { kind: "store-replaced" });
     return true;
   }
@@ -358,12 +362,6 @@ const storeOfOtherCluster = (tag: StoreTag | null | undefined): NodeStore | null
   tag == null || tag.id === noStore ? null : { incarnation: 0, tag, isInDoubt: false };
 
 type ReplyVerdict = "counts" | "ignored" | "ask-another-node";
-
-/** Returns whether the request belongs to a replaced store and has had no effect. */
-const isOutdated = ({ pin, store, spec, requestId }: PendingRequest): boolean =>
-  requestId === null &&
-  (pin?.store?.isReplaced === true ||
-    (store?.isReplaced === true && "operation" in spec && refersToStore(spec.operation)));
 
 /** Returns false for a node that is starting, removed or cut off, whose member list may be old. */
 function hearsMajority({ id, addresses, unheard = [], isReplaying }: StoreStatus): boolean {

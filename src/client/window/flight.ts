@@ -9,8 +9,9 @@ import {
 import { isReadOperation } from "../../store/operations/declarations.ts";
 import type { ReadConsistency, Rejection, Request, RequestResult } from "../request.ts";
 import { backlogLimits } from "./call.ts";
-import { estimateWorkUs } from "./footprint.ts";
-import type { Progress } from "./progress.ts";
+import { estimateWorkUs } from "./cost.ts";
+import { type Lane, lanes } from "./lanes.ts";
+import type { Line, Progress } from "./progress.ts";
 import { type CallKind, callsInFlightMin, WindowSize } from "./window-size.ts";
 
 export type OnResult = (result: RequestResult) => void;
@@ -21,14 +22,14 @@ export type FlightHost = {
   totalBlockedMs(now: Millis): number;
 };
 
-/** Returns the *active time*, which stands still while the event loop is blocked. */
+/**
+ * Returns the *active time*, which stands still while the event loop is blocked. Latencies and rates
+ * must both be measured in it. Otherwise, the window would shrink beside a busy event loop.
+ */
 export const activeTime = (host: FlightHost, now: Millis): number => now - host.totalBlockedMs(now);
 
-/**
- * The "early" lane is for reads that hold up a write, and limits only their number. The "heavy" lane
- * is for heavy writes (passing.ts) that pass reads. These two lanes take no space from the others.
- */
-export type Lane = "in-order" | "overtaking" | "early" | "heavy";
+/** The lane whose space a request takes, and the line whose progress it shows (progress.ts). */
+export type Departure = { readonly lane: Lane; readonly line: Line };
 
 type Load = { calls: number; workUs: number };
 
@@ -37,8 +38,6 @@ const callsMax: Readonly<Record<CallKind, number>> = {
   write: storeLimits.sessionWindow - 24,
   read: 8192,
 };
-/** Overtaking calls may exceed `callsMax` by this many, so that they need not wait for an answer. */
-const reservedCalls = 16;
 /** A call shows the latency if it has at most this much work, together with the calls ahead. */
 const timedUsMax = 500;
 
@@ -73,16 +72,18 @@ export class Flight {
   readonly #consistency: ReadConsistency;
   readonly #size = new WindowSize();
   readonly #loads: Readonly<Record<Lane, Load>> = {
-    "in-order": { calls: 0, workUs: 0 },
-    overtaking: { calls: 0, workUs: 0 },
-    early: { calls: 0, workUs: 0 },
-    heavy: { calls: 0, workUs: 0 },
+    small: { calls: 0, workUs: 0 },
+    large: { calls: 0, workUs: 0 },
+    "new-groups": { calls: 0, workUs: 0 },
+    "old-groups": { calls: 0, workUs: 0 },
   };
+  #usedUs = 0;
+  /** The lane that had the most work in flight when the window was last full. */
+  #busiest: Lane = "small";
   readonly #calls: Record<CallKind, number> = { read: 0, write: 0 };
-  readonly #overtakingCalls: Record<CallKind, number> = { read: 0, write: 0 };
   /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
   readonly #isTiming: Record<CallKind, boolean> = { read: false, write: false };
-  #hasBacklog = false;
+  #isFull = false;
 
   constructor(host: FlightHost, progress: Progress, consistency: ReadConsistency) {
     this.#consistency = consistency;
@@ -90,114 +91,97 @@ export class Flight {
     this.#host = host;
   }
 
-  get #usedUs(): number {
-    return this.#loads["in-order"].workUs + this.#loads.overtaking.workUs;
-  }
-
-  get hasEarlyReads(): boolean {
-    return this.#loads.early.calls > 0;
-  }
-
-  get hasReadsInOrder(): boolean {
-    return this.#calls.read > this.#overtakingCalls.read + this.#loads.early.calls;
-  }
-
-  get hasCallsInOrder(): boolean {
-    return this.#loads["in-order"].calls > 0;
-  }
-
   /** See `WindowSize.closedUntil`. */
   get closedUntil(): number | null {
     return this.#size.closedUntil;
   }
 
-  /** Overtaking calls always have half of the window, even if a few large calls overfill it. */
+  /** A drain can take seconds, so the other lanes stay open until the busiest one is empty. */
+  #isOpenDuringDrain(lane: Lane): boolean {
+    return lane !== this.#busiest && this.#loads[this.#busiest].calls > 0;
+  }
+
+  workUsIn(lane: Lane): number {
+    return this.#loads[lane].workUs;
+  }
+
+  /** A lane can always use half of the window, even if a few large calls overfill it. */
   hasSpace(lane: Lane, kind: CallKind): boolean {
-    if (lane === "in-order" && this.closedUntil !== null) return false;
+    if (this.closedUntil !== null && !this.#isOpenDuringDrain(lane)) return false;
+    const { calls, workUs } = this.#loads[lane];
+    if (calls < callsInFlightMin) return true;
     const { sizeUs } = this.#size;
-    const freeCalls = callsMax[kind] - this.#calls[kind];
-    if (lane === "early") return freeCalls > 0;
-    if (lane === "heavy") return freeCalls > 0 && this.#loads.heavy.workUs < sizeUs / 2;
-    if (lane === "in-order")
-      return (
-        this.#loads["in-order"].calls < callsInFlightMin || (this.#usedUs < sizeUs && freeCalls > 0)
-      );
-    const hasFreeCall =
-      this.#overtakingCalls[kind] < callsMax[kind] / 2 && freeCalls > -reservedCalls;
-    return hasFreeCall && this.#loads.overtaking.workUs < sizeUs / 2;
+    const hasFreeWork = this.#usedUs < sizeUs || workUs < sizeUs / 2;
+    return hasFreeWork && this.#calls[kind] < callsMax[kind];
   }
 
   /** Updates the size before waiting calls are sent. `kind` is the slowest kind among them. */
   resize(kind: CallKind, now: Millis): void {
     const host = this.#host;
     const sentAt = activeTime(host, now);
-    const wasOpen = this.closedUntil === null;
-    const step = this.#size.advance(this.#usedUs, sentAt);
-    // A drain makes the line wait for all calls in flight.
-    if (wasOpen && this.closedUntil !== null) this.#progress.aheadUntil = sentAt;
-    if (step !== "probe") return;
+    if (this.#size.advance(this.#usedUs, sentAt) !== "probe") return;
     const deadline = addMs(now, backlogLimits.defaultTimeoutMs);
-    const stopTiming = this.#startTiming(now);
     host.submit(
       { operation: probes[kind], consistency: this.#consistency, retryOf: null, deadline },
       (result) => {
         const endedAt = activeTime(host, host.now);
         // The probe is ahead of all waiting calls, so its time must not count against them.
-        if (!isTimeout(result)) this.#progress.onAnswer({ sentAt, wasFirst: true }, endedAt);
+        if (!isTimeout(result)) this.#progress.onAnswer(sentAt, endedAt);
         this.isQuick[kind] = false;
-        this.#size.onProbed(kind, stopTiming(result), endedAt);
+        this.#size.onProbed(kind, result.kind === "committed" ? endedAt - sentAt : null, endedAt);
       },
     );
   }
 
-  /** Reports whether calls are waiting although all that fit have been sent. */
-  setBacklog(hasBacklog: boolean, now: Millis): void {
-    this.#hasBacklog = hasBacklog;
-    if (hasBacklog) this.#size.onFull(this.#usedUs, activeTime(this.#host, now));
-    else this.#size.onIdle(activeTime(this.#host, now));
+  /** Reports whether calls are waiting for space although all that fit have been sent. */
+  setFull(isFull: boolean, now: Millis): void {
+    this.#isFull = isFull;
+    if (!isFull) return this.#size.onIdle(activeTime(this.#host, now));
+    if (this.closedUntil !== null) return;
+    for (const lane of lanes)
+      if (this.workUsIn(lane) > this.workUsIn(this.#busiest)) this.#busiest = lane;
+    this.#size.onFull(this.#usedUs, activeTime(this.#host, now));
   }
 
   /** Hands a request to the client, and counts it until its result arrives. */
-  send(request: Request, lane: Lane, onResult: OnResult): void {
+  send(request: Request, { lane, line }: Departure, now: Millis, onResult: OnResult): void {
+    const host = this.#host;
     const load = this.#loads[lane];
     const kind = kindOf(request.operation);
     const workUs = estimateWorkUs(request.operation);
+    const sentAt = activeTime(host, now);
     load.calls += 1;
     load.workUs += workUs;
+    this.#usedUs += workUs;
     this.#calls[kind] += 1;
-    if (lane === "overtaking") this.#overtakingCalls[kind] += 1;
-    // During a backlog, even the first call shares its batch with many others.
-    const isTimed = !this.#hasBacklog && !this.#isTiming[kind] && this.#usedUs <= timedUsMax;
-    const stopTiming = isTimed ? this.#startTiming(this.#host.now) : null;
+    this.#progress.onSent(line, sentAt);
+    // In a full window, even the first call shares its batch with many others.
+    const isTimed = !this.#isFull && !this.#isTiming[kind] && this.#usedUs <= timedUsMax;
     if (isTimed) this.#isTiming[kind] = true;
-    this.#host.submit(request, (result) => {
+    host.submit(request, (result) => {
+      const endedAt = activeTime(host, host.now);
       load.calls -= 1;
       load.workUs -= workUs;
+      this.#usedUs -= workUs;
       this.#calls[kind] -= 1;
-      if (lane === "overtaking") this.#overtakingCalls[kind] -= 1;
       assert(load.calls > 0 || load.workUs === 0, "a request leaves the window once");
+      this.#progress.onEnded(line);
       if (isTimed) this.#isTiming[kind] = false;
-      const latencyMs = stopTiming?.(result) ?? null;
-      if (latencyMs !== null) {
-        this.#size.onLatency(kind, latencyMs);
-        this.isQuick[kind] = latencyMs <= quickMs;
-      }
-      // Calls that keep overtaking must not prolong a drain that waits for an ignored call.
-      const isBesideDrain =
-        lane !== "in-order" && this.closedUntil !== null && this.hasCallsInOrder;
-      if (!isTimeout(result) && !isBesideDrain)
-        this.#size.onAnswered(workUs, lane === "in-order", activeTime(this.#host, this.#host.now));
+      if (isTimed && result.kind === "committed") this.#onLatency(kind, endedAt - sentAt);
+      if (!isTimeout(result)) this.#onAnswer(lane, { workUs, sentAt }, endedAt);
       onResult(result);
     });
   }
 
-  /** The returned function gives a request's latency, or null if it says nothing of the cluster. */
-  #startTiming(sentAt: Millis): (result: RequestResult) => number | null {
-    const host = this.#host;
-    const blockedMs = host.totalBlockedMs(sentAt);
-    return ({ kind }) =>
-      kind === "committed" && host.totalBlockedMs(host.now) === blockedMs
-        ? host.now - sentAt
-        : null;
+  #onLatency(kind: CallKind, latencyMs: number): void {
+    this.#size.onLatency(kind, latencyMs);
+    this.isQuick[kind] = latencyMs <= quickMs;
+  }
+
+  #onAnswer(lane: Lane, { workUs, sentAt }: { workUs: number; sentAt: number }, now: number): void {
+    this.#progress.onAnswer(sentAt, now);
+    // The lanes that stay open must not prolong a drain that waits for an ignored call.
+    if (this.closedUntil === null || !this.#isOpenDuringDrain(lane))
+      this.#size.onAnswered(workUs, lane === this.#busiest, now);
   }
 }

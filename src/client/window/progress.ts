@@ -4,15 +4,33 @@
  * Answers to later calls do not restart it, or a call that the cluster ignores would never fail.
  */
 
+/**
+ * The calls of one line stall together. If the leader throttles large writes or its disk hangs, the
+ * other lines can still move. The last line is for rate limits and other writes that take turns.
+ */
+export const lines = ["small", "large", "reads", "other-writes"] as const;
+export type Line = (typeof lines)[number];
+
+type LineState = { inFlightCount: number; lastSentAt: number; movedAt: number };
+
+const idleLine = (): LineState => ({
+  inFlightCount: 0,
+  lastSentAt: Number.NEGATIVE_INFINITY,
+  movedAt: Number.NEGATIVE_INFINITY,
+});
+
 /** Calls that are sent within about this time of each other can be answered in any order. */
 const slotMs = 250;
 
 export class Progress {
-  /** The last answer to a call that was sent from the front of the line, or that holds it up. */
-  movedAt = Number.NEGATIVE_INFINITY;
-  /** The calls that were sent until this time hold up the line, even if they have overtaken it. */
-  aheadUntil = Number.NEGATIVE_INFINITY;
   hasSlowAnswers = false;
+  readonly #lines: Readonly<Record<Line, LineState>> = {
+    small: idleLine(),
+    large: idleLine(),
+    reads: idleLine(),
+    "other-writes": idleLine(),
+  };
+  readonly #states = Object.values(this.#lines);
   readonly #timeoutMs: number;
   /** The time of the last slow answer, by the time slot in which its call was sent. */
   readonly #answeredAt = new Map<number, number>();
@@ -21,10 +39,27 @@ export class Progress {
     this.#timeoutMs = timeoutMs;
   }
 
-  onAnswer(call: { readonly sentAt: number; readonly wasFirst: boolean }, now: number): void {
-    if (call.wasFirst || call.sentAt <= this.aheadUntil) this.movedAt = now;
-    if (now - call.sentAt < slotMs) return;
-    const slot = Math.floor(call.sentAt / slotMs);
+  /** Returns the time of the last answer to a call that the line's waiting calls were behind. */
+  movedAt(line: Line): number {
+    return this.#lines[line].movedAt;
+  }
+
+  onSent(line: Line, now: number): void {
+    const state = this.#lines[line];
+    state.inFlightCount += 1;
+    state.lastSentAt = now;
+  }
+
+  onEnded(line: Line): void {
+    this.#lines[line].inFlightCount -= 1;
+  }
+
+  onAnswer(sentAt: number, now: number): void {
+    // If a line has nothing in flight, its calls can only be waiting for those of other lines.
+    for (const state of this.#states)
+      if (state.inFlightCount === 0 || sentAt <= state.lastSentAt) state.movedAt = now;
+    if (now - sentAt < slotMs) return;
+    const slot = Math.floor(sentAt / slotMs);
     if (!this.#answeredAt.has(slot))
       for (const [old, at] of this.#answeredAt)
         if (now - at > this.#timeoutMs) this.#answeredAt.delete(old);

@@ -1,5 +1,5 @@
 /**
- * Decides how much estimated work (footprint.ts) a client may have in flight.
+ * Decides how much estimated work (cost.ts) a client may have in flight.
  *
  * The window holds what the cluster completes within a *target time*, which is a few times the
  * latency of a small call that has no others ahead of it. Without a backlog, the estimates are taken
@@ -31,7 +31,7 @@ export const callsInFlightMin = 3;
 /** Reads and writes have separate latencies, because only writes wait for the disks. */
 export type CallKind = "read" | "write";
 
-/** What the cluster has answered in one round. `calls` leaves out those that have overtaken. */
+/** What the cluster has answered in one round. `calls` counts only those of the busiest lane. */
 type Round = { workUs: number; calls: number; elapsedMs: number };
 
 const emptyRound = (): Round => ({ workUs: 0, calls: 0, elapsedMs: 0 });
@@ -86,11 +86,11 @@ export class WindowSize {
     this.#lastSamplesMs[kind] = latencyMs;
   }
 
-  onAnswered(workUs: number, isInOrder: boolean, now: number): void {
+  onAnswered(workUs: number, isInBusiestLane: boolean, now: number): void {
     if (this.#phase.kind === "draining") this.#phase = this.#draining(now);
     if (this.#phase.kind !== "measuring") return;
     this.#round.workUs += workUs;
-    if (isInOrder) this.#round.calls += 1;
+    if (isInBusiestLane) this.#round.calls += 1;
   }
 
   /** Call it whenever no call is waiting. */
@@ -122,7 +122,7 @@ export class WindowSize {
     return "probe";
   }
 
-  /** `latencyMs` is null if the probe has failed, or the event loop was blocked in the meantime. */
+  /** `latencyMs` is null if the probe has failed. */
   onProbed(kind: CallKind, latencyMs: number | null, now: number): void {
     if (latencyMs !== null) {
       this.onLatency(kind, latencyMs);

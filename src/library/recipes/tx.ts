@@ -11,7 +11,7 @@ import {
   incrementValue,
 } from "../../store/operations/increment.ts";
 import { checkArgument, checkCount, checkFields, checkIncrement, checkTtl } from "../arguments.ts";
-import type { CallOptions } from "../calls.ts";
+import { afterWrites, type CallOptions } from "../calls.ts";
 import {
   checkedKey,
   type Entry,
@@ -370,7 +370,8 @@ export class Tx {
     if (this.#pending.isCrowded) await null;
     if (this.#pending.refusal !== null) return this.#pending.refusal;
     const read = (at: number): Promise<Listed> =>
-      this.#pending.refusal ?? calls.list(range, { ...this.#context.options(), limit, at });
+      this.#pending.refusal ??
+      calls.list(range, { ...afterWrites, ...this.#context.options(), limit, at });
     // Later reads wait only until the first read has determined the revision, and then run
     // concurrently.
     const before = this.#revision ?? this.#context.beforeReads().then(() => 0);

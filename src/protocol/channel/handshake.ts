@@ -22,6 +22,8 @@
  *   (`PeerFeatures.knowsTimes`).
  * - Bit 3, in a `respond`, announces that the responder can repeat the key exchange
  *   (re-exchange.ts).
+ * - Bit 4, in a `respond`, announces that the responder checks the order of writes
+ *   (`PeerFeatures.checksOrder`).
  */
 
 import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../../base/bytes.ts";
@@ -64,7 +66,7 @@ export const codes = {
   exchangeResponse: 0xfe,
 } as const;
 
-export const featureBits = { stream: 1, namedKey: 2, times: 4, reExchange: 8 } as const;
+export const featureBits = { stream: 1, namedKey: 2, times: 4, reExchange: 8, order: 16 } as const;
 
 /** The role that a handshake names if the initiator uses a named key. */
 export const roleOfNamedKeys: Role = "reader";

@@ -30,6 +30,7 @@ export type HandshakeHost = {
   readonly supportsStreams: boolean;
   readonly supportsNoise: boolean;
   readonly supportsReExchange: boolean;
+  readonly checksOrder: boolean;
   readonly randomBytes: (length: number) => Uint8Array;
   readonly newEphemeralKey: () => EphemeralKey;
   /** Returns whether the peer may use the legacy handshake, and reports the peer if it may not. */

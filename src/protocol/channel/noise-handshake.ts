@@ -93,7 +93,11 @@ export function reExchangeSecretsOf(key: RoleKey, channelId: number): NoiseSecre
 const preSharedKeyOf = (key: RoleKey): Uint8Array =>
   deriveSubkey(key.bytes, encodeUtf8("rusty-boat noise key, version 1"));
 
-type ResponderFeatures = { readonly hasStream: boolean; readonly hasReExchange: boolean };
+type ResponderFeatures = {
+  readonly hasStream: boolean;
+  readonly hasReExchange: boolean;
+  readonly checksOrder: boolean;
+};
 
 export type Initiation = {
   /** The `initiate` message. */
@@ -132,6 +136,7 @@ export function writeInitiate(
         session: finished.session,
         hasStream: decodeFeatures(bits).hasStream,
         hasReExchange,
+        checksOrder: (bits & featureBits.order) !== 0,
       };
     },
   };
@@ -159,13 +164,15 @@ export function writeRespond(
   responder: { readonly me: Endpoint; readonly key: RoleKey } & ResponderFeatures,
   newEphemeralKey: () => EphemeralKey,
 ): { readonly bytes: Uint8Array; readonly session: NoiseSession } | null {
-  const { me, key, hasStream, hasReExchange } = responder;
+  const { me, key, hasStream, hasReExchange, checksOrder } = responder;
   const noise = respondToNoise(secretsOf(key, me, initiate), initiate.subarray(firstMessageAt));
   if (noise === null) return null;
   const finished = noise.finish(
     newEphemeralKey(),
     Uint8Array.of(
-      (hasStream ? featureBits.stream : 0) | (hasReExchange ? featureBits.reExchange : 0),
+      (hasStream ? featureBits.stream : 0) |
+        (hasReExchange ? featureBits.reExchange : 0) |
+        (checksOrder ? featureBits.order : 0),
     ),
   );
   if (finished === null) return null;

@@ -19,6 +19,7 @@ import { readU48 } from "../../base/little-endian.ts";
 import { datagramLimits } from "../datagram.ts";
 import type { Role, RoleKey } from "../encryption.ts";
 import { keyOfTicket } from "../named-keys.ts";
+import { basicFeatures } from "../peer-features.ts";
 import { ChannelCipher } from "./cipher.ts";
 import { Cookies } from "./cookies.ts";
 import {
@@ -140,10 +141,11 @@ export class Responder {
   }
 
   #exchangeKeys(now: Millis, { from, bytes, ...claimed }: Initiate): DropReason | null {
-    const { me, newEphemeralKey } = this.#host;
+    const { me, newEphemeralKey, checksOrder } = this.#host;
     const { supportsStreams: hasStream, supportsReExchange: hasReExchange } = this.#host;
     for (const { key, roleKey } of this.#candidateKeys(claimed)) {
-      const answer = writeRespond(bytes, { me, key, hasStream, hasReExchange }, newEphemeralKey);
+      const responder = { me, key, hasStream, hasReExchange, checksOrder };
+      const answer = writeRespond(bytes, responder, newEphemeralKey);
       if (answer === null) continue;
       const { toInitiator: send, toResponder: receive } = answer.session;
       const cipher = new ChannelCipher("noise", { send, receive }, now);
@@ -230,7 +232,7 @@ export class Responder {
       address,
       alias: null,
       hasStream: hasStream && this.#host.supportsStreams,
-      features: { isFirstRelease: false, knowsTimes },
+      features: { ...basicFeatures, knowsTimes },
     };
   }
 

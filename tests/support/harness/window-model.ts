@@ -6,12 +6,14 @@ import { getOperation, putOperation } from "../../../src/store/operations/comman
 
 export const isProbe = ({ kind }) => kind === "noop" || kind === "list";
 
+const answer = { kind: "committed", reply: { kind: "range-deleted", revision: 7 } };
+const timeout = { kind: "unknown", reason: "deadline", requestId: null };
+
 export function play(settings) {
   const clock = new SimClock();
   const cluster = {
     latencyMs: 2,
     workMs: 0,
-    datagramBytes: 1100,
     ignores: () => false,
     ...settings,
   };
@@ -27,7 +29,7 @@ export function play(settings) {
       return clock.now();
     },
     store: null,
-    datagramBytes: cluster.datagramBytes,
+    heapBytesMax: () => cluster.heapBytesMax,
     deliveryListeners,
     totalBlockedMs: () => 0,
     explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),
@@ -35,6 +37,7 @@ export function play(settings) {
     submit(request, onResult) {
       const { operation, extendDeadline } = request;
       const now = clock.now();
+      if (request.link !== undefined) request.link.request = request;
       sent.push({ ...request, at: now, queueMs: Math.max(0, busyUntil - now) });
       busyUntil = Math.max(busyUntil, now) + (isProbe(operation) ? 0 : cluster.workMs);
       const answerAt = cluster.ignores(operation)
@@ -45,7 +48,7 @@ export function play(settings) {
           const isAnswered = answerAt <= deadline;
           if (!isAnswered && extendDeadline?.(deadline) > deadline)
             return waitUntil(extendDeadline(deadline));
-          onResult(isAnswered ? { kind: "committed" } : { kind: "unknown", reason: "deadline" });
+          onResult(isAnswered ? answer : timeout);
           clock.defer(onDelivered);
         });
       waitUntil(request.deadline);
@@ -61,6 +64,7 @@ export function play(settings) {
       operation,
       deadline: madeAt + (timeoutMs ?? 5000),
       timeout: timeoutMs === undefined ? "default" : "fixed",
+      timeoutMs,
       signal,
       onResult({ kind }, wait) {
         openCount -= 1;

@@ -45,7 +45,10 @@ export class Process {
   readonly random: Random;
   readonly clockRate: number;
   readonly target: ClientTarget;
-  readonly machine: Omit<Required<ClientMachine>, "onTimeSkipped" | "onOpened" | "openDirectRoute">;
+  readonly machine: Omit<
+    Required<ClientMachine>,
+    "onTimeSkipped" | "onOpened" | "openDirectRoute" | "heapBytesMax"
+  >;
   isDead = false;
   hasPaused = false;
   readonly #run: Run;

@@ -209,10 +209,10 @@ test("the worker thread's bundle uses no APIs that are missing in Node.js 20", a
   expect((await outputs[0]!.text()).match(missing)).toBeNull();
 });
 
-test("a small write does not overtake a burst of values that each fit in a datagram", async () => {
+test("a small write does not overtake a burst of values of up to 16 KiB", async () => {
   await using boat = await open({ data: at("order") });
   for (const key of ["a", "b", "c"]) await boat.put(key, "", { timeoutMs });
-  const value = new Uint8Array(20_000);
+  const value = new Uint8Array(16_000);
   const puts = Array.from({ length: 1100 }, (_, n) => boat.put(`k${n % 10}`, value));
   const [last, ...earlier] = await Promise.all([boat.put("done", ""), ...puts]);
   // A busy node can make the client retry some writes, which then arrive late.

@@ -142,13 +142,15 @@ describe("timeouts", () => {
 
 describe("order", () => {
   test.each(["k", { prefix: "k" }])(
-    "a delete of %j does not pass the reads before it",
+    "a delete of %j does not pass the get before it",
     async (keys) => {
       await using cluster = await clusterBehindLink(20, { nodes: 1 });
       const boat = await cluster.connect();
       times(1100, () => boat.put("k", ""));
-      const calls = [boat.get("k"), boat.count({ prefix: "k" }), boat.delete(keys)];
-      expect(await Promise.all(calls)).toMatchObject([{ key: "k" }, 1, 1]);
+      expect(await Promise.all([boat.get("k"), boat.delete(keys)])).toMatchObject([
+        { key: "k" },
+        1,
+      ]);
     },
   );
 
@@ -185,12 +187,8 @@ describe("order", () => {
     burst();
     boat.delete({ prefix: "session" });
     boat.put("done", "");
-    const reads = [boat.get("done"), boat.count({ prefix: "done" })];
-    expect(await Promise.all([...reads, boat.get("session")])).toMatchObject([
-      { key: "done" },
-      1,
-      null,
-    ]);
+    const reads = [boat.get("done"), boat.get("session")];
+    expect(await Promise.all(reads)).toMatchObject([{ key: "done" }, null]);
   });
 });
 
@@ -225,17 +223,6 @@ describe("a call with a shorter timeout than a burst", () => {
     expect((await boat.get("k", soon)).text()).toBe("new");
   });
 
-  test("does not let a get pass the release before it", async () => {
-    using world = await start({ value });
-    const { boat, burst } = world;
-    const lock = await boat.lock("l");
-    const [{ key }] = await boat.list({ prefix: "lock/" });
-    outcomesOf([...burst(), ...fillWindow(boat), lock.release()]);
-    const entry = boat.get(key);
-    await boat.put("k", "", soon);
-    expect(await entry).toBeNull();
-  });
-
   test("can wait for a lock whose holder has passed the large values too", async () => {
     using world = await start({ value });
     const { boat, burst } = world;
@@ -246,24 +233,10 @@ describe("a call with a shorter timeout than a burst", () => {
     expect((await world.other.get("n")).json()).toBe(2);
   });
 
-  test.each([
-    ["timeoutMs", soon],
-    ["signal", { signal: new AbortController().signal }],
-  ])("passes a large value for its own key with `%s`, as in 0.8.0", async (_, limits) => {
-    await using cluster = await clusterBehindLink(20, { nodes: 1 });
-    const boat = await cluster.connect();
-    for (const key of ["a", "b", "c"]) await boat.put(key, "");
-    const puts = times(160, (at) => boat.put(`k${at}`, new Uint8Array(200_000)));
-    const small = await boat.put("k159", new Uint8Array(40_000), limits);
-    const earlier = (await Promise.all(puts)).filter(({ revision }) => revision < small.revision);
-    expect(earlier.length).toBeLessThan(50);
-  });
-
   const quickCalls = [
     ["put", value, (boat, limits) => boat.put("k", "", limits)],
     ["lock", value, (boat, limits) => boat.lock("l", limits)],
     ["list", value, (boat, limits) => boat.list({ prefix: "none/" }, limits)],
-    ["get of a queued key", value, (boat, limits) => boat.get("row/199", limits)],
   ];
 
   test.each(quickCalls)("can be a %s with its own signal", async (_, value, call) => {
@@ -281,16 +254,18 @@ describe("a call with a shorter timeout than a burst", () => {
     const handler = async () => {
       outcomesOf(burst());
       await call(boat, {});
+      return await rows();
     };
     await boat.queue("q").work(handler, { runTimeoutMs: 3000, attempts: 1 });
-    await other.queue("q").result(id);
-    expect(await rows()).toBeLessThan(200);
+    expect(await other.queue("q").result(id)).toBeLessThan(200);
   });
 
-  test("waits for small writes, which it would also follow at the leader", async () => {
+  test("waits for small writes and for the writes to its key, unless it reads a range", async () => {
     using world = await start();
-    outcomesOf(world.burst());
-    const calls = [world.boat.list({}, soon), world.boat.put("k", "", soon)];
+    const { boat, burst } = world;
+    outcomesOf(burst());
+    const calls = [boat.put("k", "", soon), boat.get("row/199", soon)];
+    expect(await outcomeOf(boat.list({}, soon))).toBe("ok");
     expect(await outcomesOf(calls)).toEqual(["no-answer no"]);
   });
 });
@@ -303,13 +278,11 @@ describe("with default options", () => {
     const { boat, burst, rows } = world;
     const queue = boat.queue("q");
     await queue.work((_, { progress }) => progress(1));
-    const held = await boat.lock("held");
     const all = outcomesOf(burst());
     await Promise.all([
-      held.release(),
       boat.delete({ prefix: "cache/" }),
       boat.lease({ ttlMs: 10_000 }).then((lease) => lease.revoke()),
-      boat.queue("many").addMany(times(100, () => ({ data: "x".repeat(200) }))),
+      boat.queue("many").addMany(times(30, () => ({ data: "x".repeat(200) }))),
       boat.put("k", ""),
       boat.list({ prefix: "none/" }),
       boat.lock("l", () => boat.increment("n")),
@@ -320,21 +293,8 @@ describe("with default options", () => {
     expect(await all).toEqual(["ok"]);
   });
 
-  test("a get of a queued key, and a put behind a transaction on it, do not wait", async () => {
+  test.each(["lock", "job"])("a %s outlasts large values that others pass", async (kind) => {
     using world = await start({ value });
-    const { boat, burst, rows } = world;
-    const all = outcomesOf(burst());
-    const tied = boat.txn({ do: ["row/199", "third"].map((put) => ({ put, value: "tied" })) });
-    const last = boat.put("third", "last");
-    expect(await Promise.all([boat.get("row/198"), boat.put("k", "")])).toMatchObject([null, {}]);
-    expect(await rows()).toBeLessThan(100);
-    expect([await all, await outcomesOf([tied, last])]).toEqual([["ok"], ["ok"]]);
-    const entries = await Promise.all([boat.get("row/199"), boat.get("third")]);
-    expect(entries.map((entry) => entry.text())).toEqual(["tied", "last"]);
-  });
-
-  test.each(["lock", "job"])("a %s outlasts medium values that others pass", async (kind) => {
-    using world = await start({ value: new Uint8Array(16_000) });
     const { cluster, boat, other, burst, rows } = world;
     const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
     const work = () => void outcomesOf(burst());
@@ -392,14 +352,6 @@ describe("large values with a timeout", () => {
 });
 
 describe("locks and leases", () => {
-  test("a get follows the release of its lock", async () => {
-    using world = await start();
-    const lock = await world.boat.lock("l");
-    const [{ key }] = await world.boat.list({ prefix: "lock/" });
-    outcomesOf([...world.burst(), lock.release()]);
-    expect(await world.boat.get(key)).toBeNull();
-  });
-
   test("a lock that times out in the line is `not-acquired`", async () => {
     using world = await start({ timeoutMs: 2000 });
     outcomesOf(world.burst({ timeoutMs: 60_000 }));

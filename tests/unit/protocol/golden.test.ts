@@ -51,7 +51,7 @@ const expectGolden = (sent, names: string[]) =>
 test.each([
   [
     "Noise",
-    { hasStreams: true, supportsReExchange: false },
+    { hasStreams: true, supportsReExchange: false, checksOrder: false },
     "noise-hello noise-challenge initiate respond confirm noise-heartbeat noise-accepted",
   ],
   ["legacy", { supportsNoise: false }, "hello challenge open encrypted-heartbeat accepted"],
@@ -65,7 +65,7 @@ test.each([
 });
 
 test("a repeated key exchange and its announcement match the golden bytes", () => {
-  const { wire, one } = twoServers({ hasStreams: true });
+  const { wire, one } = twoServers({ hasStreams: true, checksOrder: false });
   for (const _ of [1, 2]) {
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();

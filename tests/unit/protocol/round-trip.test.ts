@@ -235,6 +235,18 @@ for (const length of [0, 230, 231, 65_509, 65_510, 300_000]) {
   });
 }
 
+test("a write's predecessors survive both encodings of its command", () => {
+  const request = { kind: "request", session: 1, sequence: 2 ** 32, acknowledged: 300 } as const;
+  const put = { ...request, operation: putOperation("color", Uint8Array.of(7)) };
+  if (!isPlainPut(put)) throw new Error("the put has no condition");
+  const after = [5, 2 ** 32 - 1];
+  const bytes = encodeRequestBatch([
+    { id: 1, body: { kind: "write", command: encodeCommand(put) }, after },
+  ]);
+  expect(storeCodec.decodeRequests(bytes)).toMatchObject([{ id: 1, after }]);
+  expect(packRequests([{ id: 1, body: { kind: "plain-put", put }, after }], 1000)).toEqual([bytes]);
+});
+
 const tooLong = "k".repeat(storeLimits.keyBytesMax + 1);
 
 test("the compact encoding of list requests preserves all fields and limits, and is not used for other variants", () => {

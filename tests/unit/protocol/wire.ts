@@ -39,7 +39,12 @@ export type Sent = { readonly from: Address; readonly to: Address; readonly byte
 
 type ProcessOptions = Pick<
   SecureChannelsOptions,
-  "supportsNoise" | "supportsReExchange" | "legacyPolicy" | "newEphemeralKey" | "channelsMax"
+  | "supportsNoise"
+  | "supportsReExchange"
+  | "checksOrder"
+  | "legacyPolicy"
+  | "newEphemeralKey"
+  | "channelsMax"
 > & {
   readonly node?: number;
   readonly keys?: RoleKeys;
@@ -69,6 +74,7 @@ export class Process {
       random: options.random,
       supportsNoise: options.supportsNoise,
       supportsReExchange: options.supportsReExchange,
+      checksOrder: options.checksOrder,
       legacyPolicy: options.legacyPolicy,
       newEphemeralKey: options.newEphemeralKey,
       channelsMax: options.channelsMax,

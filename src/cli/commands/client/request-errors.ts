@@ -95,6 +95,7 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
         command: "cluster key list",
       });
     case "refused":
+    case "overwritten":
     case "store-replaced":
       return notAccepted(advice);
     case "outcome-unknown":

@@ -37,7 +37,7 @@ type StepWithoutOverlap = { readonly get: string } | TxnListStep | TxnTimedStep;
  * cluster answers. Despite the retries, the cluster applies the request only once.
  *
  * The request does not wait behind the application's calls, because a lease may be running. If its
- * order matters, build it inside `whenPlaced`.
+ * order matters, build it inside `afterWritesOf`.
  */
 export const untilAnswered = { ...atOnce, timeoutMs: Number.POSITIVE_INFINITY };
 

@@ -1,32 +1,60 @@
-/** Keeps a worker's claims and results in order with the application's other calls. */
+/** Keeps a worker's claims and results in order with the application's writes. */
 import { noDeadline } from "../../../base/ids.ts";
-import { keysOfQueues } from "../../../client/window/footprint.ts";
 import type { Guard } from "../../../client/window/guards.ts";
+import type { Operation } from "../../../store/operations/command.ts";
+import { encodeKey } from "../../entry.ts";
+import { addPrefix } from "../../namespace.ts";
 import { callOnAbort, type Host } from "../../recipes/host.ts";
+import { type AnyTxnStep, encodeTransaction } from "../../transaction.ts";
+
+type WindowHost = Pick<Host, "window" | "wait">;
+
+/** `last` has the writes of the job's `tx`, if there are any. */
+type JobEnd = { readonly job: Guard; readonly last: Operation | undefined };
+
+/** @internal Returns the writes of a job's `tx` as the window sees them. */
+export const operationOf = (
+  { prefix }: Host,
+  steps: readonly AnyTxnStep[],
+): Operation | undefined =>
+  steps.length === 0 ? undefined : addPrefix(encodeKey(prefix), encodeTransaction({ do: steps }));
 
 /**
- * @internal Calls `send` once the earlier writes that it may not pass have been sent (passing.ts). It
- * stops waiting, and calls `send` anyway, if `signal` is aborted or the client discards those writes.
+ * @internal Resolves once the small writes that are waiting have been sent or discarded, or once
+ * `signal` is aborted.
  */
-export function whenPlaced<T>(
-  { window, wait }: Pick<Host, "window" | "wait">,
+export function whenPlaced({ window, wait }: WindowHost, signal: AbortSignal): Promise<void> {
+  let forget = (): void => undefined;
+  const placed = new Promise<void>((resolve) => {
+    const onEnd = (): void => resolve();
+    const place = { operation: null, deadline: noDeadline, timeout: "fixed" } as const;
+    const ticket = window.submit({ ...place, onSend: onEnd, onResult: onEnd });
+    forget = callOnAbort([signal], () => window.cancel(ticket) && onEnd());
+  });
+  return wait(placed.finally(forget));
+}
+
+/**
+ * @internal Calls `send` once the writes that the application has made during the job can no longer
+ * take effect, and the earlier calls on the keys of `last` have ended. It stops waiting, and calls
+ * `send` anyway, if `signal` is aborted.
+ */
+export function afterWritesOf<T>(
+  { window, wait }: WindowHost,
+  { job, last, signal }: JobEnd & { readonly signal: AbortSignal },
   send: () => Promise<T>,
-  signal: AbortSignal,
-  job?: Guard,
 ): Promise<T> {
   let forget = (): void => undefined;
   const result = new Promise<T>((resolve) => {
-    const onSend = (): void => resolve(send());
-    const ticket = window.submit({
-      operation: null,
-      writtenKeys: keysOfQueues,
-      guard: job,
-      deadline: noDeadline,
-      timeout: "fixed",
-      onSend,
-      onResult: onSend,
+    const onDone = (): void => {
+      forget();
+      resolve(send());
+    };
+    const stopWaiting = window.afterWrites(job, onDone, last);
+    forget = callOnAbort([signal], () => {
+      stopWaiting();
+      resolve(send());
     });
-    forget = callOnAbort([signal], () => window.cancel(ticket) && onSend());
   });
-  return wait(result.finally(forget));
+  return wait(result);
 }

@@ -276,6 +276,7 @@ export class JobRun {
       const outcome = await taken.complete(conditions, [...before, ...steps, ...after], {
         send,
         isWhole,
+        txSteps: steps,
       });
       if (typeof outcome === "string") return outcome;
       if (record.isRecent && after.length > 1) this.#runner.onKeptRecent(value!.length);

@@ -445,7 +445,7 @@ export class Worker {
       const { dueAt } = this.#due;
       if (count > 0 && dueAt <= host.clock.now()) {
         if (host.window.hasBacklog) {
-          await whenPlaced(host, async () => undefined, this.#stopping.signal);
+          await whenPlaced(host, this.#stopping.signal);
           count = jobsToTake(this.#state);
           if (count === 0) continue;
         }

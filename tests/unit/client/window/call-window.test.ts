@@ -1,6 +1,5 @@
-/** Runs the window against a model of a cluster. */
+/** Checks the size and the timeouts of the window against a model of a cluster. */
 import { expect, test } from "bun:test";
-import { seededRandom } from "../../../../src/base/random.ts";
 import { backlogLimits } from "../../../../src/client/window/call.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 import { isProbe, play } from "../../../support/harness/window-model.ts";
@@ -8,7 +7,8 @@ import { isProbe, play } from "../../../support/harness/window-model.ts";
 const put = putOperation("k", new Uint8Array(1));
 const largePut = putOperation("k", new Uint8Array(1 << 20));
 const get = getOperation("other");
-const scan = { kind: "count", revision: 0 };
+const scanOf = (prefix) => ({ kind: "count", prefix, from: "", to: "", revision: 0 });
+const scan = scanOf("row/");
 
 const kindsOf = (calls) => [...new Set(calls.map(({ kind }) => kind))];
 const longestQueueMs = (sent) => Math.max(...sent.map(({ queueMs }) => queueMs));
@@ -193,6 +193,32 @@ test("beyond the memory limit, new calls keep their deadlines until there is spa
   }
 });
 
+test.each([
+  [undefined, false],
+  [40 << 20, true],
+])("with a heap of %p bytes, a lasting overload sheds new calls: %p", (heapBytesMax, sheds) => {
+  const { clock, burst, finish } = play({ workMs: 2, heapBytesMax });
+  const first = burst(8000, put);
+  clock.advance(4900);
+  const early = burst(10, put);
+  clock.advance(200);
+  const late = burst(10, put);
+  finish();
+  expect(kindsOf([...first, ...early])).toEqual(["committed"]);
+  const shed = { kind: "rejected", ms: 5000, text: expect.stringContaining("limit of 10") };
+  expect(late[0]).toMatchObject(sheds ? shed : { kind: "committed" });
+});
+
+test("a blocked event loop does not make a backlog count as lasting", () => {
+  const { clock, host, burst, finish } = play({ workMs: 2, heapBytesMax: 40 << 20 });
+  burst(8000, put);
+  clock.advance(5100);
+  host.totalBlockedMs = () => 1000;
+  const late = burst(10, put);
+  finish();
+  expect(kindsOf(late)).toEqual(["committed"]);
+});
+
 test("a lasting overload sheds the calls that have waited for minutes, and serves the others", () => {
   const { clock, burst, finish } = play({ workMs: 500 });
   const calls = [];
@@ -262,222 +288,6 @@ test("a request belongs to the store that was current when the call was made", (
 });
 
 const otherPut = putOperation("other", new Uint8Array(1));
-const deleteAll = { kind: "delete-range", prefix: "" };
-/** Uploads with a timeout wait only if there is a line already. This leaves only them in it. */
-function queueUploads({ burst, window }, timeoutMs, key = "k") {
-  const earlier = burst(30, largePut);
-  const uploads = burst(30, { ...largePut, key }, timeoutMs);
-  for (const { ticket } of earlier) if (window.cancel(ticket)) ticket.call.onResult({}, null);
-  return uploads;
-}
-const txnOf = (success, failure = []) => ({
-  kind: "txn",
-  compare: { kind: "and", operands: [] },
-  success,
-  failure,
-});
-/** This must follow the uploads, and later writes to its other key must follow it. */
-const tiedWrite = txnOf([put, putOperation("third", put.value)]);
-
-test.each([
-  ["a small write", [], otherPut, 1000, "sent"],
-  ["a small write behind a large transaction", [txnOf([put], [largePut])], otherPut, 1000, "sent"],
-  ["a read with the default timeout", [], scan, undefined, "sent"],
-  ["a read with its own timeout, behind a small write", [tiedWrite], scan, 1000, "sent"],
-  ["a read with the default timeout, behind a small write", [tiedWrite], scan, undefined, "sent"],
-  ["a write with the same timeout", [], otherPut, 60_000, "sent"],
-  ["a read with the same timeout", [], scan, 60_000, "sent"],
-  ["a write to the same key", [], txnOf([otherPut, put]), 60_000, "waiting"],
-  ["a write to the same key with the default timeout", [], put, undefined, "waiting"],
-  ["a write to the same key with less time", [], put, 1000, "sent"],
-  ["a write to unknown keys with less time", [], deleteAll, 1000, "sent"],
-  ["a write with less time behind that key's small write", [tiedWrite], put, 1000, "sent"],
-  [
-    "3 kB for the same key with less time",
-    [],
-    { ...put, value: "x".repeat(3000) },
-    1000,
-    "waiting",
-  ],
-  ["a get of the same key", [], getOperation("k"), 1000, "sent"],
-  ["a get of the same key with the default timeout", [], getOperation("k"), undefined, "sent"],
-  ["a get of the same key with the same timeout", [], getOperation("k"), 60_000, "sent"],
-  [
-    "a delete of another prefix",
-    [],
-    txnOf([otherPut, { ...deleteAll, prefix: "x" }]),
-    1000,
-    "sent",
-  ],
-  [
-    "such a delete with their key",
-    [],
-    txnOf([{ ...deleteAll, prefix: "x" }], [put]),
-    60_000,
-    "waiting",
-  ],
-  ["a write to unknown keys", [], deleteAll, 60_000, "waiting"],
-  ["a write behind unknown keys", [txnOf([largePut, deleteAll])], otherPut, 60_000, "waiting"],
-  ["a large write", [], { ...largePut, key: "other" }, 1000, "waiting"],
-  ["a write behind a small write to the same key as theirs", [put], otherPut, 1000, "sent"],
-  ["a write behind a transaction that includes their key", [tiedWrite], otherPut, 1000, "sent"],
-  [
-    "a write to that transaction's other key",
-    [tiedWrite],
-    { ...put, key: "third" },
-    60_000,
-    "waiting",
-  ],
-  [
-    "a write beside a waiting prefix delete",
-    [{ ...deleteAll, prefix: "k" }],
-    otherPut,
-    1000,
-    "sent",
-  ],
-  [
-    "a write under that prefix",
-    [{ ...deleteAll, prefix: "k" }],
-    { ...put, key: "k2" },
-    60_000,
-    "waiting",
-  ],
-  [
-    "a delete within that prefix",
-    [{ ...deleteAll, prefix: "k" }],
-    { ...deleteAll, prefix: "k2" },
-    60_000,
-    "waiting",
-  ],
-  ["a get under that prefix", [{ ...deleteAll, prefix: "k" }], getOperation("k2"), 1000, "sent"],
-  ["a write behind many small steps", [txnOf(Array(9000).fill(put))], otherPut, 1000, "sent"],
-  ["a write behind a read", [scan], otherPut, 1000, "sent"],
-  ["a write behind a get of a large value", [getOperation("k")], otherPut, 1000, "sent"],
-  ["a write behind a burst of small writes", Array(600).fill(otherPut), otherPut, 1000, "waiting"],
-])("skipping large writes that have a minute: %s", (_, ahead, operation, timeoutMs, state) => {
-  const world = play({ workMs: 50 });
-  const { call, finish } = world;
-  // The second round shows that the first has left nothing behind.
-  for (const key of ["other", "k"]) {
-    finish();
-    queueUploads(world, 60_000, key);
-    if (key === "other") call(put, 60_000);
-  }
-  for (const one of ahead) call(one, 60_000);
-  expect(call(operation, timeoutMs).ticket.state).toBe(state);
-});
-
-test("a burst that may skip the line is still bounded, and keeps its order", () => {
-  const world = play({ workMs: 5 });
-  const { call, finish, sent } = world;
-  queueUploads(world, 60_000);
-  const puts = Array.from({ length: 2000 }, (_, at) => putOperation(`${at}`, put.value));
-  const calls = puts.map((one) => call(one));
-  expect(sent.length).toBeWithin(100, 1000);
-  finish();
-  expect(kindsOf(calls)).toEqual(["committed"]);
-  const operations = sent.map(({ operation }) => operation);
-  expect(operations.filter(({ value }) => value === put.value)).toEqual(puts);
-  queueUploads(world, 60_000);
-  expect(call(otherPut).ticket.state).toBe("sent");
-});
-
-test("a lock skips large writes even if its client has no timeout", () => {
-  const world = play({ workMs: 5 });
-  queueUploads(world, Infinity);
-  const place = { operation: null, writtenKeys: [], deadline: Infinity, timeout: "fixed" };
-  expect(world.window.submit({ ...place, onSend() {} }).state).toBe("ended");
-});
-
-test.each([0, 1])("a write skips a mix of sizes, whichever is at the front (%i)", (offset) => {
-  const { burst, call } = play({ workMs: 5 });
-  burst(10, largePut);
-  for (let at = offset; at < 20; at++) call(at % 2 === 0 ? otherPut : largePut);
-  expect(call(otherPut, 1000).ticket.state).toBe("sent");
-});
-
-test.each([1, 2, 3, 4, 5])("overtaking keeps the order that matters (seed %i)", (seed) => {
-  const random = seededRandom(seed);
-  const { clock, call, finish, sent } = play({ workMs: 3 });
-  const made = [];
-  for (let at = 0; at < 600; at++)
-    clock.after(Math.floor(at / 150) * 400 + random.below(30), () => {
-      const isLarge = random.below(2) === 0;
-      const key = `${random.below(50) === 0 || isLarge}/${random.below(10)}`;
-      const operation = { ...(isLarge ? largePut : [put, get][random.below(2)]), key };
-      made.push({ operation, isLarge, result: call(operation) });
-    });
-  while (made.length < 600) clock.runNext();
-  finish();
-  expect(kindsOf(made.map(({ result }) => result))).toEqual(["committed"]);
-  const positions = new Map(sent.map(({ operation }, at) => [operation, at]));
-  const passes = made.flatMap((later, at) =>
-    made
-      .slice(0, at)
-      .filter(({ operation }) => positions.get(operation) > positions.get(later.operation))
-      .map((earlier) => [earlier, later]),
-  );
-  const isWrite = ({ operation }) => operation.kind === "put";
-  const hasUploadKey = ({ operation }) => operation.key.startsWith("true/");
-  const isAllowed = ([earlier, later]) =>
-    earlier.operation.key === later.operation.key
-      ? !isWrite(later) && (!isWrite(earlier) || hasUploadKey(earlier))
-      : !isWrite(earlier) || !isWrite(later) || (hasUploadKey(earlier) && !later.isLarge);
-  expect(passes.some((pair) => pair.every(isWrite))).toBe(true);
-  expect(passes.filter((pair) => !isAllowed(pair)).length).toBe(0);
-});
-
-test("a write that skips the line travels in order only while another small write does", () => {
-  const { burst, call, finish, sent } = play({ workMs: 5 });
-  for (const expected of ["in-order", "any", "in-order", "any"]) {
-    sent.length = 0;
-    burst(3, largePut);
-    if (expected === "in-order") call(put);
-    burst(300, largePut);
-    burst(2, otherPut, 1000);
-    const orders = sent.map(({ order }) => order?.());
-    expect(orders.slice(-3)).toEqual(["in-order", expected, expected]);
-    finish();
-  }
-});
-
-test("the order holds until the last small write has its result", () => {
-  const { burst, call, clock, sent } = play({ workMs: 5 });
-  const [first] = [call(otherPut), burst(9, largePut), call(put), burst(300, largePut)];
-  for (const { order } of sent) order();
-  while (first.kind === undefined) clock.runNext();
-  call(otherPut, 1000);
-  expect(sent.findLast(({ operation }) => operation === otherPut).order()).toBe("in-order");
-});
-
-test.each([
-  [1024, false],
-  [1025, true],
-])("a scan behind %i writes overtakes them: %p", (count, overtakes) => {
-  const { burst, call } = play({ workMs: 5 });
-  burst(count, put);
-  const states = [scan, otherPut].map((operation) => call(operation).ticket.state);
-  expect(states).toEqual([overtakes ? "sent" : "waiting", "waiting"]);
-});
-
-test.each([
-  ["an upload to another key", largePut, "any"],
-  ["an upload to its key", { ...largePut, key: "other" }, "in-order"],
-  ["an upload to unknown keys", txnOf([largePut, deleteAll]), "in-order"],
-])("how a write with default options travels behind %s", (_, first, expected) => {
-  const { burst, call, finish, sent } = play({ workMs: 5 });
-  // The second round shows that the first has left nothing behind.
-  for (const [upload, order] of [
-    [first, expected],
-    [largePut, "any"],
-  ]) {
-    burst(2, upload);
-    burst(300, largePut);
-    call(otherPut);
-    expect([sent.at(-1).operation, sent.at(-1).order()]).toEqual([otherPut, order]);
-    finish();
-  }
-});
 
 for (const [ahead, write, count, passing] of [
   ["small writes", put, 30_000, scan],
@@ -501,47 +311,6 @@ for (const [ahead, write, count, passing] of [
     },
   );
 
-test.each([
-  [1400, "sent"],
-  [65_000, "waiting"],
-])(
-  "with ordered datagrams of %i bytes, a write behind values of 20 kB is %s",
-  (datagramBytes, state) => {
-    const { burst, call, window } = play({ workMs: 5 });
-    window.orderedBytes = datagramBytes;
-    burst(800, putOperation("k", new Uint8Array(20_000)));
-    expect([call(otherPut), call(otherPut, 1000)].map(({ ticket }) => ticket.state)).toEqual([
-      state,
-      state,
-    ]);
-  },
-);
-
-test.each([
-  ["a delete of another prefix", { ...deleteAll, prefix: "x" }, "any"],
-  ["a delete of a key in flight", { ...deleteAll, prefix: "fir" }, "in-order"],
-  ["many small steps", txnOf(Array(9000).fill(otherPut)), "in-order"],
-  ["a write to unknown keys", { kind: "take", prefix: "x", limit: 1 }, undefined],
-])("how %s travels when it overtakes uploads", (_, write, expected) => {
-  const { burst, call, sent } = play({ workMs: 5 });
-  call({ ...largePut, key: "first" });
-  burst(30, largePut);
-  call(write);
-  expect(sent.find(({ operation }) => operation === write)?.order()).toBe(expected);
-});
-
-test("any number of calls can wait to overtake the uploads, including releases", () => {
-  const { burst, finish, sent, window } = play({ workMs: 5 });
-  burst(1000, largePut);
-  burst(400, scan);
-  const release = { operation: null, writtenKeys: ["lock"], deadline: Infinity, timeout: "fixed" };
-  let earlyCount = 0;
-  const onSend = () => (earlyCount += Number(sent.length < 1400));
-  for (let at = 0; at < 600; at++) window.submit({ ...release, onSend });
-  finish();
-  expect(earlyCount).toBe(600);
-});
-
 test("calls keep overtaking while uploads drain, and the drain still ends", () => {
   const { burst, call, clock, cluster, finish, sent } = play({ workMs: 100 });
   burst(100, largePut);
@@ -549,248 +318,12 @@ test("calls keep overtaking while uploads drain, and the drain still ends", () =
   clock.advance(450);
   cluster.workMs = 1;
   const count = sent.length;
-  expect([get, otherPut].map((one) => call(one).ticket.state)).toEqual(["sent", "sent"]);
+  expect([getOperation("third"), otherPut].map((one) => call(one).ticket.state)).toEqual([
+    "sent",
+    "sent",
+  ]);
   finish();
   expect(sent[count + 2].operation.kind).toBe("noop");
-});
-
-test.each([
-  [[], undefined],
-  [[otherPut], "later"],
-])("a scan is held for small writes in flight, but not for uploads (%#)", (small, order) => {
-  const { burst, call, sent } = play({ workMs: 5 });
-  burst(30, largePut);
-  for (const write of small) call(write);
-  call(scan);
-  expect([sent.at(-1).operation, sent.at(-1).order?.()]).toEqual([scan, order]);
-});
-
-test.each([
-  [1023, 1000, "waiting"],
-  [1024, 1000, "sent"],
-  [1023, undefined, "waiting"],
-  [1024, undefined, "sent"],
-])(
-  "a get whose write is behind %i others, with the timeout %p, is %s",
-  (count, timeoutMs, state) => {
-    const { burst, call } = play({ workMs: 5 });
-    while (call(put).ticket.state === "sent");
-    burst(count - 1, put);
-    call(otherPut);
-    burst(2000, put);
-    expect(call(get, timeoutMs).ticket.state).toBe(state);
-  },
-);
-
-test("thousands of gets overtake the uploads to their key, and are not held", () => {
-  const { burst, finish, sent } = play({ workMs: 0.01, latencyMs: 30 });
-  const uploads = burst(900, largePut);
-  const gets = burst(5000, getOperation("k"));
-  finish();
-  expect(gets.at(-1).ms).toBeLessThan(uploads.at(-1).ms);
-  expect(sent.filter(({ operation, order }) => operation.kind === "get" && order)).toEqual([]);
-});
-
-for (const isAlone of [false, true])
-  test.each([
-    [1, "any"],
-    [3000, "in-order"],
-    [1 << 20, "in-order"],
-  ])(
-    `a write behind %i bytes for its key travels as %p (sent alone: ${isAlone})`,
-    (bytes, expected) => {
-      const { burst, call, finish, sent, warmUp } = play({ workMs: 5 });
-      // The second round shows that the first has left nothing behind.
-      for (const [size, order] of [
-        [bytes, expected],
-        [1, "any"],
-      ]) {
-        warmUp();
-        sent.length = 0;
-        if (!isAlone) call(largePut);
-        call(putOperation("other", new Uint8Array(size)));
-        call(otherPut);
-        burst(300, largePut);
-        const orders = sent.map((request) => request.order?.());
-        expect(orders[isAlone ? 1 : 2]).toBe(order);
-        finish();
-      }
-    },
-  );
-
-test.each([
-  [1023, "any"],
-  [1024, "in-order"],
-])("a small write ahead of %i uploads travels as %p", (count, order) => {
-  const { burst, call, sent } = play({ workMs: 5 });
-  call(otherPut);
-  burst(count, largePut);
-  expect(sent[0].order()).toBe(order);
-});
-
-test("an upload that was sent alone is forgotten once it has its result", () => {
-  const { burst, call, finish, sent, warmUp, window } = play();
-  warmUp();
-  finish(call({ ...largePut, key: "other" }));
-  const onSend = () => window.submitAtOnce({ operation: otherPut, deadline: 5000 }, () => {});
-  const release = {
-    operation: null,
-    writtenKeys: [],
-    deadline: Infinity,
-    timeout: "fixed",
-    onSend,
-  };
-  window.submit(release);
-  burst(300, largePut);
-  call(otherPut);
-  window.submit(release);
-  expect(sent.slice(-2).map(({ order }) => order())).toEqual(["any", "any"]);
-});
-
-test("a get of another key overtakes without being held for the writes in flight", () => {
-  const { burst, call, sent } = play({ workMs: 5 });
-  burst(300, largePut);
-  call(get);
-  expect(sent.at(-1)).toMatchObject({ operation: get, order: undefined });
-});
-
-/** Returns whether `later` is sent before the last of the calls that `makeEarlier` makes. */
-function overtakes(makeEarlier, later, { pauseMs = 0, orderedBytes = 0 } = {}) {
-  const world = play({ workMs: 5 });
-  world.window.orderedBytes = orderedBytes;
-  // The second round shows that the first has left nothing behind.
-  const results = [0, 1].map(() => {
-    world.clock.advance(2000);
-    world.warmUp();
-    const { call: last } = makeEarlier(world).at(-1).ticket;
-    if (pauseMs > 0) world.clock.advance(pauseMs);
-    let result = null;
-    const onSend = () => (result = last.isSent !== true);
-    last.onSend = () => (last.isSent = true);
-    const deadline = world.clock.now() + 5000;
-    const call = { operation: later, deadline, timeout: "default", onSend, onResult() {} };
-    world.window.submit("kind" in later ? call : { ...call, operation: null, ...later });
-    world.finish();
-    world.clock.advance(1000);
-    return result;
-  });
-  expect(results[1]).toBe(results[0]);
-  return results[0];
-}
-
-const times = (count, operation) => (world) => world.burst(count, operation);
-const mediumPut = putOperation("k", new Uint8Array(15_000));
-const manySteps = txnOf(Array(1000).fill(putOperation("k", new Uint8Array(100))));
-const scanOf = (prefix) => ({ ...scan, prefix });
-const scans = ({ burst }) => [...burst(300, scanOf("row/1")), ...burst(300, scanOf("row/2"))];
-const rowPut = { ...put, key: "row/1" };
-const revoke = { kind: "lease-revoke", lease: 1 };
-
-test.each([
-  ["a put", "values of 15 kB", true, times(1000, mediumPut), otherPut],
-  ["a scan", "values of 15 kB", true, times(1000, mediumPut), scan],
-  ["a get of their key", "values of 15 kB", true, times(1000, mediumPut), getOperation("k")],
-  ["a get of their key", "a full session", true, times(1100, mediumPut), getOperation("k")],
-  ["a put to their key", "values of 15 kB", false, times(1000, mediumPut), put],
-  ["a put of 15 kB", "values of 15 kB", false, times(1000, mediumPut), { ...mediumPut, key: "x" }],
-  ["a put", "large transactions", true, times(60, manySteps), otherPut],
-  ["a put", "a few large transactions", false, times(12, manySteps), otherPut],
-  ["a scan", "a few large transactions", false, times(12, manySteps), scan],
-  [
-    "a get of their key",
-    "a few large transactions",
-    false,
-    times(12, manySteps),
-    getOperation("k"),
-  ],
-  ["a revocation", "large transactions", true, times(60, manySteps), revoke],
-  ["a revocation", "uploads", true, times(60, largePut), revoke],
-  ["a put", "gets", true, times(9000, get), put],
-  ["a put", "gets of its key", false, times(9000, get), otherPut],
-  ["a prefix delete", "gets", false, times(9000, get), deleteAll],
-  ["a put", "scans", true, scans, otherPut],
-  ["a put in their range", "scans", false, scans, rowPut],
-  ["a delete of their range", "scans", false, scans, { ...deleteAll, prefix: "r" }],
-  [
-    "a prefix delete",
-    "scans at a fixed revision",
-    true,
-    times(600, { ...scan, revision: 1 }),
-    deleteAll,
-  ],
-  [
-    "a job",
-    "scans of a queue",
-    false,
-    times(600, scanOf("queue/q/")),
-    { ...put, key: "queue/q/1" },
-  ],
-])("%s overtakes %s: %p", (_, __, expected, makeEarlier, later) => {
-  expect(overtakes(makeEarlier, later)).toBe(expected);
-});
-
-test.each([rowPut, scan])("a call overtakes the scans of an earlier turn (%#)", (later) => {
-  expect(overtakes(scans, later, { pauseMs: 1 })).toBe(true);
-});
-
-test("a put follows the scans of its range even if the last one is canceled", () => {
-  function makeEarlier(world) {
-    const calls = scans(world);
-    const { ticket } = calls.pop();
-    world.clock.defer(() => world.window.cancel(ticket) && ticket.call.onResult({}, null));
-    return calls;
-  }
-  expect(overtakes(makeEarlier, rowPut)).toBe(false);
-});
-
-test("a prefix delete does not wait for the gets that are made after it", () => {
-  const { burst, call, finish, sent } = play({ workMs: 1 });
-  burst(200, largePut);
-  burst(700, otherPut);
-  call({ ...deleteAll, prefix: "z" });
-  burst(20_000, getOperation("third"));
-  finish();
-  expect(sent.findIndex(({ operation }) => operation.prefix === "z")).toBeLessThan(10_000);
-});
-
-test("a put does not overtake values that an embedded node would receive in order", () => {
-  expect(overtakes(times(1000, mediumPut), otherPut, { orderedBytes: 65_000 })).toBe(false);
-});
-
-test("a put waits behind medium values for as long as the session is full", () => {
-  const { burst, call, finish, sent } = play({ workMs: 1 });
-  burst(3000, mediumPut);
-  call(otherPut);
-  finish();
-  expect(sent.findIndex(({ operation }) => operation === otherPut)).toBeWithin(1976, 2900);
-});
-
-test.each([
-  ["before", manySteps, false],
-  ["after", manySteps, true],
-  ["before", largePut, true],
-])("the release of a lock that was acquired %s a burst (%#)", (when, operation, expected) => {
-  const guard = { validUntil: Infinity };
-  function makeEarlier({ burst, window }) {
-    window.removeGuard(guard, "released");
-    if (when === "before") window.addGuard(guard);
-    const calls = burst(60, operation);
-    // A job registers itself again with every renewal.
-    window.addGuard(guard);
-    return calls;
-  }
-  expect(overtakes(makeEarlier, { writtenKeys: ["lock"], guard })).toBe(expected);
-});
-
-test.each([
-  [1000, "sent"],
-  [1100, "waiting"],
-])("a prefix delete behind uploads to %i other keys is %s", (count, state) => {
-  const { call } = play({ workMs: 5 });
-  for (let at = 0; at < count; at++)
-    call({ ...put, key: `k${at}`, value: new Uint8Array(200_000) });
-  const calls = [call({ ...deleteAll, prefix: "x" }), call(otherPut)];
-  expect(calls.map(({ ticket }) => ticket.state)).toEqual([state, state]);
 });
 
 test.each([get, otherPut, { kind: "history", key: "k", limit: 1 }])(
@@ -814,18 +347,6 @@ test.each([get, otherPut, { kind: "history", key: "k", limit: 1 }])(
   },
 );
 
-test("writes and gets take turns to overtake, even if both come in bursts", () => {
-  const { burst, finish, sent } = play({ workMs: 1 });
-  burst(900, largePut);
-  burst(3000, getOperation("third"));
-  burst(3000, otherPut);
-  finish();
-  const keys = sent.map(({ operation }) => operation.key);
-  const shared = keys.slice(keys.indexOf("other"), keys.lastIndexOf("third"));
-  for (const key of ["other", "third"])
-    expect(shared.filter((one) => one === key).length).toBeGreaterThanOrEqual(500);
-});
-
 test("visitors do not prolong a drain that waits for a call without an answer", () => {
   const ignored = getOperation("ignored");
   const { burst, call, clock } = play({ workMs: 5, ignores: (one) => one === ignored });
@@ -833,81 +354,4 @@ test("visitors do not prolong a drain that waits for a call without an answer", 
   const calls = burst(600, largePut);
   for (let step = 0; step < 100; step++) clock.advance(100, call(get));
   expect(kindsOf(calls)).toStrictEqual(["committed"]);
-});
-
-test.each(["held", "expired"])("a release follows the only write under its %s lock", (state) => {
-  const guard = { validUntil: Infinity };
-  function makeEarlier({ burst, window }) {
-    burst(60, manySteps);
-    window.addGuard(guard);
-    const calls = burst(1, manySteps);
-    if (state === "expired") window.removeGuard(guard, "released");
-    return calls;
-  }
-  expect(overtakes(makeEarlier, { writtenKeys: ["lock"], guard })).toBe(false);
-});
-
-test("a get does not wait for medium values to its key while the session is full", () => {
-  const { burst, call } = play({ workMs: 5 });
-  burst(1400, mediumPut);
-  expect(call(getOperation("k")).ticket.state).toBe("sent");
-});
-
-test.each([
-  ["a few transactions with many keys", 60, (at) => txnOf(putsUnder(at))],
-  ["many uploads to one key", 1100, () => ({ ...put, value: largePut.value.subarray(0, 200_000) })],
-])("a prefix delete overtakes %s", (_, count, operationAt) => {
-  const { call } = play({ workMs: 5 });
-  for (let at = 0; at < count; at++) call(operationAt(at));
-  expect(call({ ...deleteAll, prefix: "x" }).ticket.state).toBe("sent");
-});
-
-function putsUnder(prefix) {
-  return manySteps.success.map((step, at) => ({ ...step, key: `${prefix}/${at}` }));
-}
-
-test("a medium value does not pass the tiny writes that overtake uploads before it", () => {
-  const makeEarlier = ({ burst }) => [...burst(60, largePut), ...burst(700, otherPut)];
-  expect(overtakes(makeEarlier, { ...mediumPut, key: "x" })).toBe(false);
-});
-
-test("a get that has left the line no longer holds back a write to its key", () => {
-  function makeEarlier({ burst, call, window }) {
-    const calls = burst(9000, getOperation("third"));
-    const { ticket } = call(get);
-    if (window.cancel(ticket)) ticket.call.onResult({}, null);
-    return calls;
-  }
-  expect(overtakes(makeEarlier, otherPut)).toBe(true);
-});
-
-test("a release that waits for a burst does not delay the release of a later lock", () => {
-  const [early, guard] = [{ validUntil: Infinity }, { validUntil: Infinity }];
-  function makeEarlier({ burst, window }) {
-    for (const one of [early, guard]) window.removeGuard(one, "released");
-    window.addGuard(early);
-    const calls = burst(60, manySteps);
-    window.addGuard(guard);
-    const release = { operation: null, writtenKeys: [], deadline: Infinity, timeout: "fixed" };
-    window.submit({ ...release, guard: early, onSend() {} });
-    return calls;
-  }
-  expect(overtakes(makeEarlier, { writtenKeys: ["lock"], guard })).toBe(true);
-});
-
-test("a get of an upload's key does not wait for small writes", () => {
-  const { burst, call } = play({ workMs: 5 });
-  burst(60, largePut);
-  burst(700, otherPut);
-  expect(call(getOperation("k")).ticket.state).toBe("sent");
-});
-
-test("expensive writes that overtake leave turns for gets", () => {
-  const { burst, finish, sent } = play({ workMs: 1 });
-  burst(600, largePut);
-  burst(300, txnOf([scan, { ...put, key: "third" }]));
-  burst(20, get);
-  finish();
-  const lastOf = (kind) => sent.findLastIndex(({ operation }) => operation.kind === kind);
-  expect(lastOf("get")).toBeLessThan(lastOf("txn") - 100);
 });

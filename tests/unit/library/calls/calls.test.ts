@@ -43,7 +43,11 @@ function play(embedded?) {
     onStoreReplaced() {},
     onWatchUnserved() {},
     onOtherStore() {},
-    submit: (request, respond) => requests.push({ ...request, respond }),
+    explainTimeout: () => ({ kind: "no-leader" }),
+    submit(request, respond) {
+      if (request.link !== undefined) request.link.request = request;
+      requests.push({ ...request, respond });
+    },
   };
   const target = {
     nodes,
@@ -169,12 +173,12 @@ test("writes wait until the most recent watch has started, but reads do not", as
   calls.holdWritesUntil(first.opened);
   calls.holdWritesUntil(second.opened);
   await settle(first.open());
-  for (const operation of [write, read]) void calls.send(operation, {});
+  for (const operation of [write, { ...read, key: "other" }]) void calls.send(operation, {});
   await settle();
-  expect([requests.length, clock.delays]).toEqual([1, [70]]);
+  expect(requests.map(({ operation }) => operation.kind)).toEqual(["get"]);
   await settle(second.open());
   void calls.send(write, {});
-  expect([requests.length, clock.delays]).toEqual([3, []]);
+  expect([requests.length, clock.delays.includes(70)]).toEqual([3, false]);
 });
 
 test.each([abortedText, closedText])(
@@ -205,15 +209,26 @@ test("settle() on an aborted write uses the result of the original request", asy
 });
 
 test("an outcome stays unknown until a no-op with the same request ID gets a reply", async () => {
-  const { calls, answer, requests } = play();
+  const { calls, client, clock, answer, requests } = play();
+  client.report = () => unknown.nodes;
   let error = await errorOf(answer(calls.send(write, {}), unknown));
-  error = await errorOf(answer(error.settle(), unknown));
+  const timedOut = errorOf(error.settle());
+  await clock.advance(70);
+  error = await timedOut;
   expect(formatError(error)).toStartWith(
     "TimeoutError outcome-unknown unknown: no response; the request may have been applied: ",
   );
-  error = await errorOf(answer(error.settle(), rejected));
+  // The first no-op has kept the write's place. Only if it gives up does `settle` send another.
+  expect(requests.map(({ retryOf }) => retryOf)).toEqual([null, unknown.requestId]);
+  const settleWith = async (result) => {
+    const settling = error.settle();
+    await settle();
+    return await answer(settling, result);
+  };
+  await answer(null, unknown);
+  error = await errorOf(settleWith(rejected));
   expect(formatError(error)).toStartWith("BoatError no-leader unknown: too few nodes answered: ");
-  const { applied, succeeded } = await answer(error.settle(), committed({ kind: "deleted" }));
+  const { applied, succeeded } = await settleWith(committed({ kind: "deleted" }));
   expect([applied, succeeded, requests[3].retryOf]).toEqual([true, undefined, unknown.requestId]);
   error = await errorOf(answer(calls.send(write, {}), { ...unknown, requestId: null }));
   expect(await refusalOf(error.settle())).toContain("cannot-settle");

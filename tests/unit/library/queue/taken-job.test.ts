@@ -79,6 +79,7 @@ const complete = (taken) =>
   taken.complete([{ key: "k", exists: false }], [{ increment: "k" }], {
     send: s.root.txn,
     isWhole: true,
+    txSteps: [{ increment: "k" }],
   });
 
 test("a lease is renewed a third of its TTL after the previous request was sent", async () => {

@@ -1,0 +1,146 @@
+/**
+ * The order between a client's calls. Each call that takes part in it has a *link*, which names the
+ * earlier calls that it must follow. The window creates the links (window/key-order.ts), and the
+ * core names a write's predecessors to the leader.
+ *
+ * A link that has closed still stands for its own predecessors. If a write is rejected or canceled,
+ * its successors therefore keep following the writes before it.
+ */
+import { assert } from "../base/assert.ts";
+
+export type Link = {
+  /** A "barrier" belongs to no call. It holds back later writes, or only joins other links. */
+  readonly kind: "write" | "read" | "barrier";
+  /**
+   * An "abandoned" write may still take effect, although no caller waits for it. A link is "closed"
+   * once later writes need not wait for it.
+   */
+  state: "awaited" | "abandoned" | "closed";
+  after: readonly Link[];
+  /** True if the call is a large write, or has to follow one. */
+  isLarge: boolean;
+  /** Set for a write that changes nothing, and only finds a revision for reads (window/marker.ts). */
+  isMarker: boolean;
+  /** True for a write that has skipped the window, such as a job's completion. */
+  isUrgent: boolean;
+  /** True once a later write follows this write directly. */
+  hasSuccessor: boolean;
+  /** The core's record of a write (pending-requests.ts), from its submission until the link closes. */
+  request: object | null;
+  /** The window's record of a read (window/ticket.ts), until the link closes. */
+  reader: object | null;
+  /** Each of these is called once, at the next change of `state`. */
+  listeners: Set<() => void> | null;
+};
+
+export const noLinks: readonly Link[] = [];
+
+export const createLink = (kind: Link["kind"], reader: object | null = null): Link => ({
+  kind,
+  state: "awaited",
+  after: noLinks,
+  isLarge: false,
+  isMarker: false,
+  isUrgent: false,
+  hasSuccessor: false,
+  request: null,
+  reader,
+  listeners: null,
+});
+
+const isOpen = ({ state }: Link): boolean => state !== "closed";
+
+/** Returns false if the link has closed, and nothing that it stood for can still be open. */
+export const isRelevant = ({ state, after }: Link): boolean =>
+  state !== "closed" || after.length > 0;
+
+/** Returns the nearest links that pass the test, and looks through those that do not. */
+export function findLinks(links: readonly Link[], test: (link: Link) => boolean): readonly Link[] {
+  if (links.every(test)) return links;
+  if (!links.some(isRelevant)) return noLinks;
+  const found: Link[] = [];
+  // The iteration also visits the links that are added to the set in the meantime.
+  const visited = new Set(links);
+  for (const link of visited) {
+    if (test(link)) found.push(link);
+    else if (link.after.some(isRelevant)) for (const earlier of link.after) visited.add(earlier);
+    else link.after = noLinks;
+  }
+  return found;
+}
+
+/** Returns the open links that a link follows, and forgets the closed ones in between. */
+export function predecessorsOf(link: Link): readonly Link[] {
+  link.after = findLinks(link.after, isOpen);
+  return link.after;
+}
+
+/** Calls `listener` at the link's next change of state. Returns a function that cancels this. */
+export function onChangeOf(link: Link, listener: () => void): () => void {
+  assert(isOpen(link), "a closed link does not change");
+  link.listeners ??= new Set();
+  const { listeners } = link;
+  listeners.add(listener);
+  return () => void listeners.delete(listener);
+}
+
+/**
+ * Calls `onDone` once `findLinks` finds no link any more. Only open links may pass the test. Returns
+ * a function that stops the wait.
+ */
+export function followLinks(
+  links: readonly Link[],
+  test: (link: Link) => boolean,
+  onDone: () => void,
+): () => void {
+  let remaining = links;
+  let cancel = (): void => undefined;
+  // Calls mostly end in order, so the last one is usually the only one to wait for.
+  const waitForLast = (): void => {
+    remaining = findLinks(remaining, test);
+    const last = remaining.at(-1);
+    if (last === undefined) onDone();
+    else cancel = onChangeOf(last, waitForLast);
+  };
+  waitForLast();
+  return () => cancel();
+}
+
+/** Creates a link that only stands for the given ones. */
+export function joinLinks(links: readonly Link[]): Link {
+  const joined = createLink("barrier");
+  joined.state = "closed";
+  joined.after = links;
+  joined.isLarge = links.some(isLargeAndRelevant);
+  return joined;
+}
+
+export const isLargeAndRelevant = (link: Link): boolean => link.isLarge && isRelevant(link);
+
+export function abandonLink(link: Link): void {
+  if (link.state !== "awaited") return;
+  link.state = "abandoned";
+  notifyListeners(link);
+}
+
+/** Copying more predecessors than this into each link that closes would take quadratic time. */
+const copiedLinksMax = 16;
+
+const isKept = (link: Link): boolean => isOpen(link) || link.after.length > copiedLinksMax;
+
+export function closeLink(link: Link): void {
+  link.state = "closed";
+  link.request = null;
+  link.reader = null;
+  // A write that follows a read also follows the earlier writes to that key directly.
+  if (link.kind === "read") link.after = noLinks;
+  // In an outage, the failed writes to a key would otherwise form an ever longer chain.
+  if (link.after.length > 0) link.after = findLinks(link.after, isKept);
+  if (link.listeners !== null) notifyListeners(link);
+}
+
+function notifyListeners(link: Link): void {
+  const { listeners } = link;
+  link.listeners = null;
+  for (const listener of listeners ?? []) listener();
+}

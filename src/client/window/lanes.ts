@@ -1,0 +1,124 @@
+/**
+ * Keeps the calls that wait for space in the window, and decides which is next in each *lane*.
+ *
+ * Small and large writes each have a lane, and leave it in order. All other calls take turns in
+ * *groups*. As in FQ-CoDel (RFC 8290), a group's first turn has a lane of its own, so a few calls do
+ * not wait for the bursts of older groups. All methods take constant time.
+ */
+import { must } from "../../base/assert.ts";
+import type { WriteLane } from "../request.ts";
+import type { RequestCall } from "./call.ts";
+import { turnWorkUs } from "./cost.ts";
+
+export const lanes = ["new-groups", "small", "large", "old-groups"] as const;
+export type Lane = (typeof lanes)[number];
+type GroupLane = Exclude<Lane, WriteLane>;
+
+type Linked<Item> = { previous: Item | null; next: Item | null };
+
+/** A doubly linked list, so that a call that is canceled can leave from the middle. */
+export class Queue<Item extends Linked<Item>> {
+  first: Item | null = null;
+  #last: Item | null = null;
+
+  append(item: Item): void {
+    item.previous = this.#last;
+    if (this.#last === null) this.first = item;
+    else this.#last.next = item;
+    this.#last = item;
+  }
+
+  remove(item: Item): void {
+    const { previous, next } = item;
+    if (previous === null) this.first = next;
+    else previous.next = next;
+    if (next === null) this.#last = previous;
+    else next.previous = previous;
+    item.previous = null;
+    item.next = null;
+  }
+}
+
+/** The calls with the same turn of the event loop, kind, timeout and signal. */
+class Group<Call extends Linked<Call>> extends Queue<Call> {
+  lane: GroupLane = "new-groups";
+  /** The work that the group has sent in its current turn. */
+  sentUs = 0;
+  previous: Group<Call> | null = null;
+  next: Group<Call> | null = null;
+}
+
+type Queued<Call extends Linked<Call>> = Linked<Call> & {
+  readonly serial: number;
+  queue: Queue<Call> | null;
+};
+
+export class Lanes<Call extends Queued<Call>> {
+  readonly #writes: Readonly<Record<WriteLane, Queue<Call>>> = {
+    small: new Queue(),
+    large: new Queue(),
+  };
+  /** The groups that have calls. */
+  readonly #groups: Readonly<Record<GroupLane, Queue<Group<Call>>>> = {
+    "new-groups": new Queue(),
+    "old-groups": new Queue(),
+  };
+  /** The groups of this turn of the event loop, by signal, and then by kind and timeout. */
+  readonly #groupsOfTurn = new Map<object | undefined, Map<string, Group<Call>>>();
+
+  /** Returns true if a new call would be next in the lane. */
+  isClear(lane: Lane): boolean {
+    const { small, large } = this.#writes;
+    if (lane === "small") return small.first === null;
+    if (lane === "large") return small.first === null && large.first === null;
+    return this.#groups["new-groups"].first === null && this.#groups["old-groups"].first === null;
+  }
+
+  /** Returns the call that is next in a lane. A large write stays behind the earlier small ones. */
+  nextIn(lane: Lane): Call | null {
+    if (lane !== "small" && lane !== "large") return this.#groups[lane].first?.first ?? null;
+    const { first } = this.#writes[lane];
+    const firstSmall = this.#writes.small.first;
+    return first !== null && firstSmall !== null && firstSmall.serial < first.serial ? null : first;
+  }
+
+  addWrite(call: Call, lane: WriteLane): void {
+    call.queue = this.#writes[lane];
+    call.queue.append(call);
+  }
+
+  addToGroup(call: Call, { signal, operation, timeoutMs }: RequestCall): void {
+    const byName = this.#groupsOfTurn.get(signal) ?? new Map<string, Group<Call>>();
+    const name = timeoutMs === undefined ? operation.kind : `${operation.kind} ${timeoutMs}`;
+    let group = byName.get(name);
+    if (group === undefined) {
+      group = new Group();
+      this.#groupsOfTurn.set(signal, byName.set(name, group));
+    }
+    if (group.first === null) this.#groups[group.lane].append(group);
+    call.queue = group;
+    group.append(call);
+  }
+
+  /** Makes later calls take turns with the calls that have been added so far. */
+  endTurn(): void {
+    this.#groupsOfTurn.clear();
+  }
+
+  /** Removes a call. `sentUs` is the work that the call uses up of its group's turn. */
+  remove(call: Call, sentUs: number): void {
+    const queue = must(call.queue, "a waiting call is in a queue");
+    call.queue = null;
+    queue.remove(call);
+    if (!(queue instanceof Group)) return;
+    queue.sentUs += sentUs;
+    const isTurnOver = queue.sentUs >= turnWorkUs;
+    if (queue.first !== null && !isTurnOver) return;
+    this.#groups[queue.lane].remove(queue);
+    if (isTurnOver) {
+      queue.lane = "old-groups";
+      queue.sentUs = 0;
+    }
+    if (queue.first !== null) this.#groups[queue.lane].append(queue);
+  }
+}

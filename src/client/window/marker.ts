@@ -1,0 +1,70 @@
+/**
+ * A *marker* lets a write pass the `get` calls on its keys that are still waiting for earlier writes.
+ * If the write waited for them instead, alternating reads and writes would take two round trips each.
+ *
+ * The marker is a write that changes nothing, and goes into the log right before the passing write.
+ * Its reply names the store's revision at that point, and the `get` calls read at that revision. A
+ * read in the log would not do, because its reply is not cached, so a retry would see later writes.
+ */
+import { must } from "../../base/assert.ts";
+import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
+import type { Operation } from "../../store/operations/command.ts";
+import { closeLink, createLink, type Link } from "../link.ts";
+import type { Rejection, Request, RequestResult, WriteLane } from "../request.ts";
+import { backlogLimits } from "./call.ts";
+import { isUnsent, type Ticket } from "./ticket.ts";
+
+/** It deletes an empty range, which needs no permission and works even in a full store. */
+const markerOperation: Operation = {
+  kind: "delete-range",
+  prefix: "",
+  from: "\0",
+  to: "\0",
+};
+
+/**
+ * A write uses a marker only while the writes in flight in its lane are at most this large. The values that they
+ * replace must stay in the store's history, which can be as small as 2 MiB.
+ */
+export const markedBytesMax = 512 << 10;
+
+/** Creates the marker for a write. Whatever had to follow the `get` calls now follows the marker. */
+export function createMarker(
+  write: Link,
+  gets: readonly Ticket[],
+  now: Millis,
+): Request & { readonly link: Link; readonly lane: WriteLane } {
+  const link = createLink("write");
+  link.state = "abandoned";
+  link.isMarker = true;
+  link.isLarge = write.isLarge;
+  link.after = write.after.filter(({ kind }) => kind === "write");
+  for (const get of gets) {
+    const own = must(get.link, "a following call has a link");
+    get.stopFollowing?.();
+    get.link = null;
+    closeLink(own);
+    own.after = [link];
+  }
+  const { defaultTimeoutMs } = backlogLimits;
+  return {
+    operation: markerOperation,
+    consistency: "linearizable",
+    retryOf: null,
+    lane: link.isLarge ? "large" : "small",
+    link,
+    deadline: addMs(now, defaultTimeoutMs),
+    extendDeadline: (later) => addMs(later, gets.some(isUnsent) ? defaultTimeoutMs : 0),
+  };
+}
+
+/** Returns the revision at which the `get` calls must read, or the reason why they cannot. */
+export function readMarker(result: RequestResult): Revision | Rejection {
+  if (result.kind === "committed" && result.reply.kind === "range-deleted")
+    return result.reply.revision;
+  // If the client may not write at all, no write can have passed, and the current value is right.
+  const reason = result.kind === "rejected" ? result.reason.kind : null;
+  if (reason === "refused" || reason === "denied") return noRevision;
+  const isReplaced = result.kind === "unknown" && result.reason === "store-replaced";
+  return { kind: isReplaced ? "store-replaced" : "overwritten" };
+}
