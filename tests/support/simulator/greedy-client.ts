@@ -9,13 +9,10 @@
 
 import { must } from "../../../src/base/assert.ts";
 import { emptyBytes } from "../../../src/base/bytes.ts";
-import { addMs } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import { clientLimits } from "../../../src/client/timing.ts";
-import { backlogLimits } from "../../../src/client/window/call.ts";
-import { CallWindow } from "../../../src/client/window/call-window.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
@@ -29,6 +26,7 @@ import {
 } from "../../../src/store/operations/command.ts";
 import { Violation } from "./checkers/invariants.ts";
 import { accessOf, holdLock } from "./lock-access.ts";
+import { Executions, OrderChecker } from "./order/checker.ts";
 
 const slowness = 50;
 const changeMs = 0.01 * slowness;
@@ -85,7 +83,7 @@ export class GreedyScenario {
   readonly #plan: GreedyPlan;
   /** The time at which each server ends its turn and sends that turn's datagrams, by address. */
   readonly #busyUntil = new Map<string, number>();
-  readonly #windows = new Map<SimClient, CallWindow>();
+  readonly #windows = new Map<SimClient, OrderChecker>();
   #openCalls = 0;
 
   constructor(plan: GreedyPlan) {
@@ -109,11 +107,13 @@ export class GreedyScenario {
   run(): number {
     const { cluster } = this;
     const { load, connections, delayMs, syncMs, misestimate, followerSlowness } = this.#plan;
+    const executions = this.#plan.hasWindow ? new Executions(cluster, []) : null;
     cluster.start();
     const bystander = cluster.client();
     const greedy = Array.from({ length: connections }, () => cluster.client());
-    if (this.#plan.hasWindow)
-      for (const client of greedy) this.#windows.set(client, new CallWindow(client.windowHost()));
+    if (executions !== null)
+      for (const client of greedy)
+        this.#windows.set(client, new OrderChecker(cluster, client, executions));
     const fills = load === "range-deletes" ? calls : listedKeys / changedKeys;
     const keys = load === "range-deletes" ? removalsPerChange * changedKeys : changedKeys;
     for (let call = 0; call < fills; call++) this.#call(bystander, fill(call, keys));
@@ -152,6 +152,7 @@ export class GreedyScenario {
       if (state.role.kind !== "leader" || state.term !== term) this.#fail("the leader was lost");
     }
     this.#awaitCalls();
+    for (const window of this.#windows.values()) window.check();
     for (const own of revisions.values())
       if (own.some((revision, at) => revision < (own[at - 1] ?? 0)))
         this.#fail("a client's writes were reordered");
@@ -229,17 +230,8 @@ export class GreedyScenario {
         );
       onReply?.(result.reply);
     };
-    const deadline = addMs(this.cluster.clock.now(), backlogLimits.defaultTimeoutMs);
     if (window === undefined) client.submit(operation, { timeoutMs, consistency, onResult });
-    else
-      window.submit({
-        operation,
-        consistency,
-        retryOf: null,
-        deadline,
-        timeout: "default",
-        onResult,
-      });
+    else window.call(operation, { consistency, onResult });
   }
 
   #awaitCalls(): void {

@@ -14,6 +14,7 @@ import { checkTraces } from "../spec/traces.ts";
 import { Coverage, coverageCounters } from "./coverage.ts";
 import { checkGreedyClient } from "./greedy-client.ts";
 import { checkHealing } from "./healing/scenario.ts";
+import { checkOrder } from "./order/scenario.ts";
 import { checkOverlaps } from "./overlaps.ts";
 import {
   activeFaultKinds,
@@ -48,6 +49,9 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
       "run only the scenario in which a member installs a snapshot during a sliced command, and then leads (L9)",
     ),
     "only-greedy": toggle("run only the scenario with a greedy client (L10)"),
+    "only-order": toggle(
+      "run only the scenario that checks the order of a client's calls (I34, L11)",
+    ),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
   },
@@ -59,6 +63,7 @@ const scenarios = {
   healing: checkHealing,
   overlaps: checkOverlaps,
   greedy: checkGreedyClient,
+  order: checkOrder,
 } as const;
 const scenarioNames = Object.keys(scenarios) as (keyof typeof scenarios)[];
 const [onlyScenario, secondScenario] = scenarioNames.filter((name) => flags[`only-${name}`]);
@@ -177,7 +182,7 @@ function runOneSeed(
   const reports = failure === null ? [] : [describeFailure(run.plan, failure)];
   if (
     failure !== null &&
-    !["I33", "L7", "L8", "L9", "L10"].includes(failure.invariant) &&
+    !["I33", "L7", "L8", "L9", "L10", "I34", "L11"].includes(failure.invariant) &&
     shouldShrink &&
     !trace &&
     without.size === 0
@@ -251,7 +256,7 @@ class Summary {
   printExtraChecks(): void {
     const count = (name: string) => this.#extraChecks.filter((check) => check === name).length;
     print(
-      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}; greedy clients: ${count("greedy")}`,
+      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}; greedy clients: ${count("greedy")}; order scenarios: ${count("order")}`,
     );
   }
 }

@@ -16,6 +16,7 @@ import { FaultInjector } from "./faults/injector.ts";
 import { checkGreedyClient } from "./greedy-client.ts";
 import { checkHealing } from "./healing/scenario.ts";
 import { checkHistory } from "./linearizability/check.ts";
+import { checkOrder } from "./order/scenario.ts";
 import { checkOverlaps } from "./overlaps.ts";
 import {
   activeFaultKinds,
@@ -159,6 +160,7 @@ const extraCheckIntervals = {
   healing: 9,
   overlaps: 7,
   greedy: 11,
+  order: 2,
 } as const;
 type ExtraCheck = keyof typeof extraCheckIntervals;
 
@@ -182,6 +184,7 @@ export function runAndVerify(seed: number, options: RunOptions = {}): VerifiedRu
     if (extraChecks.includes("healing")) checkHealing(seed);
     if (extraChecks.includes("overlaps")) checkOverlaps(seed);
     if (extraChecks.includes("greedy")) checkGreedyClient(seed);
+    if (extraChecks.includes("order")) checkOrder(seed);
     return { run, extraChecks, failure: null };
   } catch (error) {
     const where = { phase: "liveness", step: run.steps, at: run.simulatedMs } as const;

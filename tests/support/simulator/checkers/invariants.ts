@@ -33,6 +33,7 @@ export const invariants = {
   I31: "real time follows true time, also with one wrong clock, so no TTL, delay or window ends early or much too late",
   I32: "a wiped server stops serving once a leader with a quorum reaches it, also after a restart; no other server is rejected",
   I33: "clients that reach two stores use the real one or are told; no healthy or recovered node is disabled",
+  I34: "a client's calls on a key take effect in the order in which it made them, and the end of a piece of work follows its writes",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",
@@ -43,6 +44,7 @@ export const invariants = {
   L8: "a lock whose caller has given up is free soon after the fault has ended",
   L9: "a member installs a snapshot during a sliced command, and can then lead and serve from its journal",
   L10: "beside a greedy client, the leader stays, locks are kept and small calls stay quick",
+  L11: "no call waits forever or fails because of an earlier call",
   crash: "no input causes an exception",
 } as const;
 
