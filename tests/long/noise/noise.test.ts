@@ -112,7 +112,7 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         node.receive(bytes(fields, await go("write", "")));
         const respond = node.sent.pop();
         expect(respond).toEqual(withMac(respond.subarray(0, -16)));
-        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("08"));
+        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("18"));
         const id = cookie.subarray(0, 6);
         node.receive(await seal(id, confirm, 1, bytes("00", "0200", "090000000000")));
         expect(await unseal(accepted, node.sent.pop())).toEqual(bytes(""));
