@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, posix } from "node:path";
 import { pagesWithTables, withCurrentTables } from "../scripts/build/generated-tables.ts";
 import { errorCodes } from "./support/harness/error-codes.ts";
 import { libraryPages } from "./support/harness/examples.ts";
@@ -63,27 +63,48 @@ test("every document that the code mentions exists", () => {
   expect(missing).toEqual([]);
 });
 
-test("only docs/old-releases.md mentions commit hashes", () => {
+test("only docs/reference/old-releases.md mentions commit hashes", () => {
   // A commit hash is a hex string with at least one digit and one letter. Hex strings at the start
   // of a table cell are skipped, because they are bytes of a binary format.
   const commit = /(?<!\| `)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g;
   const found = documents
-    .filter((document) => document !== "docs/old-releases.md")
+    .filter((document) => document !== "docs/reference/old-releases.md")
     .flatMap((document) =>
       (proseOf(document).match(commit) ?? []).map((name) => `${document}: ${name}`),
     );
   expect(found).toEqual([]);
 });
 
-const guides = [...filesOf("docs/guides/*.md"), "docs/deploy/README.md"];
+/**
+ * The paths that released systemd units, alert rules, manifests and type declarations name, each
+ * with the pages that have its subjects today. Never remove a path.
+ */
+const releasedPaths: Readonly<Record<string, readonly string[]>> = {
+  "docs/operations.md": ["docs/operations/deploying.md"],
+  "docs/guides/deploying.md": ["docs/operations/deploying.md"],
+  "docs/guides/backup.md": ["docs/operations/backup.md"],
+  "docs/guides/troubleshooting.md": ["docs/operations/troubleshooting.md"],
+  "docs/deploy/README.md": [],
+  "docs/guides/testing.md": [],
+  "docs/reference/errors.md": [],
+  "docs/reference/package.md": [],
+};
+
+const isRedirect = (page: string): boolean =>
+  page in releasedPaths && read(page).startsWith("This page has moved");
+
+test.each(Object.entries(releasedPaths))("%s still leads to its subjects", (path, targets) => {
+  const text = read(path);
+  for (const target of targets)
+    expect(text).toContain(`](${posix.relative(dirname(path), target)})`);
+});
 
 test("every source file that the internals pages mention exists", () => {
   const files = filesOf("{src,scripts,tests}/**/*.ts").map((file) => `/${file}`);
-  const missing = filesOf("docs/internals/*.md", "docs/verification.md", "tests/README.md").flatMap(
-    (page) =>
-      [...proseOf(page).matchAll(/`([\w/.-]+\.ts)`/g)]
-        .filter(([, name]) => !files.some((file) => file.endsWith(`/${name}`)))
-        .map(([, name]) => `${page}: ${name}`),
+  const missing = filesOf("docs/internals/*.md", "tests/README.md").flatMap((page) =>
+    [...proseOf(page).matchAll(/`([\w/.-]+\.ts)`/g)]
+      .filter(([, name]) => !files.some((file) => file.endsWith(`/${name}`)))
+      .map(([, name]) => `${page}: ${name}`),
   );
   expect(missing).toEqual([]);
 });
@@ -92,15 +113,17 @@ test("the index links to every page", () => {
   // The library reference has its own index.
   const libraryIndex = read("docs/reference/library.md").replaceAll("](", "](reference/");
   const index = read("docs/README.md") + libraryIndex;
-  // operations.md is not listed, because it exists only to redirect the link in the systemd units
-  // of earlier releases.
   const unlisted = filesOf("docs/**/*.md").filter(
-    (page) => !index.includes(`](${page.slice("docs/".length)})`),
+    (page) => !isRedirect(page) && !index.includes(`](${page.slice("docs/".length)})`),
   );
-  expect(unlisted.toSorted()).toEqual(["docs/README.md", "docs/operations.md"]);
+  expect(unlisted.toSorted()).toEqual(["docs/README.md"]);
 });
 
-const manual = ["README.md", "docs/tutorial.md", ...guides, ...filesOf("docs/reference/*.md")];
+const historyPages = ["docs/reference/old-releases.md", "docs/reference/changelog-archive.md"];
+const manual = filesOf(
+  "README.md",
+  "docs/{guides,patterns,operations,deploy,reference}/*.md",
+).filter((page) => !historyPages.includes(page));
 
 test("no page has a duplicate section, an empty table or an unclosed picture element", () => {
   for (const page of manual) {
@@ -113,11 +136,7 @@ test("no page has a duplicate section, an empty table or an unclosed picture ele
 });
 
 test("the manual does not mention releases 0.1.0 or 0.2.0, except on the compatibility and format pages", () => {
-  expect(
-    [...manual, "docs/performance.md"].filter((page) =>
-      /(?<![\d.])0\.[12]\.0\b/.test(proseOf(page)),
-    ),
-  ).toEqual([]);
+  expect(manual.filter((page) => /(?<![\d.])0\.[12]\.0\b/.test(proseOf(page)))).toEqual([]);
 });
 
 test("every page with TypeScript examples is run by a test", () => {

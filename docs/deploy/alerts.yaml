@@ -5,7 +5,7 @@
 # `connect`), `up` says nothing about the nodes, and RustyBoatPeerSilent detects a failed one.
 # RustyBoatAllNodesSilent detects that all of them have failed.
 #
-# docs/guides/troubleshooting.md covers lost nodes, full stores and disks, and queue problems.
+# docs/operations/troubleshooting.md covers lost nodes, full stores and disks, and queue problems.
 groups:
   - name: rusty-boat-nodes
     rules:

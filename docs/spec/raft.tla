@@ -12,7 +12,7 @@
 (*                                                                         *)
 (* Time is not modeled, so a timeout can occur in any state. Neither is    *)
 (* `nextIndex`, so a leader can send any part of its log after             *)
-(* `matchIndex`. docs/verification.md lists the differences between the    *)
+(* `matchIndex`. docs/internals/verification.md lists the differences between the    *)
 (* paper, the model and the code.                                          *)
 (***************************************************************************)
 EXTENDS Integers, Sequences, FiniteSets, TLC

@@ -12,7 +12,7 @@ import { warningTable } from "./warning-table.ts";
 
 const tables: Readonly<Record<string, string>> = {
   ...limitTables,
-  speed: speedTable(readFileSync(join(root, "docs/performance.md"), "utf8")),
+  speed: speedTable(readFileSync(join(root, "docs/reference/performance.md"), "utf8")),
   warnings: warningTable,
 };
 

@@ -87,7 +87,7 @@ export const topics: readonly Topic[] = [
     file: "queues",
     title: "Managing queues",
     introduction:
-      "Inspect, pause and limit a queue, cancel jobs, and retry or discard failed jobs (the dead-letter list). See also [the troubleshooting guide](../../guides/troubleshooting.md).",
+      "Inspect, pause and limit a queue, cancel jobs, and retry or discard failed jobs (the dead-letter list). See also [the troubleshooting guide](../../operations/troubleshooting.md).",
     names: words(`
       Boat.queues Queue.get Queue.list Queue.counts Queue.summary Queue.groups Queue.pause
       Queue.resume Queue.setLimits Queue.limits Queue.cancel Queue.failed Queue.retry Queue.discard
@@ -111,7 +111,7 @@ export const topics: readonly Topic[] = [
     file: "access",
     title: "Access keys",
     introduction:
-      "Give each application a credential for its own prefixes. For an introduction, see [the guide](../../guides/access.md).",
+      "Give each application a credential for its own prefixes. For an introduction, see [the guide](../../operations/access.md).",
     names: words(`
       Boat.createKey Boat.revokeKey Boat.namedKeys Boat.childKey Boat.identity KeyOptions
       NewKeyOptions KeyRights NamedKey Identity

@@ -15,7 +15,7 @@ import { commandsPage, metricsPage } from "./reference-pages.ts";
 const { flags } = parseCommandLine({
   name: "build reference",
   description:
-    "Generates the reference of the library, the commands and the metrics, and the tables of limits, defaults and warnings, in docs/reference. Also copies the README's results from docs/performance.md. An export without a doc comment is an error.",
+    "Generates the reference of the library, the commands and the metrics, and the tables of limits, defaults and warnings, in docs/reference. Also copies the README's results from docs/reference/performance.md. An export without a doc comment is an error.",
   flags: {
     check: toggle("write nothing; exit code 1 if a page is outdated"),
   },

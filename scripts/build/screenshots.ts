@@ -62,7 +62,10 @@ await withCluster({ nodes: 3, basePort }, async ({ folder }) => {
     await page.getByText("Healthy").waitFor();
     const session = await page.context().newCDPSession(page);
     const { data } = await session.send("Page.captureScreenshot", { format: "webp", quality: 80 });
-    await Bun.write(join(root, "docs", `page-${colorScheme}.webp`), Buffer.from(data, "base64"));
+    await Bun.write(
+      join(root, "docs/images", `page-${colorScheme}.webp`),
+      Buffer.from(data, "base64"),
+    );
   }
   await browser.close();
 });

@@ -1,4 +1,4 @@
-/** Generates the README's headline results from the tables in docs/performance.md. */
+/** Generates the README's headline results from the tables in docs/reference/performance.md. */
 import { must } from "../../src/base/assert.ts";
 import { table } from "./reference-pages.ts";
 
@@ -32,7 +32,7 @@ function formatResult(performance: string, { section, row, peer }: Result): stri
   const cell = rows.find((line) => line.startsWith(`| ${row} |`))?.split("|")[column] ?? "";
   const [, low, high] = must(
     /\(([\d.]+)–([\d.]+)\)/.exec(cell),
-    `"${section}" in docs/performance.md has no range for "${row}" and ${peer}`,
+    `"${section}" in docs/reference/performance.md has no range for "${row}" and ${peer}`,
   );
   return `${low} to ${high} × ${peer}`;
 }

@@ -8,7 +8,7 @@ import { narrowLines, type PaperLine, quantile, rangeName, wideLines } from "./f
 
 const { flags } = parseCommandLine({
   name: "measure figure-16",
-  description: `Repeats figure 16 of the Raft paper in simulated time, so every run prints the same tables. docs/verification.md
+  description: `Repeats figure 16 of the Raft paper in simulated time, so every run prints the same tables. docs/internals/verification.md
 explains the differences from the paper.`,
   flags: {
     trials: integer("elections for each range of timeouts", { default: 1000 }),

@@ -6,7 +6,7 @@ import { root } from "./programs.ts";
 
 /**
  * Returns a section with its subsections. `place` is a path below docs/ and a heading, such as
- * `guides/backup.md#Backup`. Without a heading, it returns the whole page.
+ * `operations/backup.md#Backup`. Without a heading, it returns the whole page.
  */
 export function sectionOf(place: string): string {
   const [page = "", heading] = place.split("#");

@@ -1,6 +1,6 @@
 /**
  * Manages named keys, which are credentials with rights to specific prefixes. See
- * docs/guides/access.md.
+ * docs/operations/access.md.
  */
 import { describeValue } from "../base/describe-value.ts";
 import { explainDenial } from "../client/denial.ts";

@@ -2,7 +2,7 @@
  * The feature level determines which commands a cluster accepts, and which limits and rules apply
  * to those commands. The level is part of the replicated state. Every log starts at level 1, and
  * only a "level" entry can raise the level. As a result, all servers apply a given entry at the
- * same level, regardless of the release they run (docs/compatibility.md).
+ * same level, regardless of the release they run (docs/reference/compatibility.md).
  *
  * Once a level has been released, its behavior must never change. A new command, limit or rule
  * requires a new level.

@@ -1,8 +1,8 @@
 /**
  * Tunes the JIT compilation thresholds for a node's process. A single put request runs about 800
  * functions, and calls each of them only a few times. The lower JIT tiers therefore pay off early,
- * while the top tier pays off only under sustained load (see docs/performance.md). Bun reads the
- * JIT options only at startup, and only from environment variables.
+ * while the top tier pays off only under sustained load (see docs/reference/performance.md). Bun
+ * reads the JIT options only at startup, and only from environment variables.
  */
 import { readFileSync, statSync } from "node:fs";
 import { type Ffi, loadFfi } from "./bun-modules.ts";

@@ -83,7 +83,10 @@ async function refusalOf(data: string, options = {}): Promise<string> {
   return error.message;
 }
 
-const manual = readFileSync(join(import.meta.dir, "../../docs/guides/troubleshooting.md"), "utf8");
+const manual = readFileSync(
+  join(import.meta.dir, "../../docs/operations/troubleshooting.md"),
+  "utf8",
+);
 const [recoverInManual, startEmptyInManual, renamedInManual] = [
   .../## Recover a saved store.*?\n## /s.exec(manual)[0].matchAll(/```sh\n(.*?)```/gs),
 ].map(([, commands]) => `set -e\n${commands}`);

@@ -22,7 +22,8 @@ const writers = 64;
 const survivorDistance = 10;
 
 /**
- * The resource usage that docs/guides/deploying.md tells operators to expect for a given data size.
+ * The resource usage that docs/operations/deploying.md tells operators to expect for a given data
+ * size.
  */
 const expected = {
   nodeBytes: (dataBytes: number): number => 1.4 * dataBytes + 200 * mebibyte,

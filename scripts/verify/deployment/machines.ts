@@ -1,12 +1,12 @@
 /**
- * The scenarios for docs/guides/deploying.md and the guides that continue it. Each machine is a
+ * The scenarios for docs/operations/deploying.md and the guides that continue it. Each machine is a
  * container with systemd and an SSH server: `db-N` has the address 10.0.0.N.
  */
 import { version } from "../../../package.json";
 import { sectionOf } from "../../shared/manual.ts";
 import { fromManual, ignoringFailures, type Scenario, type Step, step } from "./steps.ts";
 
-const install = fromManual("guides/deploying.md#Install");
+const install = fromManual("operations/deploying.md#Install");
 
 const createMachines = (ids: string): Step =>
   step(
@@ -70,8 +70,8 @@ const cluster: Scenario = {
       ssh db-5 sh -e <<'END'\n${backupService.commands}END
       eventually "rusty_boat_backup_lag_seconds 0" ssh db-5 curl -fs http://127.0.0.1:7099/metrics`,
     ),
-    fromManual("guides/backup.md#Backup"),
-    fromManual("guides/backup.md#Get a deleted key back"),
+    fromManual("operations/backup.md#Backup"),
+    fromManual("operations/backup.md#Get a deleted key back"),
     step(
       "wait for the backup",
       `rusty-boat client put last write
@@ -82,7 +82,7 @@ const cluster: Scenario = {
     // The first command refuses to overwrite the secret, which the new cluster is meant to keep.
     ignoringFailures(install),
     // The backup process may already have exited, because it rejects the new, empty cluster.
-    ignoringFailures(fromManual("guides/backup.md#Restore a lost cluster", 0)),
+    ignoringFailures(fromManual("operations/backup.md#Restore a lost cluster", 0)),
     step(
       "the restored cluster has the data, and the backup service resumes",
       `prints first rusty-boat client get from/3
@@ -93,12 +93,12 @@ const cluster: Scenario = {
       "lose the disk of db-2",
       "ssh db-2 'systemctl stop rusty-boat; rm -r /var/lib/rusty-boat; systemctl start rusty-boat'",
     ),
-    fromManual("guides/troubleshooting.md#Replace a node"),
+    fromManual("operations/troubleshooting.md#Replace a node"),
     writeEverywhere("1 3 4", "second"),
-    fromManual("guides/deploying.md#Memory"),
+    fromManual("operations/deploying.md#Memory"),
     step("lose all machines but db-3", "podman rm --force --time 0 db-1 db-2 db-4"),
     createMachines("1 2"),
-    fromManual("guides/troubleshooting.md#Lost majority"),
+    fromManual("operations/troubleshooting.md#Lost majority"),
     writeEverywhere("1 2 3", "third"),
   ],
 };
@@ -110,8 +110,8 @@ const upgrade: Scenario = {
     step("use the last release", 'mv rusty-boat new; cp "$OLD_EXECUTABLE" rusty-boat'),
     install,
     step("use the new release", "mv new rusty-boat"),
-    fromManual("guides/upgrading.md#Replace the executable"),
-    fromManual("guides/upgrading.md#Raise the feature level"),
+    fromManual("operations/upgrading.md#Replace the executable"),
+    fromManual("operations/upgrading.md#Raise the feature level"),
     step(
       "every node runs the new release",
       `eventually 3 sh -c "rusty-boat cluster status | grep -c '^node[123] .* ${version} '"`,
@@ -120,7 +120,7 @@ const upgrade: Scenario = {
   ],
 };
 
-const growing = "guides/deploying.md#Growing from one node";
+const growing = "operations/deploying.md#Growing from one node";
 const startCommands = sectionOf(growing).match(/(?<=^ {4})rusty-boat node .*/gm) ?? [];
 
 const growth: Scenario = {

@@ -1,6 +1,6 @@
 /**
  * The commands, flags, keywords and output fields from earlier releases that have since been
- * renamed or dropped (docs/old-releases.md). Never remove an entry from this table.
+ * renamed or dropped (docs/reference/old-releases.md). Never remove an entry from this table.
  *
  * The `index` field is a special case. Earlier releases used the log index as the revision, the
  * fencing token and the watch position, and `client` commands printed that number as `index`.

@@ -1,6 +1,6 @@
 /**
- * Follows docs/raft.md in a browser. The test clicks what the page says to click, and runs the
- * page's commands in between. Most of its time is spent waiting for three slow elections.
+ * Follows docs/internals/raft.md in a browser. The test clicks what the page says to click, and
+ * runs the page's commands in between. Most of its time is spent waiting for three slow elections.
  */
 import { expect, test } from "bun:test";
 import { rmSync } from "node:fs";
@@ -19,7 +19,7 @@ import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
-const tutorial = await Bun.file(join(import.meta.dir, "../../../docs/raft.md")).text();
+const tutorial = await Bun.file(join(import.meta.dir, "../../../docs/internals/raft.md")).text();
 
 /**
  * Runs in the page. It clicks `putButton` as soon as node 1 is isolated, and records whether the

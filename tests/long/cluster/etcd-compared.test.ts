@@ -57,9 +57,11 @@ test.skipIf(isEtcdMissing)("etcdctl prints the same output as it does against et
 });
 
 test.skipIf(isEtcdMissing)(
-  "the commands in docs/guides/etcd.md migrate the keys from etcd",
+  "the commands in docs/operations/etcd.md migrate the keys from etcd",
   async () => {
-    const document = await Bun.file(join(import.meta.dir, "../../../docs/guides/etcd.md")).text();
+    const document = await Bun.file(
+      join(import.meta.dir, "../../../docs/operations/etcd.md"),
+    ).text();
     const [, commands = ""] = /^```bash\n([\s\S]*?)^```/m.exec(document)!;
     const programs = await prepareEtcd();
     if (programs.kind === "unavailable") throw new Error(programs.reason);

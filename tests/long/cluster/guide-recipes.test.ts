@@ -75,7 +75,7 @@ posixTest("a node that has moved to a larger disk starts with its data", async (
   await run(old, "rusty-boat client put color blue");
   await old.interrupt();
   const folder = join(cwd, "large");
-  const [recipe] = blocksIn("guides/troubleshooting.md#Move a node to a larger disk");
+  const [recipe] = blocksIn("operations/troubleshooting.md#Move a node to a larger disk");
   const commands = recipe
     .replaceAll("/var/lib/rusty-boat", old.folder)
     .replaceAll("/mnt/large/rusty-boat", folder);
@@ -88,7 +88,7 @@ posixTest("an erased value is in neither the new backup nor the new cluster's fi
   await using old = await startCluster();
   await run(old, "rusty-boat client put customer/7 erased-value");
   await run(old, "rusty-boat client put customer/8 kept-value");
-  await run(old, blocksIn("guides/troubleshooting.md#Erase a value permanently")[0]);
+  await run(old, blocksIn("operations/troubleshooting.md#Erase a value permanently")[0]);
   await old.interrupt();
   await using restored = await startCluster();
   await run(restored, "rusty-boat cluster restore clean-backup --overwrite");

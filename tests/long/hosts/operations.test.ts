@@ -68,19 +68,19 @@ afterAll(async () => {
 
 /** The guide sections to run against one cluster, in the order of its lifecycle. */
 const steps = [
-  "guides/deploying.md#Install",
-  "guides/etcd.md#Move from etcd",
-  "guides/upgrading.md#Replace the executable",
-  "guides/upgrading.md#Raise the feature level",
-  "guides/backup.md#Backup",
-  "guides/backup.md#Encrypt the backup",
-  "guides/backup.md#Get a deleted key back",
-  "guides/backup.md#Restore a lost cluster",
-  "guides/access.md#A new secret on several machines",
-  "guides/troubleshooting.md#Replace a node",
-  "guides/troubleshooting.md#Full store or disk",
-  "guides/deploying.md#Memory",
-  "guides/troubleshooting.md#Lost majority",
+  "operations/deploying.md#Install",
+  "operations/etcd.md#Move from etcd",
+  "operations/upgrading.md#Replace the executable",
+  "operations/upgrading.md#Raise the feature level",
+  "operations/backup.md#Backup",
+  "operations/backup.md#Encrypt the backup",
+  "operations/backup.md#Get a deleted key back",
+  "operations/backup.md#Restore a lost cluster",
+  "operations/access.md#A new secret on several machines",
+  "operations/troubleshooting.md#Replace a node",
+  "operations/troubleshooting.md#Full store or disk",
+  "operations/deploying.md#Memory",
+  "operations/troubleshooting.md#Lost majority",
 ];
 
 test("every step in the operator guides runs as written", async () => {

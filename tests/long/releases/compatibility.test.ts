@@ -1,5 +1,5 @@
 /**
- * Checks that programs written for released commits keep working (docs/compatibility.md).
+ * Checks that programs written for released commits keep working (docs/reference/compatibility.md).
  *
  * The command lines in tests/support/harness/command-lines.ts run with the current executable, and
  * their results are compared with those recorded from recent releases. A soak run executes each
@@ -50,7 +50,7 @@ const root = join(import.meta.dir, "../../..");
 const basePort = await freePorts();
 const listingPath = join(import.meta.dir, "public-surface.txt");
 const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(Boolean);
-const document = readFileSync(join(root, "docs/old-releases.md"), "utf8");
+const document = readFileSync(join(root, "docs/reference/old-releases.md"), "utf8");
 
 const isUpdate = process.env["UPDATE_SURFACE"] === "1";
 /**
@@ -91,7 +91,7 @@ test("every command line produces the expected exit code and output", () => {
 
 /**
  * Returns the fields that c388a25 printed with a different type, or that cannot be derived.
- * docs/old-releases.md must mention each of them.
+ * docs/reference/old-releases.md must mention each of them.
  */
 const lostFieldsOf = (release: ReleaseName): readonly string[] =>
   release === "c388a25" ? ["condition"] : [];

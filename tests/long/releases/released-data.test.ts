@@ -1,6 +1,6 @@
 /**
  * Checks that the current executable opens the data folders of every release
- * (docs/compatibility.md).
+ * (docs/reference/compatibility.md).
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";

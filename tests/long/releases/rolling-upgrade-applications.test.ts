@@ -1,6 +1,7 @@
 /**
  * Runs the nodes, embedded nodes, library, workers and etcd gateway of a released commit alongside
- * the current ones (docs/compatibility.md). Nodes 1 and 2 are executables, and node 3 is embedded.
+ * the current ones (docs/reference/compatibility.md). Nodes 1 and 2 are executables, and node 3 is
+ * embedded.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readdirSync } from "node:fs";

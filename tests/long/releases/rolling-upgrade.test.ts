@@ -1,6 +1,6 @@
 /**
  * Runs the nodes and clients of the released commit f6f3598a alongside the current ones
- * (docs/compatibility.md).
+ * (docs/reference/compatibility.md).
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { join } from "node:path";

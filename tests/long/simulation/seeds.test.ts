@@ -1,6 +1,6 @@
 /**
- * Runs a sample of `bun run simulate` (docs/verification.md). It includes fixed seeds with all
- * faults and all checkers, and seeds that once found a bug.
+ * Runs a sample of `bun run simulate` (docs/internals/verification.md). It includes fixed seeds
+ * with all faults and all checkers, and seeds that once found a bug.
  */
 import { expect, test } from "bun:test";
 import { Coverage, type CoverageName } from "../../support/simulator/coverage.ts";

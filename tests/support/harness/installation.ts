@@ -127,10 +127,10 @@ export class UserFolder {
    * tutorial. In the expected output, `…` matches any text.
    */
   async followTutorial(command: Words): Promise<void> {
-    const tutorial = await Bun.file(join(root, "docs", "tutorial.md")).text();
+    const tutorial = await Bun.file(join(root, "docs/guides/tutorial.md")).text();
     for (const [, code, file] of tutorial.matchAll(/```js\n(\/\/ (\S+)\n.*?)```/gs))
       await Bun.write(join(this.path, file!), code!);
-    expect(await this.followCommands("docs/tutorial.md", command)).toBeGreaterThan(12);
+    expect(await this.followCommands("docs/guides/tutorial.md", command)).toBeGreaterThan(12);
   }
 
   /**

@@ -9,7 +9,7 @@ export type Mutant = {
   readonly name: string;
   /**
    * A one-sentence description of what the bug breaks. Invariant numbers refer to
-   * docs/verification.md.
+   * docs/internals/verification.md.
    */
   readonly why: string;
   /** The file to patch, relative to src/. */

@@ -30,7 +30,7 @@ import type { World } from "./world.ts";
 
 const { flags, usageError } = parseCommandLine({
   name: "verify simulate",
-  description: `Simulates one cluster per seed and reports violated invariants (docs/verification.md). A failure is printed with
+  description: `Simulates one cluster per seed and reports violated invariants (docs/internals/verification.md). A failure is printed with
 its last events and the command that repeats it, and then minimized. The last line is \`N passed, M failed\`.
 Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
   flags: {

@@ -1,6 +1,6 @@
 /**
  * `cluster key`: manages a cluster's named keys, which are credentials with rights to certain
- * prefixes. See docs/guides/access.md.
+ * prefixes. See docs/operations/access.md.
  */
 
 import { formatBytes } from "../../../base/byte-size.ts";

@@ -1,6 +1,6 @@
 /**
  * `cluster upgrade`: raises the feature level to the highest one that all members support
- * (docs/compatibility.md).
+ * (docs/reference/compatibility.md).
  */
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";

@@ -1,4 +1,6 @@
-/** The invariants that a cluster must satisfy. They are explained in docs/verification.md. */
+/**
+ * The invariants that a cluster must satisfy. They are explained in docs/internals/verification.md.
+ */
 
 export const invariants = {
   I1: "a term has at most one leader",

@@ -252,7 +252,7 @@ export class MembershipChanger {
 
   /**
    * Returns true if wiping this server would leave all of several initial members wiped. They would
-   * confirm each other, and form a new cluster (docs/verification.md, "Not covered").
+   * confirm each other, and form a new cluster (docs/internals/verification.md, "Not covered").
    */
   #couldFoundNewCluster({ id }: SimServer): boolean {
     const { initialMembers, downReasons } = this.#world;
