@@ -55,7 +55,10 @@ test("every link in a document points to an existing file and heading", () => {
 });
 
 test("every document that the code mentions exists", () => {
-  const missing = filesOf("{src,scripts,tests}/**/*.{ts,tsx,js}").flatMap((file) =>
+  const missing = filesOf(
+    "{src,scripts,tests}/**/*.{ts,tsx,js}",
+    "docs/deploy/*.{yaml,service}",
+  ).flatMap((file) =>
     (read(file).match(/\b(?:docs|tests)\/[\w/-]+\.md\b/g) ?? [])
       .filter((document) => !documents.includes(document))
       .map((document) => `${file}: ${document}`),
@@ -76,17 +79,27 @@ test("only docs/reference/old-releases.md mentions commit hashes", () => {
 });
 
 /**
- * The paths that released systemd units, alert rules, manifests and type declarations name, each
- * with the pages that have its subjects today. Never remove a path.
+ * The paths that released errors, systemd units, alert rules, manifests and type declarations name,
+ * each with the pages that have its subjects today. Never remove a path.
  */
 const releasedPaths: Readonly<Record<string, readonly string[]>> = {
   "docs/operations.md": ["docs/operations/deploying.md"],
   "docs/guides/deploying.md": ["docs/operations/deploying.md"],
   "docs/guides/backup.md": ["docs/operations/backup.md"],
   "docs/guides/troubleshooting.md": ["docs/operations/troubleshooting.md"],
-  "docs/deploy/README.md": [],
+  "docs/deploy/README.md": [
+    "docs/deploy/docker.md",
+    "docs/deploy/compose.md",
+    "docs/deploy/kubernetes.md",
+    "docs/deploy/kubernetes-maintenance.md",
+    "docs/deploy/kubernetes-metrics.md",
+    "docs/deploy/kubernetes-embedded.md",
+    "docs/deploy/backup.md",
+  ],
+  "docs/patterns/cache.md": [],
+  "docs/patterns/many-keys.md": [],
   "docs/guides/testing.md": [],
-  "docs/reference/errors.md": [],
+  "docs/reference/errors.md": ["docs/reference/command-errors.md"],
   "docs/reference/package.md": [],
 };
 
@@ -96,7 +109,7 @@ const isRedirect = (page: string): boolean =>
 test.each(Object.entries(releasedPaths))("%s still leads to its subjects", (path, targets) => {
   const text = read(path);
   for (const target of targets)
-    expect(text).toContain(`](${posix.relative(dirname(path), target)})`);
+    expect(text).toContain(`](${posix.relative(dirname(path), target)}`);
 });
 
 test("every source file that the internals pages mention exists", () => {
@@ -140,7 +153,13 @@ test("the manual does not mention releases 0.1.0 or 0.2.0, except on the compati
 });
 
 test("every page with TypeScript examples is run by a test", () => {
-  const run = [...libraryPages, "guides/testing.md", "guides/nestjs.md", "reference/adapters.md"];
+  const run = [
+    ...libraryPages,
+    "guides/testing.md",
+    "guides/nestjs.md",
+    "guides/sessions.md",
+    "reference/adapters.md",
+  ];
   const others = manual.filter(
     (page) => read(page).includes("```ts\n") && !run.includes(page.slice("docs/".length)),
   );
@@ -153,8 +172,10 @@ test("the generated tables are current (run `bun run build reference`)", () => {
   for (const page of marked) expect(read(page), page).toBe(withCurrentTables(read(page)));
 });
 
-test("docs/reference/errors.md lists every error code once with a remedy, and lists no unknown codes", () => {
-  const [, table = ""] = read("docs/reference/errors.md").split("\n## Codes\n");
+test("the error pages list every error code once with a remedy, and list no unknown codes", () => {
+  const table = ["errors", "command-errors"]
+    .map((page) => read(`docs/reference/${page}.md`).split("\n## Codes\n")[1])
+    .join("\n");
   const listed = [...table.matchAll(/^\| (`.*?) \| \S.*? \| \S.* \|$/gm)].flatMap(([, cell = ""]) =>
     [...cell.matchAll(/`([^`]+)`/g)].map(([, code = ""]) => code),
   );

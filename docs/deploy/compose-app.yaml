@@ -1,4 +1,4 @@
-# Adds an application to compose.yaml. See README.md for the setup steps.
+# Adds an application to compose.yaml. See compose.md for the setup steps.
 services:
   app:
     build: { context: ../.., dockerfile: docs/deploy/app/Dockerfile }

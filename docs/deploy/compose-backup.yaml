@@ -1,4 +1,4 @@
-# Adds a backup service to compose.yaml. See README.md for the setup steps.
+# Adds a backup service to compose.yaml. See backup.md for the setup steps.
 services:
   backup:
     build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
@@ -15,7 +15,7 @@ services:
       RUSTY_BOAT_METRICS: "[::]:7099"
       # The AWS CLI caches a role's credentials in the home folder, so that folder must be writable.
       HOME: /var/tmp
-      # To encrypt the backup, uncomment this line and export the variable. See README.md.
+      # To encrypt the backup, uncomment this line and export the variable. See backup.md.
       # RUSTY_BOAT_BACKUP_KEY: ${RUSTY_BOAT_BACKUP_KEY:?}
     depends_on: { copy-operator-key: { condition: service_completed_successfully } }
     volumes: ["backups:/data", "operator-key:/secrets:ro"]

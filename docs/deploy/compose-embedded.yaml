@@ -1,4 +1,4 @@
-# Runs an application with an embedded node. See README.md for the setup steps.
+# Runs an application with an embedded node. See compose.md for the setup steps.
 name: embedded
 services:
   app:

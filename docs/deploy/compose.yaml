@@ -1,4 +1,4 @@
-# Runs three nodes on one machine. See README.md for the setup steps.
+# Runs three nodes on one machine. See compose.md for the setup steps.
 x-node: &node
   build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
   # With on-failure, the nodes would not come back after Docker or the machine restarts.

@@ -1,4 +1,4 @@
-# An application that connects to the cluster from kubernetes.yaml. README.md explains how to create its secret.
+# An application that connects to the cluster from kubernetes.yaml. kubernetes.md explains how to create its secret.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: app }

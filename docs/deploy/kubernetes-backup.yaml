@@ -1,4 +1,4 @@
-# Backs up the cluster from kubernetes.yaml to S3. README.md explains how to create the two secrets that it needs.
+# Backs up the cluster from kubernetes.yaml to S3. backup.md explains how to create the two secrets that it needs.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: rusty-boat-backup }

@@ -1,4 +1,4 @@
-# Three instances of an application, each with an embedded node. README.md has the setup steps,
+# Three instances of an application, each with an embedded node. kubernetes-embedded.md has the setup steps,
 # and kubernetes.yaml explains the settings that both manifests share.
 apiVersion: v1
 kind: Service

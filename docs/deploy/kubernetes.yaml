@@ -1,5 +1,5 @@
 # A three-node cluster. Requires Kubernetes 1.32 or later, because earlier versions do not apply fsGroup to ReadWriteOncePod volumes.
-# README.md explains how to create the secret, build the image, upgrade, and replace a lost volume.
+# kubernetes.md has the setup steps, and kubernetes-maintenance.md covers upgrades and lost volumes.
 apiVersion: v1
 kind: Service
 metadata: { name: rusty-boat }
@@ -77,6 +77,9 @@ spec:
               value: 1=rusty-boat-1.rusty-boat:7101,2=rusty-boat-2.rusty-boat:7101,3=rusty-boat-3.rusty-boat:7101
             - { name: RUSTY_BOAT_SECRET_FILE, value: /etc/rusty-boat/secret }
             - { name: RUSTY_BOAT_REPAIR, value: "true" }
+            # See kubernetes-metrics.md before you uncomment these lines.
+            # - { name: RUSTY_BOAT_HTTP_CERT, value: /etc/rusty-boat/boat.crt }
+            # - { name: RUSTY_BOAT_HTTP_KEY, value: /etc/rusty-boat/boat.key }
           ports:
             - { name: node, containerPort: 7101, protocol: UDP }
             - { name: http, containerPort: 7100 }

@@ -85,7 +85,7 @@ function indexPage(entries: readonly ReferenceEntry[]): readonly string[] {
   });
   return [
     "# Library reference",
-    "These pages describe every export of the library. They are generated from the doc comments by `bun run build reference`. If you are new to the library, start with [the guides](../README.md#guides).",
+    "These pages describe every export of the library. They are generated from the doc comments by `bun run build reference`. If you are new to the library, start with [the guides](../README.md#for-application-developers).",
     ["| topic | main functions and classes |", "| --- | --- |", ...rows].join("\n"),
     "## Conventions",
     [

@@ -45,7 +45,7 @@ export const topics: readonly Topic[] = [
     file: "transactions",
     title: "Transactions",
     introduction:
-      "Change several keys atomically. For an introduction, see [the guide](../../guides/keys.md).",
+      "Change several keys atomically. For an introduction, see [the guide](../../guides/transactions.md).",
     names: words(`
       Boat.transact Tx Boat.txn Boat.readClock TxJobOptions QueueOf Transaction TxnCondition TxnStep
       TxnListStep TxnTimedStep TxnResult Scheduled
@@ -87,7 +87,7 @@ export const topics: readonly Topic[] = [
     file: "queues",
     title: "Managing queues",
     introduction:
-      "Inspect, pause and limit a queue, cancel jobs, and retry or discard failed jobs (the dead-letter list). See also [the troubleshooting guide](../../operations/troubleshooting.md).",
+      "Inspect, pause and limit a queue, cancel jobs, and retry or discard failed jobs (the dead-letter list). See also [Queue problems](../../operations/queues.md).",
     names: words(`
       Boat.queues Queue.get Queue.list Queue.counts Queue.summary Queue.groups Queue.pause
       Queue.resume Queue.setLimits Queue.limits Queue.cancel Queue.failed Queue.retry Queue.discard
@@ -120,8 +120,7 @@ export const topics: readonly Topic[] = [
   {
     file: "errors",
     title: "Error classes",
-    introduction:
-      "The errors that calls throw. [Errors](../errors.md) explains every code and what to do about it.",
+    introduction: "The errors that calls throw. [Errors](../errors.md) explains their codes.",
     names: words(`
       BoatError ConditionFailedError TimeoutError AbortError LockLostError AddManyError Applied
       SettledOutcome ErrorCode
@@ -131,7 +130,7 @@ export const topics: readonly Topic[] = [
     file: "embedded",
     title: "Embedded nodes",
     introduction:
-      "The exports of `rusty-boat/embedded`. [The guide](../../guides/embedding.md) has examples with one node and with three.",
+      "The exports of `rusty-boat/embedded`. For an introduction, see [the guide](../../guides/embedding.md).",
     names: words("open acceptCopiedData OpenOptions LogEntry"),
   },
   {
@@ -145,7 +144,7 @@ export const topics: readonly Topic[] = [
     file: "adapters",
     title: "Adapters",
     introduction:
-      "The exports of `rusty-boat/bullmq`, `rusty-boat/express-session`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has an example of each.",
+      "The exports of `rusty-boat/bullmq`, `rusty-boat/express-session`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has examples.",
     names: words(
       "moveQueue BoatStore KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis RunCoordinator DriverOptions BoatDriver BoatStoreOptions StoredSession StoreCallback",
     ),

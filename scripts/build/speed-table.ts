@@ -6,21 +6,31 @@ import { table } from "./reference-pages.ts";
 type Result = { readonly section: string; readonly row: string; readonly peer: string };
 
 const headlines: Readonly<Record<string, Result>> = {
-  "one client": { section: "Throughput", row: "put | 1 | 1 | 64 B", peer: "etcd" },
-  "64 clients with separate connections": {
+  "puts from one client": { section: "Throughput", row: "put | 1 | 1 | 64 B", peer: "etcd" },
+  "puts from 64 separate clients": {
     section: "Throughput",
     row: "put | 64 | 64 | 64 B",
     peer: "etcd",
   },
-  "one embedded node with one caller, on Node.js": {
+  "embedded puts from one caller, on Node.js": {
     section: "One call",
     row: "1",
     peer: "SQLite",
   },
-  "one embedded node with 64 callers, on Node.js": {
+  "embedded puts from 64 callers, on Node.js": {
     section: "One call",
     row: "64",
     peer: "SQLite",
+  },
+  "adding jobs one at a time": {
+    section: "Queues",
+    row: "one producer that adds one job at a time",
+    peer: "BullMQ",
+  },
+  "running jobs on 8 workers": {
+    section: "Queues",
+    row: "8 workers with separate connections",
+    peer: "BullMQ",
   },
 };
 
@@ -28,7 +38,9 @@ const headlines: Readonly<Record<string, Result>> = {
 function formatResult(performance: string, { section, row, peer }: Result): string {
   const text = performance.split("\n## ").find((part) => part.startsWith(`${section}\n`)) ?? "";
   const [head = "", ...rows] = text.match(/^\|.*/gm) ?? [];
-  const column = head.split("|").indexOf(` × ${peer} `);
+  const column = head
+    .split("|")
+    .findIndex((title) => [`× ${peer}`, "ratio"].includes(title.trim()));
   const cell = rows.find((line) => line.startsWith(`| ${row} |`))?.split("|")[column] ?? "";
   const [, low, high] = must(
     /\(([\d.]+)–([\d.]+)\)/.exec(cell),
@@ -39,6 +51,6 @@ function formatResult(performance: string, { section, row, peer }: Result): stri
 
 export const speedTable = (performance: string): string =>
   table(
-    ["workload", "put throughput"],
+    ["workload", "throughput"],
     Object.entries(headlines).map(([name, result]) => [name, formatResult(performance, result)]),
   );

@@ -51,4 +51,9 @@ export const programsIn = (page: string): readonly string[] =>
     ([, code = ""]) => code,
   );
 
-export const embeddedExamples = (): readonly string[] => programsIn("docs/guides/embedding.md");
+export const embeddedExamples = (): readonly string[] =>
+  [
+    "docs/guides/embedding.md",
+    "docs/operations/embedded-cluster.md",
+    "docs/operations/embedded-monitoring.md",
+  ].flatMap(programsIn);

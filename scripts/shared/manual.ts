@@ -1,6 +1,6 @@
 /** Extracts commands from the manual, so that tests and checks can run them as written. */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "./programs.ts";
 
@@ -30,3 +30,10 @@ export function blocksIn(place: string, language = "sh"): readonly string[] {
   assert.ok(blocks.length > 0, `${place} has no ${language} blocks`);
   return blocks;
 }
+
+/** Returns the pages in docs/deploy that contain shell commands. */
+export const containerPages = (): readonly string[] =>
+  readdirSync(join(root, "docs/deploy"))
+    .filter((name) => name.endsWith(".md"))
+    .map((name) => `deploy/${name}`)
+    .filter((page) => sectionOf(page).includes("```sh\n"));

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { parseCommandLine, pattern, toggle } from "../shared/command-line.ts";
 import { installConda } from "../shared/installs.ts";
 import { temporaryFolder } from "../shared/leftovers.ts";
-import { blocksIn } from "../shared/manual.ts";
+import { blocksIn, containerPages } from "../shared/manual.ts";
 import { report } from "../shared/processes.ts";
 import {
   buildExecutable,
@@ -28,7 +28,7 @@ import { runSteps } from "./deployment/steps.ts";
 
 const { flags } = parseCommandLine({
   name: "verify deployment",
-  description: `Builds the container image, and runs the commands of docs/deploy/README.md and docs/operations/deploying.md as written, with
+  description: `Builds the container image, and runs the commands of docs/deploy and docs/operations/deploying.md as written, with
 Podman, Docker Compose and systemd. It needs root on Debian, and micromamba. It names the Debian packages that are
 missing, and installs the rest into ~/.cache/rusty-boat. Exit code 1: a scenario has failed, or could not be run.`,
   flags: {
@@ -41,10 +41,10 @@ missing, and installs the rest into ~/.cache/rusty-boat. Exit code 1: a scenario
 const scenarios = [...containerScenarios, ...machineScenarios];
 const lastRelease = releaseNames.at(-1)!;
 
-/** Exits unless the scenarios run every block of the two guides, except those for Kubernetes. */
+/** Exits unless the scenarios run every block of the guides, except those for Kubernetes. */
 function checkCoverage(): void {
   const commands = scenarios.flatMap(({ steps }) => steps.map((step) => step.commands)).join();
-  for (const page of ["deploy/README.md", "operations/deploying.md"])
+  for (const page of [...containerPages(), "operations/deploying.md", "operations/memory.md"])
     for (const block of blocksIn(page))
       if (!block.includes("kubectl") && !commands.includes(block))
         fail(`no scenario runs these commands of docs/${page}:\n${block}`);

@@ -19,7 +19,7 @@ import { buildRelease, hasRelease } from "../shared/releases.ts";
 
 const { flags } = parseCommandLine({
   name: "verify embedded",
-  description: `Runs the examples of docs/guides/embedding.md and other programs in a folder that has only the packed library: with kill -9,
+  description: `Runs the manual's examples of embedded nodes and other programs in a folder that has only the packed library: with kill -9,
 with several openers at once, in containers, and beside executables. It needs Linux. Exit code 1: a check has failed.`,
   flags: {
     only: pattern("the checks whose runtime and name match"),

@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, delimiter, join } from "node:path";
 import { integer, parseCommandLine, pattern, text, toggle } from "../shared/command-line.ts";
 import { temporaryFolder } from "../shared/leftovers.ts";
-import { blocksIn } from "../shared/manual.ts";
+import { blocksIn, containerPages } from "../shared/manual.ts";
 import { report } from "../shared/processes.ts";
 import { fail, output, root, say } from "../shared/programs.ts";
 import { hasRelease, releaseNames } from "../shared/releases.ts";
@@ -14,7 +14,7 @@ import { cleanup, kubernetesScenarios } from "./kubernetes/scenarios.ts";
 
 const { flags, usageError } = parseCommandLine({
   name: "verify kubernetes",
-  description: `Runs the Kubernetes commands of docs/deploy/README.md as written, in new namespaces that it deletes afterward. It needs
+  description: `Runs the Kubernetes commands of docs/deploy as written, in new namespaces that it deletes afterward. It needs
 kubectl, curl, local port 7200, and a cluster that has a default storage class and can pull the three images.
 Exit code 1: a scenario has failed, or could not be run.`,
   flags: {
@@ -41,9 +41,9 @@ const scenarios = kubernetesScenarios(flags.restarts);
 /** Exits unless the scenarios run every block of the guide that uses kubectl. */
 function checkCoverage(): void {
   const commands = scenarios.flatMap(({ steps }) => steps.map((step) => step.commands)).join();
-  for (const block of blocksIn("deploy/README.md"))
+  for (const block of containerPages().flatMap((page) => blocksIn(page)))
     if (block.includes("kubectl") && !commands.includes(block))
-      fail(`no scenario runs these commands of docs/deploy/README.md:\n${block}`);
+      fail(`no scenario runs these commands of docs/deploy:\n${block}`);
 }
 
 const adapt = (manifest: string, image = images.new): string =>
@@ -55,7 +55,7 @@ const adapt = (manifest: string, image = images.new): string =>
 /** Creates a folder with the manifests, and a `kubectl` that is bound to the context and namespace. */
 async function prepareFolder(): Promise<string> {
   const folder = temporaryFolder();
-  for (const path of ["docs/deploy/restore", "old/docs/deploy", "bin"])
+  for (const path of ["docs/deploy/restore", "docs/deploy/upgrade", "old/docs/deploy", "bin"])
     mkdirSync(join(folder, path), { recursive: true });
   for (const name of readdirSync(join(root, "docs/deploy"), {
     recursive: true,

@@ -3,8 +3,9 @@
  * error or the manual suggests is passed to a shell as it is.
  */
 import { afterEach, beforeAll, expect } from "bun:test";
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { blocksIn } from "../../scripts/shared/manual.ts";
 import { open } from "../../src/embedded.ts";
 import { freePorts } from "../support/harness/ports.ts";
 import {
@@ -83,13 +84,10 @@ async function refusalOf(data: string, options = {}): Promise<string> {
   return error.message;
 }
 
-const manual = readFileSync(
-  join(import.meta.dir, "../../docs/operations/troubleshooting.md"),
-  "utf8",
-);
 const [recoverInManual, startEmptyInManual, renamedInManual] = [
-  .../## Recover a saved store.*?\n## /s.exec(manual)[0].matchAll(/```sh\n(.*?)```/gs),
-].map(([, commands]) => `set -e\n${commands}`);
+  ...blocksIn("operations/lost-files.md#Recover a saved store"),
+  ...blocksIn("reference/old-releases.md#Stores saved by 0.9.0"),
+].map((commands) => `set -e\n${commands}`);
 
 posixTest("each of several rescues stops the restart, and can be recovered afterward", async () => {
   const { data, spawn, run, recover, startEmpty } = createPlace();

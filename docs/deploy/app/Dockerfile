@@ -1,4 +1,4 @@
-# The image of the two example applications. See ../README.md for the setup steps.
+# The image of the two example applications. See ../compose.md for the setup steps.
 FROM node:24-trixie-slim
 WORKDIR /app
 COPY rusty-boat-*.tgz ./

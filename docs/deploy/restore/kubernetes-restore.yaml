@@ -1,4 +1,4 @@
-# Replaces the store's contents with the backup from kubernetes-backup.yaml. ../README.md has the steps.
+# Replaces the store's contents with the backup from kubernetes-backup.yaml. ../backup.md has the steps.
 # This file has its own folder so that `kubectl apply -f docs/deploy/` does not start a restore.
 apiVersion: batch/v1
 kind: Job

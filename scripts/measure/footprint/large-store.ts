@@ -22,7 +22,7 @@ const writers = 64;
 const survivorDistance = 10;
 
 /**
- * The resource usage that docs/operations/deploying.md tells operators to expect for a given data
+ * The resource usage that docs/operations/memory.md tells operators to expect for a given data
  * size.
  */
 const expected = {

@@ -29,7 +29,7 @@ const ids = [1, 2, 3] as const;
 const watchCount = 200_000;
 /** Minimum time for which a follower is paused. It is longer than a leader waits for a follower. */
 const pauseMsMin = 3000;
-/** What a backup to a folder adds to `memoryBytes`, according to docs/guides/embedding.md. */
+/** What a backup to a folder adds to `memoryBytes`, according to docs/operations/memory.md. */
 const folderBackupBytes = 50 * mib;
 const backupFolder = "backup";
 

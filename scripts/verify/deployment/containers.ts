@@ -1,14 +1,17 @@
-/** The scenarios for docs/deploy/README.md: single containers, and Compose. */
+/** The scenarios for the guides in docs/deploy: single containers, and Compose. */
 import { blocksIn } from "../../shared/manual.ts";
-import { fromManual, type Scenario, type Step, step } from "./steps.ts";
+import { createSecret, fromManual, type Scenario, type Step, step } from "./steps.ts";
 
-const guide = (heading: string, block?: number): Step =>
-  fromManual(`deploy/README.md#${heading}`, block);
+const guide = (place: string, block?: number): Step => fromManual(`deploy/${place}`, block);
 
-const oneNode = guide("One node", 0);
+const oneNode = guide("docker.md#One node", 0);
 
 /** Starts a scenario with the image and the secret from the guide's first commands. */
-const imageAndSecret = [oneNode, step("remove that node", "docker rm --force --time 0 boat")];
+const imageAndSecret = [
+  createSecret,
+  oneNode,
+  step("remove that node", "docker rm --force --time 0 boat"),
+];
 
 const writeEverywhere = (value: string): Step =>
   step(
@@ -23,7 +26,8 @@ const writeEverywhere = (value: string): Step =>
 const singleContainers: Scenario = {
   title: "Docker: one node, and its web UI",
   steps: [
-    guide("One node"),
+    createSecret,
+    guide("docker.md#One node"),
     step(
       "write and read a large value from the host",
       `client() { rusty-boat client "$@" --nodes 127.0.0.1:7101 --secret-file client.key; }
@@ -32,7 +36,7 @@ const singleContainers: Scenario = {
       prints $large client get large
       prints "of the container's 1 GiB" docker logs boat`,
     ),
-    guide("The web UI and metrics"),
+    guide("docker.md#The web UI and metrics"),
     step(
       "load the web UI and the metrics",
       `get() { curl -fsS --cacert boat.crt -H "Authorization: Bearer $(cat client.key)" https://localhost:7100$1; }
@@ -54,7 +58,7 @@ const singleContainers: Scenario = {
 const embedded: Scenario = {
   title: "Compose: an application with an embedded node",
   steps: [
-    guide("An application with an embedded node"),
+    guide("compose.md#An application with an embedded node"),
     step(
       "stop, recreate and kill the container",
       `export COMPOSE_FILE=docs/deploy/compose-embedded.yaml
@@ -70,7 +74,7 @@ const embedded: Scenario = {
   ],
 };
 
-const [replacement] = blocksIn("deploy/README.md#Replacing a node", "yaml");
+const [replacement] = blocksIn("deploy/compose.md#Replacing a node", "yaml");
 
 const cluster: Scenario = {
   title: "Compose: a cluster with an application and a backup",
@@ -80,10 +84,10 @@ const cluster: Scenario = {
       "give the secret another owner, and the mode of a Windows drive",
       "chown 4321 secret; chmod 777 secret",
     ),
-    guide("Three nodes"),
+    guide("compose.md#Three nodes"),
     writeEverywhere("first"),
-    guide("An application beside the cluster"),
-    guide("With Compose", 0),
+    guide("compose.md#An application beside the cluster"),
+    guide("backup.md#With Compose", 0),
     step(
       "stop and recreate each node, while the application writes",
       `visit() { curl -fsS http://127.0.0.1:3000; }
@@ -112,7 +116,7 @@ const cluster: Scenario = {
       echo -n '${replacement}' > replacement.yaml
       sed -i -e '/RUSTY_BOAT_ID: 2/{r replacement.yaml' -e 'd}' docs/deploy/compose.yaml`,
     ),
-    guide("Replacing a node"),
+    guide("compose.md#Replacing a node"),
     writeEverywhere("third"),
     step(
       "wait for the backup, and undo the edit",
@@ -121,7 +125,7 @@ const cluster: Scenario = {
       eventually "1 unchanged" docker compose exec backup rusty-boat cluster restore /data/backups --prefix app/ --dry-run
       cp original.yaml docs/deploy/compose.yaml`,
     ),
-    guide("With Compose", 1),
+    guide("backup.md#With Compose", 1),
     step(
       "the restored cluster has the data, and accepts the application's key",
       `prints third docker compose exec node2 rusty-boat client get from/node3
@@ -147,7 +151,7 @@ const upgrade: Scenario = {
       prints "$("$OLD_EXECUTABLE" --version)" docker compose exec node1 rusty-boat --version
       docker compose exec node1 rusty-boat client put color blue --nodes node1:7101 --timeout 60s`,
     ),
-    guide("Upgrading the containers"),
+    guide("compose.md#Upgrading the containers"),
     step(
       "every node runs the new release",
       `for node in node1 node2 node3; do

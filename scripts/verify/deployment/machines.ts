@@ -4,7 +4,14 @@
  */
 import { version } from "../../../package.json";
 import { sectionOf } from "../../shared/manual.ts";
-import { fromManual, ignoringFailures, type Scenario, type Step, step } from "./steps.ts";
+import {
+  createSecret,
+  fromManual,
+  ignoringFailures,
+  type Scenario,
+  type Step,
+  step,
+} from "./steps.ts";
 
 const install = fromManual("operations/deploying.md#Install");
 
@@ -30,12 +37,13 @@ const writeEverywhere = (ids: string, value: string): Step =>
     prints blue rusty-boat client get color`,
   );
 
-const backupService = fromManual("deploy/README.md#With systemd", 1);
+const backupService = fromManual("deploy/backup.md#With systemd", 1);
 
 const cluster: Scenario = {
   title: "systemd: a cluster with a backup",
   steps: [
     createMachines("1 2 3 4 5"),
+    createSecret,
     install,
     writeEverywhere("1 2 3", "first"),
     step(
@@ -63,7 +71,7 @@ const cluster: Scenario = {
       "create a named key",
       "(umask 077; rusty-boat cluster key create app --read last > app.key)",
     ),
-    fromManual("deploy/README.md#With systemd", 0),
+    fromManual("deploy/backup.md#With systemd", 0),
     step(
       `${backupService.title}, on db-5`,
       `tar -c rusty-boat operator-secret docs/deploy | ssh db-5 'tar -x; mv rusty-boat /usr/local/bin; useradd --system rusty-boat'
@@ -71,7 +79,7 @@ const cluster: Scenario = {
       eventually "rusty_boat_backup_lag_seconds 0" ssh db-5 curl -fs http://127.0.0.1:7099/metrics`,
     ),
     fromManual("operations/backup.md#Backup"),
-    fromManual("operations/backup.md#Get a deleted key back"),
+    fromManual("operations/restoring.md#Get a deleted key back"),
     step(
       "wait for the backup",
       `rusty-boat client put last write
@@ -79,10 +87,9 @@ const cluster: Scenario = {
     ),
     step("lose all three machines", "podman rm --force --time 0 db-1 db-2 db-3"),
     createMachines("1 2 3"),
-    // The first command refuses to overwrite the secret, which the new cluster is meant to keep.
-    ignoringFailures(install),
+    install,
     // The backup process may already have exited, because it rejects the new, empty cluster.
-    ignoringFailures(fromManual("operations/backup.md#Restore a lost cluster", 0)),
+    ignoringFailures(fromManual("operations/restoring.md#Restore a lost cluster", 0)),
     step(
       "the restored cluster has the data, and the backup service resumes",
       `prints first rusty-boat client get from/3
@@ -93,12 +100,12 @@ const cluster: Scenario = {
       "lose the disk of db-2",
       "ssh db-2 'systemctl stop rusty-boat; rm -r /var/lib/rusty-boat; systemctl start rusty-boat'",
     ),
-    fromManual("operations/troubleshooting.md#Replace a node"),
+    fromManual("operations/lost-node.md#Replace a node"),
     writeEverywhere("1 3 4", "second"),
-    fromManual("operations/deploying.md#Memory"),
+    fromManual("operations/memory.md"),
     step("lose all machines but db-3", "podman rm --force --time 0 db-1 db-2 db-4"),
     createMachines("1 2"),
-    fromManual("operations/troubleshooting.md#Lost majority"),
+    fromManual("operations/disaster-recovery.md#Lost majority"),
     writeEverywhere("1 2 3", "third"),
   ],
 };
@@ -108,6 +115,7 @@ const upgrade: Scenario = {
   steps: [
     createMachines("1 2 3"),
     step("use the last release", 'mv rusty-boat new; cp "$OLD_EXECUTABLE" rusty-boat'),
+    createSecret,
     install,
     step("use the new release", "mv new rusty-boat"),
     fromManual("operations/upgrading.md#Replace the executable"),
@@ -120,7 +128,7 @@ const upgrade: Scenario = {
   ],
 };
 
-const growing = "operations/deploying.md#Growing from one node";
+const growing = "operations/growing.md";
 const startCommands = sectionOf(growing).match(/(?<=^ {4})rusty-boat node .*/gm) ?? [];
 
 const growth: Scenario = {

@@ -26,6 +26,8 @@ export function fromManual(place: string, block?: number): Step {
   return { title: place, commands };
 }
 
+export const createSecret: Step = fromManual("operations/secret.md#Creating a secret");
+
 /** Lets a step continue after a command fails, like a user's shell. The next step must check it. */
 export const ignoringFailures = ({ title, commands }: Step): Step => ({
   title,

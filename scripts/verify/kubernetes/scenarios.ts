@@ -1,8 +1,7 @@
-/** The scenarios for the Kubernetes sections of docs/deploy/README.md. */
-import { fromManual, type Scenario, type Step, step } from "../deployment/steps.ts";
+/** The scenarios for the Kubernetes sections of the guides in docs/deploy. */
+import { createSecret, fromManual, type Scenario, type Step, step } from "../deployment/steps.ts";
 
-const guide = (heading: string, block?: number): Step =>
-  fromManual(`deploy/README.md#${heading}`, block);
+const guide = (place: string, block?: number): Step => fromManual(`deploy/${place}`, block);
 
 /** Runs a step in the folder that has the last release's manifests. */
 const withLastRelease = ({ title, commands }: Step): Step =>
@@ -83,9 +82,10 @@ const installation: readonly Step[] = [
     `kubectl create -f bucket.json
     printf '%s\\n' TARGET=s3://bucket/boat S3_ENDPOINT=http://bucket:3000 S3_ACCESS_KEY_ID=id S3_SECRET_ACCESS_KEY=key > old/backup.env`,
   ),
-  withLastRelease(guide("Kubernetes", 0)),
-  withLastRelease(guide("With Kubernetes")),
-  guide("Connecting an application"),
+  withLastRelease(createSecret),
+  withLastRelease(guide("kubernetes.md", 0)),
+  withLastRelease(guide("backup.md#With Kubernetes")),
+  guide("kubernetes.md#Connecting an application"),
   step(
     "start a client that writes and holds a lock",
     `kubectl --namespace $APP_NAMESPACE create -f writer.json
@@ -101,20 +101,20 @@ const upgrade: readonly Step[] = [
     `restrict $NAMESPACE
     kubectl apply --validate=strict --warnings-as-errors -f docs/deploy/kubernetes.yaml -f docs/deploy/kubernetes-backup.yaml`,
   ),
-  guide("Upgrading", 0),
+  guide("kubernetes-maintenance.md#Upgrading", 0),
   step(
     "all pods run the new image",
     `settle rusty-boat
     prints 3 kubectl get statefulset rusty-boat --output jsonpath='{.status.updatedReplicas}'
     kubectl rollout status deployment/rusty-boat-backup --timeout 2m`,
   ),
-  guide("Upgrading", 1),
+  guide("kubernetes-maintenance.md#Upgrading", 1),
 ];
 
 const webUi: readonly Step[] = [
-  inOtherTerminal(guide("Opening the web UI", 0), "gateway.log"),
+  inOtherTerminal(guide("kubernetes.md#Opening the web UI", 0), "gateway.log"),
   step("the gateway starts", "eventually serving cat gateway.log"),
-  inOtherTerminal(guide("Opening the web UI", 1), "forward.log"),
+  inOtherTerminal(guide("kubernetes.md#Opening the web UI", 1), "forward.log"),
   step(
     "the web UI loads and accepts the key",
     `eventually "Forwarding from 127.0.0.1:7200" cat forward.log
@@ -126,13 +126,33 @@ const webUi: readonly Step[] = [
 
 const restore: readonly Step[] = [
   step("count the writes that the backup must contain", "saved=$(audit | cut -d' ' -f1)\nsleep 5"),
-  guide("Restoring on Kubernetes"),
+  guide("backup.md#Restoring on Kubernetes"),
   step(
     "the clients continue with the restored data",
     `eventually "$saved writes: missing=0" audit $saved
     eventually "check passed" request $APP_NAMESPACE deployment/app /readyz
     prints "visit 2" request $APP_NAMESPACE deployment/app /
     kubectl rollout status deployment/rusty-boat-backup --timeout 2m`,
+  ),
+];
+
+const metrics: readonly Step[] = [
+  guide("kubernetes-metrics.md"),
+  step(
+    "restart the pods with the certificate",
+    `sed -e '/RUSTY_BOAT_HTTP_/s/# //' -e 's/port: http }/port: http, scheme: HTTPS }/' docs/deploy/kubernetes.yaml | kubectl apply -f -
+    restart_pods rusty-boat
+    settle rusty-boat`,
+  ),
+  inOtherTerminal(
+    step("forward a pod's port", "kubectl port-forward rusty-boat-1 7200:7100"),
+    "metrics.log",
+  ),
+  step(
+    "the pod serves its metrics",
+    `eventually rusty_boat_has_leader curl -fsS --cacert boat.crt --resolve rusty-boat:7200:127.0.0.1 \\
+      --header "Authorization: Bearer $(cat reader.key)" https://rusty-boat:7200/metrics
+    close_terminals`,
   ),
 ];
 
@@ -152,12 +172,13 @@ const standalone = (restarts: number): Scenario => ({
     nothingFailed,
     ...webUi,
     step("a pod without its volume is not ready", "lose_volume rusty-boat"),
-    guide("A lost volume"),
+    guide("kubernetes-maintenance.md#A lost volume"),
     noWriteLost,
-    guide("Five nodes and back"),
+    guide("kubernetes-maintenance.md#Five nodes and back"),
     step("three voters remain", `prints '"voters":[1,3,4]' boat cluster status --json`),
     noWriteLost,
     ...restore,
+    ...metrics,
   ],
 });
 
@@ -173,13 +194,18 @@ const embedded: Scenario = {
   steps: [
     setUp,
     step("require the restricted Pod Security level", "restrict $NAMESPACE"),
-    guide("Three embedded nodes", 0),
+    createSecret,
+    guide("kubernetes-embedded.md", 0),
     visitEach(1),
     step("an instance without its volume is not ready", "lose_volume embedded"),
-    guide("Three embedded nodes", 1),
+    guide("kubernetes-embedded.md", 1),
     visitEach(4),
-    step("rolling restart", guide("Upgrading", 0).commands.replace("rusty-boat", "embedded")),
+    step(
+      "rolling restart",
+      guide("kubernetes-maintenance.md#Upgrading", 0).commands.replace("rusty-boat", "embedded"),
+    ),
     visitEach(7),
+    guide("kubernetes-embedded.md#Upgrading"),
   ],
 };
 

@@ -314,7 +314,7 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
   async () => {
     await buildExecutable();
     const cwd = temporaryFolder();
-    const recipe = "guides/embedding.md#The web UI in production";
+    const recipe = "operations/embedded-monitoring.md#The web UI in production";
     const adapt = (text: string) =>
       text.replaceAll("https://boat.example", `http://${site}`).replaceAll("/etc/nginx", cwd);
     const [createKeys, serve, createLogin, createQueueKey] = blocksIn(recipe).map(adapt);
@@ -331,7 +331,9 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
     await unprotected.put("color", "blue");
     await unprotected.dispose();
 
-    for (const code of [createKeys, createLogin]) expect(await shell(code).exited).toBe(0);
+    const [createSecret] = blocksIn("operations/secret.md#Creating a secret");
+    for (const code of [createSecret, createKeys, createLogin])
+      expect(await shell(code).exited).toBe(0);
     const login = adapt(blocksIn(recipe, "nginx")[0]);
     const file = join(cwd, "nginx.conf");
     writeFileSync(file, configuration(cwd).replace("location /boat/ {", `$& ${login}`));
@@ -423,7 +425,7 @@ test.skipIf(lacksChromium() || lacksProgram("caddy")).each([false, true])(
   async (hasLogin) => {
     await buildExecutable();
     const cwd = temporaryFolder();
-    const [filter] = blocksIn("deploy/README.md#A proxy with a login", "caddyfile");
+    const [filter] = blocksIn("deploy/proxy.md#A proxy with a login", "caddyfile");
     const hash = await Bun.password.hash(credentials.password, { algorithm: "bcrypt", cost: 4 });
     writeFileSync(
       join(cwd, "Caddyfile"),

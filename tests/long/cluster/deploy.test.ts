@@ -5,6 +5,8 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { blocksIn } from "../../../scripts/shared/manual.ts";
+import { open } from "../../../src/embedded.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
@@ -15,6 +17,7 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const read = (name: string): string =>
@@ -84,7 +87,7 @@ test("a pod that has lost its volume replaces its node when the documented patch
   pods.get(2)!.kill();
   await pods.get(2)!.exited;
   rmSync(join(folder, "rusty-boat-2"), { recursive: true });
-  const { data } = JSON.parse(/--patch '(.*)'/.exec(read("README.md"))![1]!);
+  const { data } = JSON.parse(/--patch '(.*)'/.exec(read("kubernetes-maintenance.md"))![1]!);
   mkdirSync(join(folder, "rusty-boat-replacements"));
   for (const [pod, flags] of Object.entries<string>(data))
     writeFileSync(join(folder, "rusty-boat-replacements", pod), flags);
@@ -140,6 +143,7 @@ test.each(["kubernetes-backup.yaml", restoreManifest])("%s has a writable home f
 test.each([
   ...["", "-app", "-backup", "-embedded"].map((suffix) => `kubernetes${suffix}.yaml`),
   restoreManifest,
+  "upgrade/kubernetes-upgrade.yaml",
 ])("%s has the settings of the restricted level, and patient probes", (file) => {
   const spec = podOf(file);
   expect(spec).toMatchObject({
@@ -167,3 +171,48 @@ test("Compose restarts the nodes after Docker restarts", () => {
     Array(3).fill("unless-stopped"),
   );
 });
+
+test("the upgrade job's command reaches an embedded node with the pods' secret", async () => {
+  const { containers, volumes } = podOf("upgrade/kubernetes-upgrade.yaml");
+  const [{ args, env }] = containers;
+  const embedded = podOf("kubernetes-embedded.yaml");
+  expect(embedded.volumes).toContainEqual(volumes[0]);
+  const peers = embedded.containers[0].env.find(({ name }) => name === "PEERS").value;
+  expect(env).toContainEqual({ name: "RUSTY_BOAT_NODES", value: peers.replaceAll(/\d=/g, "") });
+
+  ensureSecretFile(secretFile);
+  const listen = `127.0.0.1:${basePort + 5}`;
+  await using _boat = await open({ data: join(folder, "embedded"), listen, secretFile });
+  const result = await runExecutable([...args, `--nodes=${listen}`, `--secret-file=${secretFile}`]);
+  expect(result).toMatchObject({ exit: 0, stdout: expect.stringContaining("level") });
+});
+
+test.skipIf(lacksProgram("openssl"))(
+  "the certificate and the settings for Prometheus match",
+  async () => {
+    const page = "deploy/kubernetes-metrics.md";
+    const [createCertificate] = blocksIn(page)[0].split("kubectl");
+    expect(Bun.spawnSync(["sh", "-ec", createCertificate], { cwd: folder }).exitCode).toBe(0);
+    const settings = read("kubernetes.yaml").matchAll(
+      /# - \{ name: (\w+), value: \/etc\/rusty-boat\/(\S+)/g,
+    );
+    const env = Object.fromEntries([...settings].map(([, name, file]) => [name, file]));
+    ensureSecretFile(secretFile);
+    const http = `127.0.0.1:${basePort + 7}`;
+    const flags = [`--listen=127.0.0.1:${basePort + 6}`, `--http=${http}`, "--secret-file=secret"];
+    await using _node = Bun.spawn([executable, "node", "--id=1", ...flags], {
+      cwd: folder,
+      env: { ...jitVariables, ...env },
+      stderr: "ignore",
+    });
+    const [job] = Bun.YAML.parse(blocksIn(page, "yaml")[0]).scrape_configs;
+    const tls = {
+      ca: readFileSync(join(folder, "boat.crt")),
+      serverName: job.tls_config.server_name,
+    };
+    await eventually("the node serves its metrics", async () => {
+      const response = await fetch(`${job.scheme}://${http}/metrics`, { tls }).catch(() => null);
+      return (await response?.text())?.includes("rusty_boat_has_leader") || null;
+    });
+  },
+);

@@ -6,6 +6,7 @@ import { dirname, join } from "node:path";
 import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { parseFiles } from "../../../src/backup/catalog.ts";
 import { open } from "../../../src/embedded.ts";
+import { connect } from "../../../src/index.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
@@ -51,7 +52,7 @@ const hasText = (folder: string, text: string): boolean =>
 
 posixTest("the crontab line runs its job once for each scheduled time", async () => {
   await using cluster = await startCluster();
-  const [crontab] = blocksIn("guides/locks.md#A cron job on several machines", "crontab");
+  const [crontab] = blocksIn("patterns/crontab.md", "crontab");
   const [, line] = /^0 \* \* \* \* (.*)/m.exec(crontab)!;
   // Cron ends the command at the first unescaped percent sign.
   const command = line.replace(/(?<!\\)%.*/, "").replaceAll("\\%", "%");
@@ -75,7 +76,7 @@ posixTest("a node that has moved to a larger disk starts with its data", async (
   await run(old, "rusty-boat client put color blue");
   await old.interrupt();
   const folder = join(cwd, "large");
-  const [recipe] = blocksIn("operations/troubleshooting.md#Move a node to a larger disk");
+  const [recipe] = blocksIn("operations/full-store.md#Move a node to a larger disk");
   const commands = recipe
     .replaceAll("/var/lib/rusty-boat", old.folder)
     .replaceAll("/mnt/large/rusty-boat", folder);
@@ -88,7 +89,7 @@ posixTest("an erased value is in neither the new backup nor the new cluster's fi
   await using old = await startCluster();
   await run(old, "rusty-boat client put customer/7 erased-value");
   await run(old, "rusty-boat client put customer/8 kept-value");
-  await run(old, blocksIn("operations/troubleshooting.md#Erase a value permanently")[0]);
+  await run(old, blocksIn("operations/erasing.md")[0]);
   await old.interrupt();
   await using restored = await startCluster();
   await run(restored, "rusty-boat cluster restore clean-backup --overwrite");
@@ -129,3 +130,24 @@ posixTest("commands reach an application that has opened a recovered folder", as
   const get = await runExecutable(["client", "get", "order", `--data=${out}`, "--timeout=20s"]);
   expect(get).toMatchObject({ exit: 0, stdout: "paid" });
 });
+
+posixTest(
+  "the cache's key limits only the cache, and `doctor` reports that it is full",
+  async () => {
+    await using cluster = await startCluster();
+    await run(cluster, blocksIn("patterns/cache.md")[0]);
+    await using cache = await connect({
+      nodes: `127.0.0.1:${cluster.basePort}`,
+      secretFile: join(cwd, "cache.key"),
+      timeoutMs: 60_000,
+    });
+    const value = "x".repeat(1 << 20);
+    for (let at = 0; at < 9; at++) await cache.put(`cache/${at}`, value);
+    expect(await cache.put("cache/9", value).catch(({ code }) => code)).toBe("store-full");
+    await run(cluster, "head -c 1048576 /dev/zero | rusty-boat client put session --stdin");
+    await eventually(
+      "doctor warns",
+      async () => (await shell(cluster, "rusty-boat cluster doctor")).exit === 1 || null,
+    );
+  },
+);

@@ -68,19 +68,20 @@ afterAll(async () => {
 
 /** The guide sections to run against one cluster, in the order of its lifecycle. */
 const steps = [
+  "operations/secret.md#Creating a secret",
   "operations/deploying.md#Install",
   "operations/etcd.md#Move from etcd",
   "operations/upgrading.md#Replace the executable",
   "operations/upgrading.md#Raise the feature level",
   "operations/backup.md#Backup",
   "operations/backup.md#Encrypt the backup",
-  "operations/backup.md#Get a deleted key back",
-  "operations/backup.md#Restore a lost cluster",
-  "operations/access.md#A new secret on several machines",
-  "operations/troubleshooting.md#Replace a node",
-  "operations/troubleshooting.md#Full store or disk",
-  "operations/deploying.md#Memory",
-  "operations/troubleshooting.md#Lost majority",
+  "operations/restoring.md#Get a deleted key back",
+  "operations/restoring.md#Restore a lost cluster",
+  "operations/secret.md#A new secret on several machines",
+  "operations/lost-node.md#Replace a node",
+  "operations/full-store.md#Full store or disk",
+  "operations/memory.md",
+  "operations/disaster-recovery.md#Lost majority",
 ];
 
 test("every step in the operator guides runs as written", async () => {

@@ -155,7 +155,7 @@ const interfaces = `
   export const cron = (boat: Boat): RunCoordinator => runCoordinator(boat);
   export const unstorage = (boat: Boat): Driver => boatDriver({ boat });`;
 
-test.skipIf(isSkipped)("the examples in docs/reference/adapters.md run", async () => {
+test.skipIf(isSkipped)("the manual's examples of the adapters run", async () => {
   const run = async (...words: string[]): Promise<string> => {
     const env = {
       ...process.env,
@@ -181,7 +181,7 @@ test.skipIf(isSkipped)("the examples in docs/reference/adapters.md run", async (
     mkdirSync(dirname(link), { recursive: true });
     symlinkSync(join(root, "node_modules", name), link);
   }
-  const examples = await examplesIn("reference/adapters.md");
+  const examples = await examplesIn("guides/sessions.md", "reference/adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);
   for (const [at, code] of examples.entries()) {
     // The examples leave their clients open, so they would never exit on their own.
@@ -219,7 +219,10 @@ test.skipIf(isSkipped)(
     });
     await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
     cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
-    const [, , cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
+    const [, , cron, storage, keyv, tracing] = await examplesIn(
+      "guides/sessions.md",
+      "reference/adapters.md",
+    );
     const run = async (code: string): Promise<string> => {
       writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
       return user.call(process.execPath, "example.ts");

@@ -1,4 +1,4 @@
-/** Runs the service from docs/guides/http-service.md on Node.js, with the built library. */
+/** Runs the service from docs/patterns/http-service.md on Node.js, with the built library. */
 import { afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -13,7 +13,7 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
 });
 
-const guide = readFileSync(join(root, "docs/guides/http-service.md"), "utf8");
+const guide = readFileSync(join(root, "docs/patterns/http-service.md"), "utf8");
 const program = /```js\n([\s\S]*?)```/.exec(guide)[1];
 
 /** For each framework, an `app` that passes the Node.js request to the guide's `route`. */

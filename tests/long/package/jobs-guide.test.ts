@@ -1,4 +1,4 @@
-/** Runs the outbox and the background start of docs/guides/jobs.md as real processes. */
+/** Runs docs/patterns/outbox.md and docs/patterns/startup.md as real processes. */
 import { Database } from "bun:sqlite";
 import { beforeAll, expect, onTestFinished } from "bun:test";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
@@ -44,7 +44,9 @@ beforeAll(async () => {
   await buildLibrary();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(join(root, "dist/library"), join(folder, "node_modules/rusty-boat"), "junction");
-  const guide = readFileSync(join(root, "docs/guides/jobs.md"), "utf8");
+  const guide = ["outbox", "startup"]
+    .map((page) => readFileSync(join(root, `docs/patterns/${page}.md`), "utf8"))
+    .join("\n");
   for (const [, name, code] of guide.matchAll(/```js\n\/\/ (\S+)\n(.*?)```/gs))
     writeFileSync(join(folder, name), code);
   writeFileSync(join(folder, "app.mjs"), application);

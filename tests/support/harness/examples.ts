@@ -6,9 +6,9 @@ const docs = join(import.meta.dir, "../../../docs");
 const blocksOf = (text: string): readonly string[] =>
   [...text.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
 
-/** Returns the TypeScript code blocks in a documentation page. */
-export const examplesIn = async (document: string): Promise<readonly string[]> =>
-  blocksOf(await Bun.file(join(docs, document)).text());
+/** Returns the TypeScript code blocks in documentation pages. */
+export const examplesIn = async (...pages: string[]): Promise<readonly string[]> =>
+  (await Promise.all(pages.map((page) => Bun.file(join(docs, page)).text()))).flatMap(blocksOf);
 
 /**
  * The documentation pages whose TypeScript blocks run together as one program. A block may use keys
@@ -17,9 +17,21 @@ export const examplesIn = async (document: string): Promise<readonly string[]> =
 export const libraryPages = [
   "reference/package.md",
   "guides/keys.md",
+  "guides/ranges.md",
+  "guides/order.md",
+  "guides/transactions.md",
+  "guides/mirrors.md",
   "guides/watches.md",
   "guides/locks.md",
+  "guides/fencing.md",
+  "guides/leases.md",
   "guides/jobs.md",
+  "guides/schedules.md",
+  "guides/job-failures.md",
+  "patterns/reminder.md",
+  "patterns/coalescing.md",
+  "patterns/batch.md",
+  "patterns/tenants.md",
   "guides/rate-limits.md",
   "reference/errors.md",
 ];
@@ -30,7 +42,7 @@ export const libraryPages = [
  * example waits for.
  */
 export async function libraryProgram(): Promise<string> {
-  const [first = "", ...others] = (await Promise.all(libraryPages.map(examplesIn))).flat();
+  const [first = "", ...others] = await examplesIn(...libraryPages);
   const isImport = (line: string): boolean => line.startsWith("import ");
   const lines = others.flatMap((code) => ["{", ...code.split("\n"), "}"]);
   const setup = `

@@ -19,7 +19,7 @@ import { call, hourMs, minuteMs } from "./session-support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
-const manual = await Bun.file(join(import.meta.dir, "../../../docs/reference/adapters.md")).text();
+const manual = await Bun.file(join(import.meta.dir, "../../../docs/guides/sessions.md")).text();
 const secret = "s".repeat(32);
 const common = () => ({
   secret,

@@ -13,6 +13,6 @@ test("`ErrorCode` lists every code that the library uses, and each listed code i
   const named = [...errorCodes(/^(library|embedded)\//).codes.keys()];
   expect(named.length).toBeGreaterThan(35);
   expect(named.filter((code) => !listed.includes(code))).toEqual([]);
-  const manual = read("docs/reference/errors.md");
+  const manual = read("docs/reference/errors.md") + read("docs/reference/command-errors.md");
   expect(listed.filter((code) => !manual.includes(`\`${code}\``))).toEqual([]);
 });

@@ -1,4 +1,4 @@
-/** Runs the recipe "A job after a batch" from docs/guides/jobs.md. */
+/** Runs the recipe "A job after a batch" from docs/patterns/batch.md. */
 import { expect, test } from "bun:test";
 import { type Boat, SnoozeError } from "../../../../src/index.ts";
 import { examplesIn } from "../../../support/harness/examples.ts";
@@ -8,7 +8,7 @@ import { useWarnings } from "./support.ts";
 const t = useBench();
 const warnings = useWarnings();
 const AsyncFunction = (async () => undefined).constructor;
-const example = (await examplesIn("guides/jobs.md")).find((code) => code.includes("uploads"))!;
+const example = (await examplesIn("patterns/batch.md")).find((code) => code.includes("uploads"))!;
 const workers = example
   .replace(/^(import|await uploads\.add).*/gm, "")
   .replaceAll("await using", "const");

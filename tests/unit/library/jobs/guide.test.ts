@@ -1,11 +1,11 @@
-/** Runs the recipes in docs/guides/jobs.md, and checks what the guide says about them. */
+/** Runs the manual's recipes for jobs, and checks what it says about them. */
 import { expect, test } from "bun:test";
 import { SnoozeError } from "../../../../src/index.ts";
 import { examplesIn } from "../../../support/harness/examples.ts";
 import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 
 const t = useBench();
-const examples = await examplesIn("guides/jobs.md");
+const examples = await examplesIn("patterns/coalescing.md", "guides/job-failures.md");
 const AsyncFunction = (async () => undefined).constructor;
 
 /**
