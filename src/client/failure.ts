@@ -50,6 +50,10 @@ type ErrorRow = {
 
 const { negative, notApplied, outcomeUnknown } = exitCodes;
 
+/** Advice for a full store, which never evicts keys. */
+export const cacheAdvice: string =
+  "if a cache fills the store, give it its own quota (see docs/patterns/cache.md)";
+
 /**
  * The error codes used by the library and the CLI. Applications compare against these codes, so a
  * code must never change. A code that is not listed here is the same in the library and the CLI.
@@ -134,8 +138,7 @@ export const errorTable = {
     library: "store-full",
     commandLine: "store-full",
     exitCode: negative,
-    advice:
-      "delete keys, or give the limiting node more capacity; `rusty-boat cluster doctor` shows which node that is",
+    advice: `delete keys, or give the limiting node more capacity; \`rusty-boat cluster doctor\` shows which node that is; ${cacheAdvice}`,
   },
   "group-full": {
     library: "group-full",
@@ -466,8 +469,7 @@ export const formatFullGroup = (
 
 /** Advice for a "store-full" reply, keyed by the resource whose limit was reached. */
 const quotaAdvice: Readonly<Record<string, string>> = {
-  memory:
-    "delete keys, or give the limiting node more memory (`memoryBytes` if it is embedded); `rusty-boat cluster doctor` shows which node that is",
+  memory: `delete keys, or give the limiting node more memory (\`memoryBytes\` if it is embedded); \`rusty-boat cluster doctor\` shows which node that is; ${cacheAdvice}`,
   "named-key":
     "delete keys (`rusty-boat client du` shows the sizes), or ask an operator to raise the quota with `rusty-boat cluster key quota NAME SIZE`",
   "rate-limits":

@@ -109,9 +109,17 @@ const valueLimit: JsonLimit = {
 
 const beyondAscii = /[^\0-\x7f]/;
 
+function keyTypeError(key: unknown, argument: Argument): BoatError {
+  const isBulkRead = Array.isArray(key) && ["get", "tx.get"].includes(argument.call);
+  const advice = isBulkRead
+    ? "; to read many keys, call `get` for each and use `Promise.all` (see docs/patterns/many-keys.md)"
+    : "";
+  return fieldError(argument, `a string, not ${describeValue(key)}${advice}`);
+}
+
 /** @internal Validates and encodes a key or a range bound. The empty string is allowed. */
 export function encodeBound(key: string, argument: Argument): string {
-  if (typeof key !== "string") throw fieldError(argument, `a string, not ${describeValue(key)}`);
+  if (typeof key !== "string") throw keyTypeError(key, argument);
   if (isLongerThan(key, keyBytesMax)) throw tooLongError(argument, keyRule, key);
   if (!beyondAscii.test(key)) return key;
   if (!key.isWellFormed())

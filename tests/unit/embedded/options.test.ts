@@ -145,7 +145,7 @@ test("a store-full error names the `memoryBytes` option, and restore advice name
     quotaBytes: 1,
     clusterFlags: ["--data /a"],
   });
-  expect(located.message).toEndWith(
+  expect(located.message).toContain(
     "`rusty-boat cluster doctor --data /a` shows which node that is",
   );
   expect(withOptionNames("restore some keys with --prefix")).toBe(

@@ -13,6 +13,7 @@ import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
 import {
+  cacheAdvice,
   classifyReply,
   classifyResult,
   errorTable,
@@ -344,6 +345,7 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
         { purpose: "see which prefixes use the most space", command: "client du" },
         { purpose: "delete keys so that writes can resume", command: "client del --prefix PREFIX" },
         ...(reply.resource === "memory" ? ["raise --memory-max on that node"] : []),
+        cacheAdvice,
       );
     case "lease-limit":
       return suggest(
