@@ -1,0 +1,111 @@
+/** Runs docs/patterns/cache.md, and checks its claims. */
+import { expect, mock, test } from "bun:test";
+import { BoatStore } from "../../../src/adapters/express-session.ts";
+import { KeyvBoat } from "../../../src/adapters/keyv.ts";
+import { boatDriver } from "../../../src/adapters/unstorage.ts";
+import { sweepTest } from "../../support/harness/sweep.ts";
+import { call, hourMs, lasting } from "../adapters/session-support.ts";
+import { errorOf, times, useBench } from "../library/recipe-support.ts";
+import { fillStore, loadRecipe, openTemporary, restartWithQuota } from "./support.ts";
+
+const t = useBench();
+const createKey = () => t.boat.createKey("cache", { write: "cache/", quotaBytes: 50_000 });
+const startProcess = (secret: string, log = (error) => expect.unreachable(error)) =>
+  loadRecipe(
+    "cache",
+    { connect: () => t.cluster.connect({ secret }), console: { error: log } },
+    [0, 2],
+  );
+
+async function overfill({ cache, cached }, valueBytes: number): Promise<void> {
+  const value = "x".repeat(valueBytes);
+  for (let at = 0; at < 40; at++) expect(await cached(`${at}`, hourMs, () => value)).toBe(value);
+  expect(await cache.count({ prefix: "cache/" })).toBeWithin(1, 40);
+  expect(await cached("0", hourMs, () => "missed")).toBe(value);
+}
+
+test("a full cache leaves space for sessions and jobs, and stores again after the TTL", async () => {
+  await restartWithQuota(t);
+  const recipe = await startProcess(await createKey());
+  await overfill(recipe, 10_000);
+  const large = "x".repeat(20_000);
+  await call(new BoatStore(t.boat), "set", "id", { ...lasting(hourMs), large });
+  expect(await t.boat.queue("mail").add(large)).toMatchObject({ added: true });
+  await t.cluster.skip("2h");
+  await recipe.cached("new", hourMs, () => large);
+  expect(await recipe.cached("new", hourMs, () => "missed")).toBe(large);
+});
+
+test("an embedded cache serves hits", async () => {
+  const { cached } = await loadRecipe("cache", { open: openTemporary }, [1, 2]);
+  for (const value of [1, 2]) expect(await cached("k", hourMs, () => value)).toBe(1);
+});
+
+sweepTest("an embedded cache fills only its own store", async () => {
+  const boat = await openTemporary({ memoryBytes: 128 << 20 });
+  await overfill(await loadRecipe("cache", { open: openTemporary }, [1, 2]), 1 << 20);
+  expect(await boat.queue("mail").add("ann")).toMatchObject({ added: true });
+});
+
+test("a full store is a miss, and its error leads to the recipe", async () => {
+  await restartWithQuota(t);
+  const { cached } = await startProcess(await createKey());
+  await fillStore(t.boat);
+  for (const value of [1, 2]) expect(await cached("k", hourMs, () => value)).toBe(value);
+  expect(await errorOf(t.boat.put("session", "x".repeat(100)))).toMatchObject({
+    code: "store-full",
+    message: expect.stringContaining("docs/patterns/cache.md"),
+  });
+});
+
+test.each([null, undefined, 0, "text"])(
+  "concurrent misses load %p once, until it is deleted",
+  async (value) => {
+    const { cache, cached } = await startProcess(await createKey());
+    const load = mock(async () => value);
+    const read = () => cached("k", hourMs, load);
+    expect([...(await Promise.all(times(50, read))), await read()]).toEqual(times(51, () => value));
+    expect(load).toHaveBeenCalledTimes(1);
+    await cache.delete("cache/k");
+    await read();
+    expect(load).toHaveBeenCalledTimes(2);
+  },
+);
+
+test("with the lock, several processes load once, and a full cache is still a miss", async () => {
+  const secret = await createKey();
+  const processes = await Promise.all(times(3, () => startProcess(secret)));
+  const value = "x".repeat(10_000);
+  const load = mock(() => t.cluster.advance(50).then(() => value));
+  const readAll = (key: string) =>
+    Promise.all(
+      processes.map(({ cache, cached }) =>
+        cache.lock(`cache/${key}`, () => cached(key, hourMs, load)),
+      ),
+    );
+  await readAll("first");
+  expect(load).toHaveBeenCalledTimes(1);
+  await overfill(processes[0], 10_000);
+  expect(await readAll("second")).toEqual([value, value, value]);
+});
+
+test("a failed load is not cached, a huge value is a miss, and an outage is an error", async () => {
+  const logged = [];
+  const { cached } = await startProcess(await createKey(), ({ code }) => logged.push(code));
+  expect(await errorOf(cached("k", hourMs, () => Promise.reject("failed")))).toBe("failed");
+  expect(await cached("k", hourMs, () => "x".repeat(2 << 20))).toHaveLength(2 << 20);
+  expect(logged).toEqual(["value-too-long"]);
+  t.cluster.kill(1);
+  expect(await errorOf(cached("k", hourMs, () => 1))).toMatchObject({ name: "TimeoutError" });
+});
+
+test("the adapters for Keyv and unstorage stay within the cache's quota", async () => {
+  const { cache } = await startProcess(await createKey());
+  const prefix = "cache/";
+  const { getItem, setItem } = boatDriver({ boat: cache, prefix });
+  for (const store of [new KeyvBoat(cache, { prefix }), { get: getItem, set: setItem }]) {
+    await store.set("k", "small");
+    expect((await errorOf(store.set("k", "x".repeat(60_000)))).code).toBe("store-full");
+    expect(await store.get("k")).toBe("small");
+  }
+});
