@@ -5,14 +5,18 @@
  * `Map`.
  */
 const slotsMin = 2;
-const slotsMax = 1024;
 
 export class SequentialMap<Value extends object> {
   /** The ring buffer, as parallel arrays of keys and values. Their length is a power of two. */
   #keys = new Float64Array(slotsMin);
   #values = new Array<Value | null>(slotsMin).fill(null);
   readonly #overflow = new Map<number, Value>();
+  readonly #slotsMax: number;
   #size = 0;
+
+  constructor(slotsMax = 1024) {
+    this.#slotsMax = slotsMax;
+  }
 
   get size(): number {
     return this.#size;
@@ -26,7 +30,7 @@ export class SequentialMap<Value extends object> {
   /** Adds a value. The key must not already be in the map. */
   add(key: number, value: Value): void {
     this.#size += 1;
-    if (2 * this.#size > this.#keys.length && this.#keys.length < slotsMax)
+    if (2 * this.#size > this.#keys.length && this.#keys.length < this.#slotsMax)
       this.#resize(2 * this.#keys.length);
     // Masking with `&` is correct even for keys above 2^32.
     const slot = key & (this.#keys.length - 1);
@@ -52,19 +56,6 @@ export class SequentialMap<Value extends object> {
     else this.#overflow.delete(key);
     this.#size -= 1;
     return value;
-  }
-
-  /**
-   * Calls `measure` on every value and returns the lowest result, or Infinity if the map is empty.
-   * This method is cheaper than iterating over the map, because the iterator has to sort the
-   * entries.
-   */
-  minOf(measure: (value: Value) => number): number {
-    let min = Number.POSITIVE_INFINITY;
-    for (const value of this.#values) if (value !== null) min = Math.min(min, measure(value));
-    if (this.#overflow.size === 0) return min;
-    for (const value of this.#overflow.values()) min = Math.min(min, measure(value));
-    return min;
   }
 
   /** Returns all key-value pairs, sorted by key. */

@@ -7,7 +7,8 @@
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 import { slowedWrites } from "../machine/slowdown.ts";
-import { commandBytes, type PendingRequest } from "./pending-requests.ts";
+import type { Call } from "./call.ts";
+import { commandBytes } from "./pending-requests.ts";
 import { clientTiming } from "./timing.ts";
 
 /**
@@ -21,7 +22,7 @@ export class BusyLeader {
   /**
    * The large writes that were sent while the leader was busy and may still be awaiting a response.
    */
-  #inflight: PendingRequest[] = [];
+  #inflight: Call[] = [];
   #slowedUntil: Millis = distantPast;
 
   onBusy(now: Millis): void {
@@ -37,10 +38,10 @@ export class BusyLeader {
    * limits and returns `now`. Otherwise it returns the time at which the caller should check again.
    * `isSlowed` is true if the leader's status reports a write slowdown.
    */
-  pace(pending: PendingRequest, isSlowed: boolean, now: Millis): Millis {
+  pace(pending: Call, isSlowed: boolean, now: Millis): Millis {
     const bytes = commandBytes(pending);
     this.#inflight = this.#inflight.filter(
-      ({ state, openAttempts }) => state === "waiting" && openAttempts.length > 0,
+      ({ state, openAttempts }) => state === "sent" && openAttempts.length > 0,
     );
     if (bytes <= slowedWrites.smallBytesMax || !(isSlowed || this.isBusy(now))) return now;
     const inflightBytes = this.#inflight.reduce((sum, one) => sum + commandBytes(one), 0);

@@ -17,6 +17,8 @@ export type Link = {
    */
   state: "awaited" | "abandoned" | "closed";
   after: readonly Link[];
+  /** The serial number of an application's write (window/open-writes.ts). */
+  serial: number;
   /** True if the call is a large write, or has to follow one. */
   isLarge: boolean;
   /** Set for a write that changes nothing, and only finds a revision for reads (window/marker.ts). */
@@ -25,9 +27,9 @@ export type Link = {
   isUrgent: boolean;
   /** True once a later write follows this write directly. */
   hasSuccessor: boolean;
-  /** The core's record of a write (pending-requests.ts), from its submission until the link closes. */
+  /** The write's call (call.ts), from its arrival in the core until the link closes. */
   request: object | null;
-  /** The window's record of a read (window/ticket.ts), until the link closes. */
+  /** The read's call (call.ts), until the link closes. */
   reader: object | null;
   /** Each of these is called once, at the next change of `state`. */
   listeners: Set<() => void> | null;
@@ -39,6 +41,7 @@ export const createLink = (kind: Link["kind"], reader: object | null = null): Li
   kind,
   state: "awaited",
   after: noLinks,
+  serial: 0,
   isLarge: false,
   isMarker: false,
   isUrgent: false,
@@ -71,7 +74,7 @@ export function findLinks(links: readonly Link[], test: (link: Link) => boolean)
 
 /** Returns the open links that a link follows, and forgets the closed ones in between. */
 export function predecessorsOf(link: Link): readonly Link[] {
-  link.after = findLinks(link.after, isOpen);
+  if (link.after.length > 0) link.after = findLinks(link.after, isOpen);
   return link.after;
 }
 
@@ -111,11 +114,14 @@ export function joinLinks(links: readonly Link[]): Link {
   const joined = createLink("barrier");
   joined.state = "closed";
   joined.after = links;
-  joined.isLarge = links.some(isLargeAndRelevant);
+  joined.isLarge = links.some(isLargeAndNeeded);
   return joined;
 }
 
-export const isLargeAndRelevant = (link: Link): boolean => link.isLarge && isRelevant(link);
+/** Returns true if the link is open, or stands for one that is. */
+export const isNeeded = (link: Link): boolean => isOpen(link) || predecessorsOf(link).length > 0;
+
+export const isLargeAndNeeded = (link: Link): boolean => link.isLarge && isNeeded(link);
 
 export function abandonLink(link: Link): void {
   if (link.state !== "awaited") return;

@@ -8,8 +8,9 @@ import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { levelOfOperation } from "../store/operations/levels.ts";
 import { isEtcdCaller } from "../store/operations/rights.ts";
+import type { Call, RequestSpec } from "./call.ts";
 import type { Node } from "./nodes.ts";
-import { hasUnknownOutcome, type PendingRequest, type RequestSpec } from "./pending-requests.ts";
+import { hasUnknownOutcome } from "./pending-requests.ts";
 import type { Rejection } from "./request.ts";
 import { clientTiming } from "./timing.ts";
 
@@ -28,7 +29,7 @@ export const unreadableStatus: Rejection = { kind: "refused", refusal: "unreadab
  */
 export function checkRequest(
   node: Node,
-  { spec, submittedAt, onBehalfOf }: PendingRequest,
+  { spec, submittedAt, onBehalfOf }: Call,
   now: Millis,
 ): Verdict | "send-without-user" {
   const supportedLevel = node.supportedLevel ?? firstLevel;
@@ -48,7 +49,7 @@ export function checkRequest(
  * Decides whether a command that exceeds the size limit of feature level 1 can be sent to the
  * leader.
  */
-export function checkLargeCommand(leader: Node, pending: PendingRequest): Verdict {
+export function checkLargeCommand(leader: Node, pending: Call): Verdict {
   if ((leader.supportedLevel ?? firstLevel) > firstLevel) return "send";
   const hasStatus = leader.statusAt >= pending.submittedAt;
   if (!hasStatus && leader.unreadableStatusAt < pending.submittedAt) return "ask-status";

@@ -7,160 +7,26 @@
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
-import { distantPast, type Millis, millis, noDeadline, type StoreId } from "../base/ids.ts";
+import { type Millis, millis, noDeadline } from "../base/ids.ts";
+import { LinkedList } from "../base/linked-list.ts";
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
-import {
-  type Operation,
-  probeOperation,
-  type ReadOperation,
-  type StoreCommand,
-} from "../store/operations/command.ts";
+import { probeOperation, type StoreCommand } from "../store/operations/command.ts";
 import { canChangeStore } from "../store/operations/declarations.ts";
 import { encodeCommand } from "../store/operations/encoding.ts";
 import type { OutgoingRequest } from "../store/operations/messages.ts";
 import { isPlainPut } from "../store/operations/plain-put.ts";
+import {
+  type Attempt,
+  type Call,
+  type CompletedCall,
+  isInCore,
+  noAttempts,
+  type RequestSpec,
+} from "./call.ts";
 import type { Link } from "./link.ts";
-import type { Node } from "./nodes.ts";
-import type {
-  CompletedRequest,
-  NodeQuery,
-  Rejection,
-  Request,
-  RequestHandle,
-  RequestId,
-  RequestResult,
-} from "./request.ts";
-import type { ClientSession } from "./session.ts";
-import type { KnownStore, StorePin } from "./stores/known-store.ts";
+import type { RequestResult } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
-
-export type RequestSpec =
-  /** An operation that goes through the log as part of a session. */
-  | { readonly kind: "command"; readonly operation: Operation }
-  | {
-      readonly kind: "read";
-      readonly operation: ReadOperation;
-      readonly consistency: "linearizable" | "anywhere" | "stale";
-      readonly ageMsMax: number | null;
-    }
-  | { readonly kind: "node-query"; readonly node: Node; readonly query: NodeQuery }
-  /** An internal request that registers a session. */
-  | { readonly kind: "register" }
-  /** An internal read that confirms the leader before any writes are sent to it. */
-  | { readonly kind: "probe" };
-
-export type Attempt = {
-  readonly id: number;
-  readonly pending: PendingRequest;
-  readonly node: Node;
-  readonly sentAt: Millis;
-  /** The value of `LeaderFinder.epoch` when the attempt was sent. */
-  readonly epoch: number;
-  /**
-   * The store that the client was using when it sent the attempt. `storeId` is the ID that the
-   * store had at that time.
-   */
-  readonly store: KnownStore | null;
-  readonly storeId: StoreId;
-  /** Whether the network could deliver a duplicate of this attempt (see `Route.keepsOrder`). */
-  readonly mayArriveTwice: boolean;
-  /**
-   * The request ID that this attempt was sent with. A read that goes through the log can be given a
-   * new ID later, see ClientCore.#onReplyLost().
-   */
-  readonly requestId: RequestId | null;
-  /** Whether the attempt names writes that it must follow (`RequestOf.after`). */
-  readonly hasPredecessors: boolean;
-};
-
-export type PendingRequest = {
-  readonly handle: RequestHandle;
-  /**
-   * The request to perform. If a node rejects a write, an earlier attempt may still have been
-   * applied. To find out whether it was, the client replaces the write with a no-op that has the
-   * same request ID. See ClientCore.#cancelRefused().
-   */
-  spec: RequestSpec;
-  readonly onBehalfOf: string | undefined;
-  readonly pin: StorePin | undefined;
-  readonly takesToken: boolean;
-  /**
-   * The store that the request belongs to. It is set to the client's current store when the request
-   * is submitted. It is set again when the request is assigned a session, or when a read gets its
-   * reply.
-   */
-  store: KnownStore | null;
-  readonly submittedAt: Millis;
-  deadline: Millis;
-  readonly lane: Request["lane"];
-  readonly link: Request["link"];
-  /** Orders the requests by submission. A no-op inherits it from the write that it replaces. */
-  readonly position: number;
-  readonly extendDeadline: Request["extendDeadline"];
-  /**
-   * The write's session, assigned when the write is first sent. Null if the write retries an
-   * earlier request by its ID (`retryOf`), because that request's session may belong to another
-   * client.
-   */
-  session: ClientSession | null;
-  requestId: RequestId | null;
-  /**
-   * The request body, built once and reused for retries. Always null for a "read" or a
-   * "node-query".
-   */
-  body: OutgoingRequest["body"] | null;
-  /**
-   * A "queued" request is ready to be sent. A "waiting" request is waiting for a response or a
-   * retry, and goes back to "queued" at `retryAt`.
-   */
-  state: "queued" | "waiting" | "completed";
-  retryAt: Millis;
-  /** The last time the request was observed to still be in transit. */
-  inTransferAt: Millis;
-  attemptCount: number;
-  /**
-   * Number of consecutive attempts that went unanswered while the node was responding to other
-   * requests. Each one doubles the response timeout.
-   */
-  timeouts: number;
-  /**
-   * Number of times that a response such as "busy" has delayed the next attempt. The delay doubles
-   * each time.
-   */
-  pauses: number;
-  /**
-   * Whether a node has answered "busy". If so, "busy" is reported as the reason if the request
-   * times out.
-   */
-  wasBusy: boolean;
-  /**
-   * The unanswered attempts for which a response is still accepted, oldest first. There is usually
-   * at most one.
-   */
-  openAttempts: readonly Attempt[];
-  lastAttempt: Attempt | null;
-  /** True if one of the attempts already removed from `openAttempts` may have been applied. */
-  mayHaveApplied: boolean;
-  /**
-   * The reason a node rejected the write. Set when the write is replaced with a no-op (see `spec`).
-   */
-  refusal: Rejection | null;
-};
-
-type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
-  /** The ID of the earlier write that this request retries, or null for a new request. */
-  readonly retryOf: RequestId | null;
-  readonly lane?: Request["lane"];
-  readonly link?: Request["link"];
-  readonly extendDeadline?: Request["extendDeadline"];
-  readonly onBehalfOf?: string | undefined;
-  readonly pin?: StorePin | undefined;
-  readonly takesToken?: boolean | undefined;
-  readonly store?: KnownStore | null;
-};
-
-const noAttempts: readonly Attempt[] = [];
 
 /**
  * Upper bound for the first attempt ID. IDs start at a random number so that responses meant for an
@@ -169,80 +35,74 @@ const noAttempts: readonly Attempt[] = [];
 const firstAttemptIdMax = 2 ** 40;
 
 export class PendingRequests {
-  /** The requests that have not completed yet, by handle. */
-  readonly active = new SequentialMap<PendingRequest>();
+  /** The requests that have not completed yet, in the order of their submission. */
+  readonly #active = new LinkedList<Call>();
   /**
    * The requests waiting to be sent, roughly in submission order. A request that completes while
    * queued stays here until the queue is next processed.
    */
-  queue: PendingRequest[] = [];
+  queue: Call[] = [];
   /** Results that the caller has not collected yet. */
-  completed: CompletedRequest[] = [];
+  completed: CompletedCall[] = [];
   /** A lower bound on the time of the next deadline or retry. */
   nextTimeoutAt: Millis = noDeadline;
   /** True if a write may be queued ahead of a predecessor. */
   isQueueUnsorted = false;
   #nextHandle = 1;
   #nextAttemptId: number;
-  readonly #attempts = new SequentialMap<Attempt>();
+  readonly #attempts = new SequentialMap<Attempt>(2 * clientLimits.readsInFlightMax);
 
   constructor(random: Random) {
     this.#nextAttemptId = random.below(firstAttemptIdMax) + 1;
   }
 
-  add(request: NewRequest, now: Millis): PendingRequest {
-    const { spec, deadline, retryOf, onBehalfOf, pin, takesToken = false, store = null } = request;
-    const { link } = request;
-    const handle = this.#nextHandle++;
-    const replaced = link === undefined || link.request === null ? null : requestOf(link);
-    const pending: PendingRequest = {
-      handle,
-      spec,
-      onBehalfOf,
-      pin,
-      takesToken,
-      store,
-      submittedAt: now,
-      deadline,
-      lane: request.lane,
-      link,
-      position: replaced?.position ?? handle,
-      extendDeadline: request.extendDeadline,
-      session: null,
-      requestId: retryOf,
-      body: null,
-      state: "waiting",
-      retryAt: noDeadline,
-      inTransferAt: distantPast,
-      attemptCount: 0,
-      timeouts: 0,
-      pauses: 0,
-      wasBusy: false,
-      openAttempts: noAttempts,
-      lastAttempt: null,
-      mayHaveApplied: retryOf !== null,
-      refusal: null,
-    };
-    if (link !== undefined) link.request = pending;
-    if (replaced !== null) takeOverSequence(pending, replaced);
-    this.active.add(pending.handle, pending);
+  /** Iterates over the requests that have not completed yet. They may complete in the meantime. */
+  get active(): Iterable<Call> {
+    return stillInCore([...this.#active]);
+  }
+
+  /** Takes over a call, and queues its first attempt. */
+  add(pending: Call, now: Millis): Call {
+    const { link, deadline, state } = pending;
+    assert(state === "new" || state === "admitted", "a call enters the core once");
+    pending.handle = this.#nextHandle++;
+    pending.position = pending.handle;
+    pending.submittedAt = now;
+    if (link?.kind === "write") {
+      if (link.request !== null) this.#replace(pending, requestOf(link));
+      link.request = pending;
+    }
+    this.#active.append(pending);
     if (deadline < this.nextTimeoutAt) this.nextTimeoutAt = deadline;
-    this.enqueue(pending);
+    pending.state = "queued";
+    this.queue.push(pending);
     return pending;
   }
 
-  /** Queues a request for its first or next attempt. */
-  enqueue(pending: PendingRequest): void {
-    assert(pending.state === "waiting", "a request is queued once");
+  /**
+   * Lets a no-op continue in the position and session of the write that it replaces. Without the
+   * session's acknowledgments, the no-op could fall outside the window that the store knows. It would
+   * then let its successors through, but leave the request ID unused.
+   */
+  #replace(noop: Call, { position, session, store }: Call): void {
+    noop.position = position;
+    noop.session = session;
+    noop.store = store;
+    session?.markPending(must(noop.requestId, "a no-op names the write that it replaces").sequence);
+    this.isQueueUnsorted = true;
+  }
+
+  /** Queues a request for its next attempt. */
+  enqueue(pending: Call): void {
+    assert(pending.state === "sent", "a request is queued once");
     pending.state = "queued";
     this.queue.push(pending);
-    const isRetry = pending.attemptCount > 0 || pending.requestId !== null;
-    if (isRetry && pending.link !== undefined) this.isQueueUnsorted = true;
+    if (pending.link?.kind === "write") this.isQueueUnsorted = true;
   }
 
   /** Schedules the request to be sent again at `until`, unless a response arrives first. */
-  scheduleRetry(pending: PendingRequest, until: Millis): void {
-    pending.state = "waiting";
+  scheduleRetry(pending: Call, until: Millis): void {
+    pending.state = "sent";
     pending.retryAt = until;
     if (until < this.nextTimeoutAt) this.nextTimeoutAt = until;
   }
@@ -252,17 +112,24 @@ export class PendingRequests {
    * when `nextTimeoutAt` has been reached, because most requests complete before they time out.
    */
   hasTimeouts(now: Millis): boolean {
-    return this.active.minOf(timeoutOf) <= now;
+    return this.#earliestTimeout() <= now;
   }
 
   /** Recomputes `nextTimeoutAt`. Call it after handling all timeouts up to `now`. */
   updateNextTimeout(now: Millis): void {
-    const next = this.active.minOf(timeoutOf);
+    const next = this.#earliestTimeout();
     this.nextTimeoutAt = millis(Math.max(next, now + clientTiming.timeoutCheckMsMin));
   }
 
+  #earliestTimeout(): number {
+    let earliest: number = noDeadline;
+    for (let pending = this.#active.first; pending !== null; pending = pending.next)
+      earliest = Math.min(earliest, timeoutOf(pending));
+    return earliest;
+  }
+
   addAttempt(
-    pending: PendingRequest,
+    pending: Call,
     options: Pick<
       Attempt,
       "node" | "sentAt" | "epoch" | "store" | "storeId" | "mayArriveTwice" | "hasPredecessors"
@@ -313,35 +180,32 @@ export class PendingRequests {
   }
 
   /** Completes a request. `result` is null for internal requests, which have no caller. */
-  complete(pending: PendingRequest, result: RequestResult | null): void {
-    assert(pending.state !== "completed", "a request is completed once");
+  complete(pending: Call, result: RequestResult | null): void {
+    assert(isInCore(pending), "a request is completed once");
     pending.state = "completed";
-    this.active.remove(pending.handle);
+    this.#active.remove(pending);
     if (pending.openAttempts !== noAttempts)
       for (const attempt of pending.openAttempts) this.#attempts.remove(attempt.id);
-    if (result !== null) this.completed.push({ handle: pending.handle, result });
+    // A call that has waited is in the old generation, and would keep these alive until a full GC.
+    pending.lastAttempt = null;
+    pending.body = null;
+    pending.result = result;
+    if (result !== null) this.completed.push(pending as CompletedCall);
   }
 }
 
-export const requestOf = ({ request }: Link): PendingRequest =>
-  must(request, "a predecessor is submitted first") as PendingRequest;
+export const requestOf = ({ request }: Link): Call =>
+  must(request, "a predecessor is submitted first") as Call;
 
-/**
- * Lets a no-op continue in the session of the write that it replaces. Without the session's
- * acknowledgments, the no-op could fall outside the window that the store knows. It would then let
- * its successors through, but leave the request ID unused.
- */
-function takeOverSequence(noop: PendingRequest, { session, store }: PendingRequest): void {
-  noop.session = session;
-  noop.store = store;
-  session?.markPending(must(noop.requestId, "a no-op names the write that it replaces").sequence);
+function* stillInCore(calls: readonly Call[]): Generator<Call, void> {
+  for (const call of calls) if (isInCore(call)) yield call;
 }
 
-const timeoutOf = ({ deadline, state, retryAt }: PendingRequest): Millis =>
-  state === "waiting" && retryAt < deadline ? retryAt : deadline;
+const timeoutOf = ({ deadline, state, retryAt }: Call): Millis =>
+  state === "sent" && retryAt < deadline ? retryAt : deadline;
 
 /** Returns whether any attempt of the request may have been applied, or still could be. */
-export const hasUnknownOutcome = (pending: PendingRequest): boolean =>
+export const hasUnknownOutcome = (pending: Call): boolean =>
   pending.mayHaveApplied || pending.openAttempts.length > 0;
 
 export const requiresLeader = (spec: RequestSpec): boolean =>
@@ -355,7 +219,7 @@ export const isWrite = (spec: RequestSpec): boolean =>
  * the result for a plain put is the size of the key and value. Returns 0 for a read, or if the body
  * has not been built yet.
  */
-export function commandBytes({ body }: PendingRequest): number {
+export function commandBytes({ body }: Call): number {
   if (body?.kind === "plain-put")
     return body.put.operation.key.length + body.put.operation.value.length;
   return body?.kind === "write" ? body.command.length : 0;
@@ -365,7 +229,7 @@ export function commandBytes({ body }: PendingRequest): number {
  * Returns the body for the next attempt. Every attempt of a write has the same body, unless the
  * write was replaced with a no-op (see `spec`). For reads, see bodyOfRead().
  */
-export function bodyOf(pending: PendingRequest, random: Random): OutgoingRequest["body"] {
+export function bodyOf(pending: Call, random: Random): OutgoingRequest["body"] {
   const { spec } = pending;
   assert(spec.kind !== "node-query", "a request to one node is not sent in a batch");
   if (spec.kind === "read") return bodyOfRead(spec, pending.attemptCount);
@@ -374,7 +238,7 @@ export function bodyOf(pending: PendingRequest, random: Random): OutgoingRequest
 }
 
 function commandBody(
-  { requestId, session }: PendingRequest,
+  { requestId, session }: Call,
   spec: Exclude<RequestSpec, { kind: "read" | "node-query" }>,
   random: Random,
 ): OutgoingRequest["body"] {

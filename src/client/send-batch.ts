@@ -5,9 +5,9 @@
  * writes use one unless they could then pass each other. Large writes follow on the stream.
  */
 import type { OutgoingRequest } from "../store/operations/messages.ts";
+import { type Attempt, type Call, isInCore, type WriteLane } from "./call.ts";
 import type { Node } from "./nodes.ts";
-import { type Attempt, commandBytes, type PendingRequest } from "./pending-requests.ts";
-import type { WriteLane } from "./request.ts";
+import { commandBytes } from "./pending-requests.ts";
 import { type ClientTransport, requestHeaderBytes } from "./transport.ts";
 
 type Group = {
@@ -50,7 +50,7 @@ export class SendBatch {
    * Returns whether the stream to the node can take a command that does not fit in one datagram. If
    * both lanes are waiting for space, they take turns.
    */
-  hasSpace(node: Node, { lane }: PendingRequest): boolean {
+  hasSpace(node: Node, { lane }: Call): boolean {
     const { routes } = this.#transport;
     const usedBytes = routes.pendingBytesTo(node) + this.#admittedBytes;
     const isFull = usedBytes >= routes.routeTo(node).windowBytes;
@@ -59,18 +59,18 @@ export class SendBatch {
   }
 
   /** Counts a command for which `hasSpace` was true, and which is about to be sent. */
-  admit(pending: PendingRequest): void {
+  admit(pending: Call): void {
     this.#admittedBytes += commandBytes(pending);
     this.#lastAdmitted = pending.lane;
   }
 
   /** Returns true if a new write would pass a blocked write that it must not pass. */
-  holdsBack({ lane, attemptCount, requestId }: PendingRequest): boolean {
+  holdsBack({ lane, attemptCount, requestId }: Call): boolean {
     if (lane === undefined || attemptCount > 0 || requestId !== null) return false;
     return this.#hasBlockedSmall || (lane === "large" && this.#hasBlockedLarge);
   }
 
-  onBlocked({ lane, state }: PendingRequest): void {
+  onBlocked({ lane, state }: Call): void {
     if (state !== "queued") return;
     this.#hasBlockedSmall ||= lane === "small";
     this.#hasBlockedLarge ||= lane === "large";
@@ -112,7 +112,7 @@ export class SendBatch {
 
   #isOnStream({ node, sentAt, pending }: Attempt): boolean {
     const { pendingSince } = this.#transport.routes.routeTo(node);
-    return pending.state !== "completed" && pendingSince <= sentAt;
+    return isInCore(pending) && pendingSince <= sentAt;
   }
 
   #fitDatagram(attempts: readonly Attempt[]): boolean {

@@ -20,7 +20,7 @@ export const clientTiming = {
   timeoutMsMax: 1_000,
   /**
    * Upper limit for a request's response timeout. The timeout doubles each time
-   * `PendingRequest.timeouts` is incremented.
+   * `Call.timeouts` is incremented.
    */
   retryMsMax: 1_000,
   /** Extra response timeout per KiB of request size. */
@@ -94,6 +94,8 @@ assert(
 );
 
 export const clientLimits = {
+  /** The number of reads that a window (window/flight.ts) may have in flight. */
+  readsInFlightMax: 8192,
   /**
    * Maximum number of known nodes, counting both configured nodes and members learned from other
    * nodes.

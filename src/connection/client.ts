@@ -8,14 +8,14 @@
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
-import { SequentialMap } from "../base/sequential-map.ts";
+import { type Call, type CompletedCall, callOf, type OnCompleted } from "../client/call.ts";
 import { ClientCore } from "../client/client-core.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { ownDenial, ownFailure, ownReports } from "../client/own-key.ts";
 import type {
-  CompletedRequest,
   NodeReport,
   NodeRequest,
+  OnResult,
   Rejection,
   Request,
   RequestResult,
@@ -107,8 +107,6 @@ export type ClientTarget = {
 
 export const machineOf = ({ machine = realMachine }: ClientTarget): ClientMachine => machine;
 
-type OnResult = (result: RequestResult) => void;
-
 export class Client {
   readonly clock: Clock;
   /** These run after each batch of results. Their requests leave in the same turn. */
@@ -120,9 +118,9 @@ export class Client {
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
-  /** The result callbacks of pending requests, by request handle. */
-  readonly #waiting = new SequentialMap<OnResult>();
-  /** The number of requests in `#waiting` that are addressed to one specific node. */
+  /** The number of requests whose results have not been delivered yet. */
+  #pendingCount = 0;
+  /** The number of those requests that are addressed to one specific node. */
   #nodeRequestCount = 0;
   readonly #streams = new Map<Watch, WatchStream>();
   /** The fixed value of `now` while results are being delivered, and null at other times. */
@@ -219,14 +217,20 @@ export class Client {
 
   /** Submits a request. `onResult` is called exactly once, no later than the request's deadline. */
   submit(request: Request, onResult: OnResult): void {
-    const { now } = this;
-    this.#waiting.add(this.#core.submit(request, now), onResult);
+    this.send(callOf(request), onResult);
+  }
+
+  /** Like `submit`, for a call that already has its record. */
+  send(call: Call, onCompleted: OnCompleted, now: Millis = this.now): void {
+    call.onCompleted = onCompleted;
+    this.#core.send(call, now);
+    this.#pendingCount += 1;
     // If this request was submitted while `#turn` is delivering results, there is no need to
     // schedule a send. `#turn` will either send the request before it returns or schedule another
     // iteration.
     if (this.#frozenNow !== null) return;
     this.#core.stalls.expectTurnAt(now);
-    const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
+    const isLone = this.#pendingCount === 1 && this.#lastResultCount <= 1;
     if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);
     else this.#loop.schedule();
   }
@@ -264,7 +268,8 @@ export class Client {
   submitToNode(request: NodeRequest): Promise<RequestResult> {
     return new Promise((resolve) => {
       this.#nodeRequestCount += 1;
-      this.#waiting.add(this.#core.submitToNode(request, this.now), (result) => {
+      this.#pendingCount += 1;
+      this.#core.submitToNode(request, this.now, (result) => {
         this.#nodeRequestCount -= 1;
         resolve(result);
       });
@@ -305,7 +310,7 @@ export class Client {
    * do not count.
    */
   get hasPendingRequests(): boolean {
-    return !this.#isClosed && this.#waiting.size > this.#nodeRequestCount;
+    return !this.#isClosed && this.#pendingCount > this.#nodeRequestCount;
   }
 
   /** Calls `WatchStream.askForProgress` on every open watch. */
@@ -394,15 +399,17 @@ export class Client {
     for (const watch of this.#core.watches.drainUpdated()) this.#streams.get(watch)?.onUpdate();
   }
 
-  #deliverResults(completed: readonly CompletedRequest[]): void {
+  #deliverResults(completed: readonly CompletedCall[]): void {
     this.#lastResultCount = completed.length;
     this.#frozenNow = this.clock.now();
     let started = 0;
     try {
       while (started < completed.length) {
-        const { handle, result } = completed[started++]!;
+        const call = completed[started++]!;
+        const { result } = call;
         const hasFailed = result.kind === "rejected" || result.kind === "unknown";
-        this.#waiting.remove(handle)?.(hasFailed ? ownFailure(result, this.#keyInfo) : result);
+        this.#pendingCount -= 1;
+        call.onCompleted(hasFailed ? ownFailure(result, this.#keyInfo) : result, call);
       }
       for (const listener of this.deliveryListeners) listener();
     } finally {

@@ -59,12 +59,17 @@ export type Feature = keyof typeof featureLevels;
  */
 type CodedError = { readonly code?: unknown; readonly details?: { readonly code?: unknown } };
 
+export function isLevelTooLow(error: unknown): boolean {
+  const coded = error as CodedError | undefined;
+  return (coded?.details ?? coded)?.code === "level-too-low";
+}
+
 /**
  * Resolves to the result of `call`, or to null if it fails because the feature level is too low. In
  * that case the call had no effect.
  */
 export const ifSupported = <Result>(call: Promise<Result>): Promise<Result | null> =>
-  call.catch((error: CodedError | undefined) => {
-    if ((error?.details ?? error)?.code === "level-too-low") return null;
+  call.catch((error: unknown) => {
+    if (isLevelTooLow(error)) return null;
     throw error;
   });

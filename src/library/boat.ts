@@ -11,6 +11,7 @@ import type {
 } from "../store/operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
+import { withStack } from "./call-stack.ts";
 import {
   abortError,
   atOnce,
@@ -513,7 +514,7 @@ export class Boat {
    *     await boat.put("workers/7", "10.0.0.7", { lease });
    */
   async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
-    return this.#holdings.lease(options);
+    return await this.#holdings.lease(options);
   }
 
   /**
@@ -527,7 +528,7 @@ export class Boat {
       kind: "compact",
       revision: checkRevision(revision, { call, name: "revision" }),
     } as const;
-    const { reply } = await this.#calls.send(operation, options);
+    const { reply } = await withStack(this.#calls.send(operation, options));
     if (reply.kind !== "compacted") throw replyError(reply);
   }
 

@@ -8,6 +8,7 @@ import { joinPages, readPages } from "../connection/pages.ts";
 import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
+import { withStack } from "./call-stack.ts";
 import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
 import { entryOf } from "./entry.ts";
 import { BoatError, replyError, toRevision } from "./errors.ts";
@@ -140,7 +141,7 @@ async function readQueue(calls: Calls, name: string, options: ReadOptions): Prom
   const prefix = queuePrefix({ kind: "elect", name });
   const pin = {};
   const read = async (operation: ListOperation): Promise<ListedReply> => {
-    const { reply } = await calls.read(operation, options, pin);
+    const { reply } = await withStack(calls.read(operation, options, pin));
     if (reply.kind !== "listed") throw replyError(reply);
     return reply;
   };

@@ -137,7 +137,8 @@ export function checkedKey(key: string, argument: Argument): string {
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** @internal */
-export const decodeKey = (key: string): string => decoder.decode(fromBinaryString(key));
+export const decodeKey = (key: string): string =>
+  beyondAscii.test(key) ? decoder.decode(fromBinaryString(key)) : key;
 
 /** @internal */
 export function encodeValue(value: Value, argument: Argument): Uint8Array {
@@ -189,27 +190,25 @@ export const dated = <Item extends object>(item: Item, { changedAt }: KeyTimes):
   changedAt === undefined ? item : Object.defineProperty(item, "changedAt", { value: changedAt });
 
 /** @internal */
-export const entryOf = (
-  stored: {
-    readonly key: string;
-    readonly revision: number;
-    readonly value: Uint8Array;
-  } & KeyTimes,
-): Entry => {
+export const entryOf = (stored: StoredValue & { readonly key: string }): Entry =>
+  entryAt(stored.key, stored);
+
+type StoredValue = { readonly revision: number; readonly value: Uint8Array } & KeyTimes;
+
+/** @internal Like `entryOf`, for a reply that does not repeat the key. */
+export function entryAt(storedKey: string, stored: StoredValue): Entry {
+  const key = decodeKey(storedKey);
   // The methods refer only to the value, so that an entry does not keep the whole reply in memory.
-  const { value } = stored;
-  return dated(
-    {
-      key: decodeKey(stored.key),
-      revision: stored.revision,
-      ...timesOf(stored),
-      bytes: value,
-      text: () => decoder.decode(value),
-      json: <T>() => parseJson(decoder.decode(value)) as T,
-    },
-    stored,
-  );
-};
+  const { revision, expiresAt, value: bytes } = stored;
+  const text = (): string => decoder.decode(bytes);
+  const json = <T>(): T => parseJson(decoder.decode(bytes)) as T;
+  // V8 is much slower if a property follows a spread.
+  const entry: Entry =
+    expiresAt === undefined
+      ? { key, revision, bytes, text, json }
+      : { key, revision, expiresAt, bytes, text, json };
+  return dated(entry, stored);
+}
 
 /**
  * @internal Converts a page of keys to the value that `list` returns. If the page includes values,

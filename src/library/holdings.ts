@@ -19,7 +19,8 @@ import {
   missingError,
   tooLongError,
 } from "./arguments.ts";
-import { atOnce, type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
+import { withStack, withStackOfCall } from "./call-stack.ts";
+import { atOnce, type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
@@ -230,7 +231,9 @@ export class Holdings {
     };
     const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
     const pin: StorePin = {};
-    const { reply } = await this.#calls.send(grant, options, { pin, undo: undoGrant, onSend });
+    const { reply } = await withStack(
+      this.#calls.send(grant, options, { pin, undo: undoGrant, onSend }),
+    );
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
     const isDefault = options.timeoutMs === undefined && this.#calls.timeout === "default";
@@ -260,17 +263,15 @@ export class Holdings {
       if (timeoutMs <= 0) throw slowGrantError(ttlMs, waitedMs);
       requestedAt = client.now;
       const renewal = { kind: "lease-keep-alive", lease: id } as const;
-      const renewed = await this.#calls.send(
-        renewal,
-        { ...options, ...atOnce, timeoutMs },
-        { pin },
+      const renewed = await withStack(
+        this.#calls.send(renewal, { ...options, ...atOnce, timeoutMs }, { pin }),
       );
       if (renewed.reply.kind !== "lease-renewed") throw slowGrantError(ttlMs, waitedMs);
     }
     const revoke = async (onSend: () => void): Promise<unknown> =>
       pin.store?.isReplaced === true
         ? null
-        : this.#calls.send({ kind: "lease-revoke", lease: id }, {}, { onSend });
+        : withStack(this.#calls.send({ kind: "lease-revoke", lease: id }, {}, { onSend }));
     const onEnd = (ended: Lease): void => void this.#leases.delete(ended);
     const services = this.#services;
     const lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });

@@ -2,6 +2,7 @@
  * Manages named keys, which are credentials with rights to specific prefixes. See
  * docs/operations/access.md.
  */
+
 import { describeValue } from "../base/describe-value.ts";
 import { explainDenial } from "../client/denial.ts";
 import { realMachine } from "../connection/client.ts";
@@ -19,6 +20,7 @@ import {
   checkTtl,
   fieldError,
 } from "./arguments.ts";
+import { withStack } from "./call-stack.ts";
 import { type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";
@@ -87,7 +89,7 @@ const sender =
   (calls: Calls, { signal, timeoutMs }: CallOptions): keys.SendAccess =>
   async (operation) => {
     const limits = { ...(signal && { signal }), ...(timeoutMs !== undefined && { timeoutMs }) };
-    return (await calls.send(operation, limits)).reply;
+    return (await withStack(calls.send(operation, limits))).reply;
   };
 
 function toRights(grants: readonly Grant[], expiresAt: number | null): KeyRights {

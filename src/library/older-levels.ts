@@ -4,7 +4,7 @@
  * clock. Unlike that clock, cluster time pauses while there is no leader.
  */
 import type { Committed } from "../connection/connection.ts";
-import { ifSupported } from "../connection/features.ts";
+import { isLevelTooLow } from "../connection/features.ts";
 import type { Operation, TxnOperation } from "../store/operations/command.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
@@ -52,23 +52,18 @@ export function sendAtBestLevel(
   operation: Extract<Operation, { kind: "txn" }>,
   options: CallOptions,
 ): Promise<Committed> {
-  return operation.success.some(hasFallback)
-    ? sendWithFallback(calls, operation, options)
-    : calls.send(operation, options);
+  if (!operation.success.some(hasFallback)) return calls.send(operation, options);
+  if (calls.supports?.("time-of-day") === false)
+    return calls.send(inClusterTime(operation), options);
+  return calls.send(operation, options).catch((error: unknown) => {
+    if (!isLevelTooLow(error)) throw error;
+    return calls.send(inClusterTime(operation), options);
+  });
 }
 
-async function sendWithFallback(
-  calls: Requests,
-  operation: Extract<Operation, { kind: "txn" }>,
-  options: CallOptions,
-): Promise<Committed> {
-  const committed =
-    calls.supports?.("time-of-day") === false
-      ? null
-      : await ifSupported(calls.send(operation, options));
-  if (committed !== null) return committed;
+function inClusterTime(operation: Extract<Operation, { kind: "txn" }>): Operation {
   const success = operation.success.map((step) =>
     hasFallback(step) ? { ...step, time: undefined } : step,
   );
-  return await calls.send({ ...operation, success }, options);
+  return { ...operation, success };
 }

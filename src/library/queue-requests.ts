@@ -11,6 +11,7 @@ import type {
   SweepStep,
   SweptReply,
 } from "../store/operations/queues/queue-operations.ts";
+import { withStack } from "./call-stack.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError, replyError } from "./errors.ts";
 import { reader } from "./reads.ts";
@@ -58,7 +59,7 @@ export async function sweepQueue(
   options: CallOptions,
 ): Promise<SweptReply> {
   const operation = sweepOperation(step);
-  const { reply } = await calls.send(operation, options);
+  const { reply } = await withStack(calls.send(operation, options));
   const result = reply.kind === "transacted" ? reply.replies[0] : undefined;
   if (result?.kind !== "swept") throw replyError(reply, operation);
   return result;
@@ -73,7 +74,7 @@ export class OutpacedError extends BoatError {}
 /** @internal */
 export const removalRequests = (calls: Requests, options: CallOptions): RemovalRequests => ({
   sweep: (step) => sweepQueue(calls, step, options),
-  deleteKey: (key) => calls.send({ kind: "delete", key }, options),
+  deleteKey: (key) => withStack(calls.send({ kind: "delete", key }, options)),
   count: async (prefix) => {
     const range = { prefix, from: "", to: "", after: "", revision: noRevision };
     return (await reader(calls, options, "counted")({ kind: "count", ...range })).keys;

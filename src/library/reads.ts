@@ -16,6 +16,7 @@ import {
 } from "../store/operations/command.ts";
 import { readClock as clockReading } from "../store/operations/queues/timed-steps.ts";
 import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
+import { withStack, withStackOfCall } from "./call-stack.ts";
 import {
   type CallOptions,
   callOptions,
@@ -28,6 +29,7 @@ import {
   dated,
   decodeKey,
   type Entry,
+  entryAt,
   entryOf,
   type Listed,
   type ListedKey,
@@ -96,10 +98,14 @@ export async function get(
 ): Promise<Entry | null> {
   const revision = checkRead(options, readOptions, "get");
   const operation = getOperation(checkedKey(key, { call: "get", name: "key" }), revision);
-  const { reply } = await calls.read(operation, options);
-  if (reply.kind === "absent") return null;
-  if (reply.kind !== "found") throw replyError(reply);
-  return entryOf({ ...reply, key: operation.key });
+  try {
+    const { reply } = await calls.read(operation, options);
+    if (reply.kind === "absent") return null;
+    if (reply.kind !== "found") throw replyError(reply);
+    return entryAt(operation.key, reply);
+  } catch (error) {
+    throw withStackOfCall(error);
+  }
 }
 
 /** @internal */
@@ -230,7 +236,7 @@ export async function readTime(
   fields: Omit<TimeOperation, "kind"> = {},
 ): Promise<TimeReply> {
   checkOptions(options, callOptions, "now");
-  return reader(calls, options, "time")({ kind: "time", ...fields });
+  return await reader(calls, options, "time")({ kind: "time", ...fields });
 }
 
 /** @internal */
@@ -241,7 +247,7 @@ export async function readClock(
 ): Promise<number> {
   const operation = getOperation(checkedKey(key, { call: "readClock", name: "key" }));
   checkOptions(options, callOptions, "readClock");
-  const { reply } = await calls.read(operation, options);
+  const { reply } = await withStack(calls.read(operation, options));
   if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
   // A lease listing is the only read that reports the cluster time. It must come after the read of
   // the clock key. In the opposite order, the time in the key could be later than the reported
@@ -263,7 +269,7 @@ export const reader =
     pin: StorePin = {},
   ) =>
   async (operation: Operation): Promise<Extract<Reply, { kind: Kind }>> => {
-    const { reply } = await calls.read(operation, options, pin);
+    const { reply } = await withStack(calls.read(operation, options, pin));
     if (reply.kind !== kind) throw replyError(reply, operation);
     return reply as Extract<Reply, { kind: Kind }>;
   };

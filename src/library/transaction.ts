@@ -10,6 +10,7 @@ import {
   listAllKeys,
   type Operation,
   putOperation,
+  type Reply,
   storeLimits,
   type TxnOperation,
   type TxnOperationReply,
@@ -38,11 +39,13 @@ import {
   fieldError,
   missingError,
 } from "./arguments.ts";
+import { withStackOfCall } from "./call-stack.ts";
 import { type CallOptions, callOptions, type Requests } from "./calls.ts";
 import {
   checkedKey,
   type Entry,
   encodeValue,
+  entryAt,
   entryOf,
   type Listed,
   type ListedKey,
@@ -247,8 +250,16 @@ export async function transact(
   checkOptions(options, callOptions, call);
   const operation = encodeTransaction(transaction);
   const traced = withTracedValues(transaction);
-  const committed = traced && (await sendTraced(calls, () => encodeTransaction(traced), options));
-  const { reply } = committed ?? (await sendAtBestLevel(calls, operation, options));
+  try {
+    const committed = traced && (await sendTraced(calls, () => encodeTransaction(traced), options));
+    const { reply } = committed ?? (await sendAtBestLevel(calls, operation, options));
+    return toTxnResult(operation, reply);
+  } catch (error) {
+    throw withStackOfCall(error);
+  }
+}
+
+function toTxnResult(operation: Extract<Operation, { kind: "txn" }>, reply: Reply): AnyTxnResult {
   if (reply.kind !== "transacted") {
     const error = replyError(reply, operation);
     if (reply.kind === "txn-refused") rejectedSteps.set(error, reply.operationIndex);
@@ -328,34 +339,29 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
   size[name === "if" ? "conditions" : "steps"] += parts.length;
   if (size.conditions > compareNodesMax || size.steps > txnOperationsMax)
     throw invalidError("transaction-too-large");
-  const all: Encoded[] = [];
-  for (const part of parts) {
-    const at = all.length;
-    checkValue(
-      part,
-      typeof part === "object" && part !== null,
-      `\`${name}[${at}]\` must be an object`,
-      call,
-    );
-    const encoded = encode(part, `${name}[${at}]`);
+  const all = new Array<Encoded>(parts.length);
+  for (let at = 0; at < parts.length; at++) {
+    const part = parts[at];
+    const path = `${name}[${at}]`;
+    if (typeof part !== "object" || part === null)
+      throw fieldError({ call, name: path }, `an object, not ${describeValue(part)}`);
+    const encoded = encode(part, path);
     size.bytes += payloadBytes(encoded.kind === "not" ? encoded.operand : encoded, storeLimits);
     if (size.bytes > requestBytesMax) throw invalidError("transaction-too-large");
-    all.push(isAbsolute(part) ? markAbsolute(encoded) : encoded);
+    all[at] = isAbsolute(part) ? markAbsolute(encoded) : encoded;
   }
   return all;
 }
 
 function toResult(step: TxnOperation, reply: TxnOperationReply) {
-  if (reply.kind === "found" && step.kind === "get") return entryOf({ ...reply, key: step.key });
+  if (reply.kind === "found" && step.kind === "get") return entryAt(step.key, reply);
   if (reply.kind === "listed") return toListed({ ...reply, hasMore: reply.continueAfter !== null });
   if (reply.kind === "admitted") {
     const { remaining, retryAfterMs, resetMs } = reply;
-    return {
-      allowed: retryAfterMs === 0,
-      remaining,
-      retryAfterMs,
-      ...(resetMs === undefined ? {} : { resetMs }),
-    };
+    const allowed = retryAfterMs === 0;
+    return resetMs === undefined
+      ? { allowed, remaining, retryAfterMs }
+      : { allowed, remaining, retryAfterMs, resetMs };
   }
   if (reply.kind === "scheduled") {
     const { items, revision, nextMs, blockedBy, rateRoom } = reply;
@@ -456,12 +462,9 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
         fieldOf(path, "mode"),
         `one of ${admitModes.join(", ")}, not ${describeValue(mode)}`,
       );
-    return {
-      kind: "admit",
-      key: key(step.admit, "admit"),
-      ...checkRate(step, call, `${path}.`),
-      ...(mode && { mode }),
-    };
+    const admitKey = key(step.admit, "admit");
+    const { limit, windowMs, cost } = checkRate(step, call, `${path}.`);
+    return { kind: "admit", key: admitKey, limit, windowMs, cost, mode };
   }
   const clock = step.clock === undefined ? "" : key(step.clock, "clock");
   const moment = "schedule" in step ? step.runAt : undefined;

@@ -25,6 +25,7 @@ import type { KeyFilter } from "../store/operations/key-filter.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits, checkValue } from "./arguments.ts";
+import { withStack } from "./call-stack.ts";
 import { atOnce, type Calls } from "./calls.ts";
 import {
   type Change,
@@ -169,7 +170,7 @@ export class Watches {
   async #readStart(): Promise<Start> {
     const pin = {};
     // New writes are held back until this read returns, so it must not wait behind a burst.
-    const { reply } = await this.#calls.read(readRevisionOperation, atOnce, pin);
+    const { reply } = await withStack(this.#calls.read(readRevisionOperation, atOnce, pin));
     if (reply.kind === "listed") return { from: nextRevision(reply.revision), seen: null, pin };
     throw replyError(reply);
   }
@@ -401,7 +402,7 @@ class WatchReader {
   async #readPatiently(operation: GetOperation): Promise<Reply> {
     for (;;) {
       try {
-        return (await this.#calls.read(operation, {}, this.#stream?.pin)).reply;
+        return (await withStack(this.#calls.read(operation, {}, this.#stream?.pin))).reply;
       } catch (error) {
         if (!(error instanceof TimeoutError) || this.#hasEnded) throw error;
       }

@@ -1,4 +1,5 @@
 /** Implements the client methods that write and delete keys. */
+
 import { noRevision } from "../base/ids.ts";
 import { deleteInParts } from "../connection/pages.ts";
 import { removeQueueInSteps } from "../connection/queue-removal.ts";
@@ -20,6 +21,7 @@ import {
   checkTtl,
   checkValue,
 } from "./arguments.ts";
+import { withStack, withStackOfCall } from "./call-stack.ts";
 import { type CallOptions, callOptions, pinnedRequests, type Requests } from "./calls.ts";
 import { checkedKey, encodeValue, type Value } from "./entry.ts";
 import { BoatError, conditionFailedError, replyError } from "./errors.ts";
@@ -100,6 +102,19 @@ export async function put(
   { key, value }: { readonly key: string; readonly value: Value },
   options: PutOptions,
 ): Promise<{ revision: number }> {
+  const operation = encodePut(key, value, options);
+  try {
+    const { reply } = await calls.send(operation, options);
+    if (reply.kind === "absent") throw conditionFailedError(key, 0);
+    if (reply.kind === "condition-failed") throw conditionFailedError(key, reply.revision);
+    if (reply.kind === "written") return { revision: reply.revision };
+    throw replyError(reply);
+  } catch (error) {
+    throw withStackOfCall(error);
+  }
+}
+
+function encodePut(key: string, value: Value, options: PutOptions): Operation {
   const call = "put";
   checkOptions(options, putOptions, call);
   const condition = encodeCondition(options);
@@ -115,14 +130,7 @@ export async function put(
     encodeValue(value, { call, name: "value" }),
     { condition, expiry },
   );
-  const operation: Operation = keepLease
-    ? { ...write, kind: "update", expiry: { kind: "keep" } }
-    : write;
-  const { reply } = await calls.send(operation, options);
-  if (reply.kind === "absent") throw conditionFailedError(key, 0);
-  if (reply.kind === "condition-failed") throw conditionFailedError(key, reply.revision);
-  if (reply.kind === "written") return { revision: reply.revision };
-  throw replyError(reply);
+  return keepLease ? { ...write, kind: "update", expiry: { kind: "keep" } } : write;
 }
 
 function encodeCondition({ ifAbsent, ifRevision }: PutOptions): PutCondition {
@@ -198,7 +206,7 @@ export async function expire(
     condition: { kind: "always" },
     expiry,
   };
-  const { reply } = await calls.send(operation, options);
+  const { reply } = await withStack(calls.send(operation, options));
   if (reply.kind !== "written" && reply.kind !== "absent") throw replyError(reply);
   return reply.kind === "written";
 }
@@ -216,9 +224,8 @@ export async function deleteKeys(
   if (typeof keys === "string") {
     if (ifRevision !== undefined)
       return await deleteIfRevision(calls, keys, { ...options, ifRevision });
-    const { reply } = await calls.send(
-      { kind: "delete", key: checkedKey(keys, { call, name: "key" }) },
-      options,
+    const { reply } = await withStack(
+      calls.send({ kind: "delete", key: checkedKey(keys, { call, name: "key" }) }, options),
     );
     if (reply.kind !== "deleted" && reply.kind !== "absent") throw replyError(reply);
     return reply.kind === "deleted" ? 1 : 0;
@@ -227,7 +234,7 @@ export async function deleteKeys(
   checkArgument(ifRevision === undefined, "`ifRevision` needs a single key, not a range", call);
   if (inParts) return await deleteLargeRange(calls, range, options);
   const operation = { kind: "delete-range", ...range } as const;
-  const { reply } = await calls.send(operation, options);
+  const { reply } = await withStack(calls.send(operation, options));
   if (reply.kind === "range-deleted") return reply.keys;
   const error = replyError(reply, operation);
   if (reply.kind === "range-too-large") error.message += ", or pass `{ inParts: true }`";
@@ -248,9 +255,11 @@ async function deleteIfRevision(
     // Fetch the current revision with a list rather than a get, because a list can omit the value.
     failure: [{ ...listAllKeys, prefix: key, limit: 1 }],
   };
-  const { reply } = await calls.send(operation, options, {
-    isApplied: (settled) => settled.kind === "transacted" && settled.branch === "then",
-  });
+  const { reply } = await withStack(
+    calls.send(operation, options, {
+      isApplied: (settled) => settled.kind === "transacted" && settled.branch === "then",
+    }),
+  );
   if (reply.kind !== "transacted") throw replyError(reply);
   const [result] = reply.replies;
   if (result?.kind !== "listed") return result?.kind === "deleted" ? 1 : 0;
@@ -265,7 +274,7 @@ async function deleteLargeRange(
 ): Promise<number> {
   const pin = {};
   const remove = async (operation: Operation): Promise<number | null> => {
-    const { reply } = await calls.send(operation, options, { pin });
+    const { reply } = await withStack(calls.send(operation, options, { pin }));
     if (reply.kind === "range-too-large") return null;
     if (reply.kind !== "range-deleted") throw replyError(reply);
     return reply.keys;
@@ -317,7 +326,7 @@ export async function increment(
     by: checkIncrement(by, { call, name: "by" }),
     ...checkOwnExpiry(options, call),
   } as const;
-  const { reply } = await calls.send(operation, options);
+  const { reply } = await withStack(calls.send(operation, options));
   if (reply.kind === "incremented") return reply.value;
   throw replyError(reply, operation);
 }

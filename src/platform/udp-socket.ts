@@ -21,7 +21,7 @@ import { UdpOffload } from "./sockets/udp-offload.ts";
 
 export type UdpSocket = Network & {
   readonly receiveBuffer: ReceiveBuffer;
-  /** Returns the number of datagrams that the kernel has rejected. */
+  /** Returns the number of datagrams that `send` has found it could not send. */
   readonly refused: () => number;
 };
 

@@ -11,9 +11,9 @@ import {
 } from "../base/ids.ts";
 import { datagramBytesDefault } from "../base/network.ts";
 import { type Random, seededRandom } from "../base/random.ts";
+import type { CompletedCall } from "../client/call.ts";
 import { ClientCore } from "../client/client-core.ts";
 import type {
-  CompletedRequest,
   NodeResponse,
   ReadConsistency,
   RequestHandle,
@@ -213,9 +213,10 @@ export class SimClient {
       get store() {
         return core.store;
       },
-      submit: (request, onResult) => {
-        const handle = core.submit(request, clock.now());
-        this.#pending.set(handle, { onResult, completedAt: null, result: null });
+      send: (call, onCompleted) => {
+        core.send(call, clock.now());
+        const onResult = (result: RequestResult): void => onCompleted(result, call);
+        this.#pending.set(call.handle, { onResult, completedAt: null, result: null });
         this.#flushSoon();
       },
       deliveryListeners: this.#deliveryListeners,
@@ -347,7 +348,7 @@ export class SimClient {
     consumer.onEnded(watch.ended);
   }
 
-  #complete(completed: readonly CompletedRequest[]): void {
+  #complete(completed: readonly CompletedCall[]): void {
     for (const { handle, result } of completed) {
       const request = this.#pending.get(handle);
       if (request === undefined) continue;

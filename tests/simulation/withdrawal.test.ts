@@ -129,12 +129,12 @@ test("the aborted work of a lost lock has the rest of the TTL to stop", async ()
 
 test("attempts during a long outage do not pile up withdrawals", async () => {
   using world = await start(300);
-  using submit = spyOn(Client.prototype, "submit");
+  using send = spyOn(Client.prototype, "send");
   world.cluster.pause(1);
   for (let count = 0; count < 40; count++) await errorOf(world.boat.lock("a", { ttlMs }));
   await world.cluster.advance("6s");
   // Only the first attempts are sent, because the client then waits for a confirmed leader.
-  const withdrawals = submit.mock.calls.filter(([{ operation }]) => operation.kind === "noop");
+  const withdrawals = send.mock.calls.filter(([{ operation }]) => operation.kind === "noop");
   expect(withdrawals.length).toBeWithin(1, 5);
   expect(await world.heal()).toEqual([0, 0]);
 });

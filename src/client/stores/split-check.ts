@@ -20,8 +20,8 @@ import {
   noDeadline,
   noStore,
 } from "../../base/ids.ts";
+import type { Call } from "../call.ts";
 import type { Node, Nodes } from "../nodes.ts";
-import type { PendingRequest } from "../pending-requests.ts";
 import type { SplitReport } from "../request.ts";
 import { parseNodeStatus, type StoreStatus } from "../status/node-status.ts";
 import type { ClientTransport } from "../transport.ts";
@@ -147,7 +147,7 @@ export class SplitCheck {
    * Called when a node denies a request because it does not know the client's named key, as a stray
    * store would. Returns true if the request should be retried, because another store may know it.
    */
-  onUnknownKey(node: Node, pending: PendingRequest | undefined, now: Millis): boolean {
+  onUnknownKey(node: Node, pending: Call | undefined, now: Millis): boolean {
     const { nodes, mayChooseCluster } = this.#options;
     if (!this.#hasMemberList && mayChooseCluster && nodes.all.length > 1) {
       this.#hasMemberList = true;
@@ -198,7 +198,7 @@ export class SplitCheck {
   }
 
   /** Returns true if the client must not switch to a different store yet. */
-  delaysSwitch(pending: PendingRequest, now: Millis): boolean {
+  delaysSwitch(pending: Call, now: Millis): boolean {
     if (this.#options.nodes.all.length < 2) return false;
     if (this.#running?.reason === "doubt") this.#running = null;
     if (this.#isOutdated(now) || this.#lastCheck?.nodes !== null) this.#start(now, switchCheck);
@@ -206,7 +206,7 @@ export class SplitCheck {
   }
 
   /** Returns true if the request must not be sent or completed yet. */
-  holds(pending: PendingRequest, now: Millis): boolean {
+  holds(pending: Call, now: Millis): boolean {
     if (this.#running === null && this.split === null) return false;
     if (pending.spec.kind !== "command" && pending.spec.kind !== "read") return false;
     const isFirst = this.#lastCheck?.isFirst === true;
@@ -228,7 +228,7 @@ export class SplitCheck {
   }
 
   /** A check that has found nothing so far must not cause a request to time out. */
-  #canWait({ deadline }: PendingRequest, now: Millis): boolean {
+  #canWait({ deadline }: Call, now: Millis): boolean {
     const check = this.#running;
     if (check === null || now >= this.#waitEnd(check)) return false;
     const { heardAt } = check;

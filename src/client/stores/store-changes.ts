@@ -7,14 +7,9 @@
 import { addMs, distantPast, type Millis, noStore } from "../../base/ids.ts";
 import type { Reply } from "../../store/operations/command.ts";
 import type { StoreTag } from "../../store/operations/identity.ts";
+import type { Attempt, Call } from "../call.ts";
 import type { Node, Nodes } from "../nodes.ts";
-import {
-  type Attempt,
-  hasUnknownOutcome,
-  isWrite,
-  type PendingRequest,
-  type PendingRequests,
-} from "../pending-requests.ts";
+import { hasUnknownOutcome, isWrite, type PendingRequests } from "../pending-requests.ts";
 import type { Rejection } from "../request.ts";
 import type { StoreStatus } from "../status/node-status.ts";
 import { clientLimits, clientTiming } from "../timing.ts";
@@ -46,13 +41,13 @@ type CoreActions = {
   hasSession(): boolean;
   endSessions(): void;
   moveTo(node: Node): void;
-  restart(pending: PendingRequest): void;
-  reject(pending: PendingRequest, reason: Rejection): void;
+  restart(pending: Call): void;
+  reject(pending: Call, reason: Rejection): void;
   /**
    * Handles a request whose reply was lost. A write completes with an unknown outcome, and a read
    * is restarted.
    */
-  onReplyLost(pending: PendingRequest): void;
+  onReplyLost(pending: Call): void;
 };
 
 /**
@@ -210,7 +205,7 @@ export class StoreChanges {
    * Rejects a request if it belongs to a replaced store and has had no effect. Returns whether it
    * was rejected.
    */
-  rejectIfOutdated(pending: PendingRequest): boolean {
+  rejectIfOutdated(pending: Call): boolean {
     const { pin, store, spec, requestId } = pending;
     const isOutdated =
       pin?.store?.isReplaced === true ||
@@ -300,7 +295,7 @@ export class StoreChanges {
    * for a fresh node status, and the client rejects the request only if that status shows that a
    * lower token is still possible.
    */
-  canTakeToken(pending: PendingRequest, now: Millis): boolean {
+  canTakeToken(pending: Call, now: Millis): boolean {
     if (!this.#stores.isBehindEarlierStores) return true;
     const { core } = this.#options;
     // Give all nodes time to answer, because the first status may come from a lagging node.

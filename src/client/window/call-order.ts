@@ -4,69 +4,65 @@
  */
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
 import type { Operation } from "../../store/operations/command.ts";
+import type { Call } from "../call.ts";
 import {
   closeLink,
   createLink,
-  isLargeAndRelevant,
+  isLargeAndNeeded,
   joinLinks,
   type Link,
   predecessorsOf,
 } from "../link.ts";
-import type { RequestCall } from "./call.ts";
 import { payloadBytes } from "./cost.ts";
 import { footprintOf, footprintOfUrgent, roleOf } from "./footprint.ts";
 import { KeyOrder } from "./key-order.ts";
 import { OpenWrites } from "./open-writes.ts";
-import type { Ticket } from "./ticket.ts";
+import { isPlace } from "./place.ts";
 
 export class CallOrder {
   /** The application's writes, without the urgent requests of locks and workers. */
   readonly openWrites = new OpenWrites();
-  /** True if a new call has nothing to follow. After `add`, only `sweep` finds that out again. */
-  isEmpty = true;
   readonly #keys = new KeyOrder();
   /** The scans of this turn of the event loop that have had to wait. */
   #scansOfTurn = new KeyOrder();
   /** While this link is open, new writes follow it. */
   #hold: Link | null = null;
 
-  /** Sets a call's role, size and link. A call that was sent alone is added after it has left. */
-  add(ticket: Ticket): void {
-    const { call } = ticket;
-    ticket.role = roleOf(call);
-    if (call.operation === null) return;
-    this.isEmpty = false;
-    ticket.bytes = payloadBytes(call.operation);
-    if (ticket.role === "keyed-read" || ticket.role === "first-read") this.#addRead(ticket, call);
-    else if (ticket.kind === "write") this.#addWrite(ticket, call);
+  /** Sets a call's role, size and link. */
+  add(call: Call): void {
+    call.role = roleOf(call);
+    if (isPlace(call)) return;
+    call.bytes = payloadBytes(call.operation);
+    if (call.role === "keyed-read" || call.role === "first-read") this.#addRead(call);
+    else if (call.kind === "write") this.#addWrite(call);
   }
 
-  #addRead(ticket: Ticket, { operation }: RequestCall): void {
-    const footprint = footprintOf(operation);
-    const link = createLink("read", ticket);
-    const isKeyed = ticket.role === "keyed-read";
+  #addRead(call: Call): void {
+    const footprint = footprintOf(call.operation);
+    const link = createLink("read", call);
+    const isKeyed = call.role === "keyed-read";
     link.after = isKeyed ? this.#keys.add(link, footprint) : this.#keys.writesTo(footprint.read);
-    link.isLarge = link.after.some(isLargeAndRelevant);
-    ticket.link = link;
+    link.isLarge = link.after.some(isLargeAndNeeded);
+    call.link = link;
   }
 
-  #addWrite(ticket: Ticket, { operation, isUrgent }: RequestCall): void {
-    const link = ticket.link ?? createLink("write");
-    ticket.link = link;
-    if (isUrgent === true) return this.#addUrgentWrite(link, operation);
-    this.openWrites.add(ticket.serial, link);
-    const hold = ticket.state === "new" ? this.#hold : null;
-    if (ticket.role === "free") {
+  #addWrite(call: Call): void {
+    const { operation, isUrgent } = call;
+    const link = createLink("write");
+    call.link = link;
+    if (isUrgent) return this.#addUrgentWrite(link, operation);
+    this.openWrites.add(call.serial, link);
+    const hold = this.#hold;
+    if (call.role === "free") {
       if (hold !== null) link.after = [hold];
       return;
     }
     const footprint = footprintOf(operation);
-    const after = this.#keys.add(link, footprint);
+    let after = this.#keys.add(link, footprint);
     if (!this.#scansOfTurn.isEmpty)
-      for (const scans of this.#scansOfTurn.callsOn(footprint.written)) after.push(scans);
-    if (hold !== null) after.push(hold);
-    if (after.length > 0) link.after = after;
-    link.isLarge = ticket.bytes > smallBatchBytes || after.some(isLargeAndRelevant);
+      after = after.concat(this.#scansOfTurn.callsOn(footprint.written));
+    link.after = hold === null ? after : [...after, hold];
+    link.isLarge = call.bytes > smallBatchBytes || after.some(isLargeAndNeeded);
   }
 
   /**
@@ -80,7 +76,7 @@ export class CallOrder {
     const both = joinLinks([link]);
     const passed = this.#keys.add(both, footprint);
     both.after = [link, ...passed];
-    both.isLarge = passed.some(isLargeAndRelevant);
+    both.isLarge = passed.some(isLargeAndNeeded);
     predecessorsOf(both);
   }
 
@@ -92,9 +88,9 @@ export class CallOrder {
   }
 
   /** Keeps the later writes of this turn behind a scan that has to wait, if they change its range. */
-  addWaitingScan(ticket: Ticket, { operation }: RequestCall): void {
-    ticket.link = createLink("read", ticket);
-    this.#scansOfTurn.add(ticket.link, footprintOf(operation));
+  addWaitingScan(call: Call): void {
+    call.link = createLink("read", call);
+    this.#scansOfTurn.add(call.link, footprintOf(call.operation));
   }
 
   endTurn(): void {
@@ -105,17 +101,15 @@ export class CallOrder {
   holdWrites(): () => void {
     const hold = createLink("barrier");
     this.#hold = hold;
-    this.isEmpty = false;
     return () => {
       if (this.#hold === hold) this.#hold = null;
       closeLink(hold);
     };
   }
 
-  /** Forgets the calls that have ended. Call it when the client is idle. */
-  sweep(): void {
-    if (!this.#keys.isEmpty) this.#keys.sweep();
-    if (!this.openWrites.isEmpty) this.openWrites.sweep();
-    this.isEmpty = this.#keys.isEmpty && this.openWrites.isEmpty && this.#hold === null;
+  /** Frees the memory that a burst has left behind. Call it when the client is idle. */
+  shrink(): void {
+    this.#keys.shrink();
+    this.openWrites.shrink();
   }
 }

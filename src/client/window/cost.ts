@@ -21,7 +21,7 @@ const prices = {
  * The heap that a waiting call occupies with its promises, as measured on Node.js 24. A transaction
  * passes through more layers of the library, as do `add` and `rateLimit`.
  */
-const overheadBytes = { call: 2100, transaction: 3000, step: 300 } as const;
+const overheadBytes = { call: 1700, transaction: 2300, step: 300 } as const;
 
 /** The work that a group of reads may send before the next group has its turn (lanes.ts). */
 export const turnWorkUs = prices.range;
@@ -64,12 +64,8 @@ const valueBytes = (part: Operation | Compare): number =>
 const valueUs = (part: Operation | Compare): number =>
   Math.floor(valueBytes(part) / prices.bytesPerUs);
 
-/**
- * Estimates the heap that a waiting call occupies, which does not include its values. `operation` is
- * null if it has not been built yet.
- */
-export function estimateHeapBytes(operation: Operation | null): number {
-  if (operation === null) return overheadBytes.call;
+/** Estimates the heap that a waiting call occupies, which does not include its values. */
+export function estimateHeapBytes(operation: Operation): number {
   const layersBytes = operation.kind === "txn" ? overheadBytes.transaction : 0;
   return overheadBytes.call + layersBytes + sumOverParts(operation, heapBytesOf);
 }

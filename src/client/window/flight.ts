@@ -1,24 +1,29 @@
 /** Counts the requests that a window has in flight, and decides whether there is space for more. */
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import { addMs, type Millis } from "../../base/ids.ts";
 import {
   type Operation,
   readRevisionOperation,
   storeLimits,
 } from "../../store/operations/command.ts";
-import { isReadOperation } from "../../store/operations/declarations.ts";
-import type { ReadConsistency, Rejection, Request, RequestResult } from "../request.ts";
-import { backlogLimits } from "./call.ts";
+import {
+  type Call,
+  type CallKind,
+  createCall,
+  type Lane,
+  lanes,
+  type OnCompleted,
+} from "../call.ts";
+import type { ReadConsistency, Rejection, RequestResult } from "../request.ts";
+import { clientLimits } from "../timing.ts";
+import { backlogLimits } from "./backlog.ts";
 import { estimateWorkUs } from "./cost.ts";
-import { type Lane, lanes } from "./lanes.ts";
-import type { Line, Progress } from "./progress.ts";
-import { type CallKind, callsInFlightMin, WindowSize } from "./window-size.ts";
-
-export type OnResult = (result: RequestResult) => void;
+import type { Progress } from "./progress.ts";
+import { callsInFlightMin, WindowSize } from "./window-size.ts";
 
 export type FlightHost = {
   readonly now: Millis;
-  submit(request: Request, onResult: OnResult): void;
+  send(call: Call, onCompleted: OnCompleted, now?: Millis): void;
   totalBlockedMs(now: Millis): number;
 };
 
@@ -28,29 +33,20 @@ export type FlightHost = {
  */
 export const activeTime = (host: FlightHost, now: Millis): number => now - host.totalBlockedMs(now);
 
-/** The lane whose space a request takes, and the line whose progress it shows (progress.ts). */
-export type Departure = { readonly lane: Lane; readonly line: Line };
-
 type Load = { calls: number; workUs: number };
 
 /** More writes would only wait in the client's session, where renewals need space too. */
 const callsMax: Readonly<Record<CallKind, number>> = {
   write: storeLimits.sessionWindow - 24,
-  read: 8192,
+  read: clientLimits.readsInFlightMax,
 };
 /** A call shows the latency if it has at most this much work, together with the calls ahead. */
 const timedUsMax = 500;
-
-/** Up to this latency, the size of the window hardly depends on it. */
-export const quickMs = 15;
 
 const probes: Readonly<Record<CallKind, Operation>> = {
   read: readRevisionOperation,
   write: { kind: "noop" },
 };
-
-export const kindOf = (operation: Operation | null): CallKind =>
-  operation !== null && isReadOperation(operation) ? "read" : "write";
 
 const timeoutReasons: readonly Rejection["kind"][] = [
   "unreachable",
@@ -65,8 +61,6 @@ export const isTimeout = (result: RequestResult): boolean =>
   (result.kind === "rejected" && timeoutReasons.includes(result.reason.kind));
 
 export class Flight {
-  /** Whether the last latency that was measured was at most `quickMs`. */
-  readonly isQuick: Record<CallKind, boolean> = { read: false, write: false };
   readonly #host: FlightHost;
   readonly #progress: Progress;
   readonly #consistency: ReadConsistency;
@@ -81,8 +75,8 @@ export class Flight {
   /** The lane that had the most work in flight when the window was last full. */
   #busiest: Lane = "small";
   readonly #calls: Record<CallKind, number> = { read: 0, write: 0 };
-  /** Whether a call is being timed. Two calls in flight would report the same stall twice. */
-  readonly #isTiming: Record<CallKind, boolean> = { read: false, write: false };
+  /** The call that is being timed. Two calls in flight would report the same stall twice. */
+  readonly #timed: Record<CallKind, Call | null> = { read: null, write: null };
   #isFull = false;
 
   constructor(host: FlightHost, progress: Progress, consistency: ReadConsistency) {
@@ -121,16 +115,12 @@ export class Flight {
     const sentAt = activeTime(host, now);
     if (this.#size.advance(this.#usedUs, sentAt) !== "probe") return;
     const deadline = addMs(now, backlogLimits.defaultTimeoutMs);
-    host.submit(
-      { operation: probes[kind], consistency: this.#consistency, retryOf: null, deadline },
-      (result) => {
-        const endedAt = activeTime(host, host.now);
-        // The probe is ahead of all waiting calls, so its time must not count against them.
-        if (!isTimeout(result)) this.#progress.onAnswer(sentAt, endedAt);
-        this.isQuick[kind] = false;
-        this.#size.onProbed(kind, result.kind === "committed" ? endedAt - sentAt : null, endedAt);
-      },
-    );
+    host.send(createCall(probes[kind], deadline, { consistency: this.#consistency }), (result) => {
+      const endedAt = activeTime(host, host.now);
+      // The probe is ahead of all waiting calls, so its time must not count against them.
+      if (!isTimeout(result)) this.#progress.onAnswer(sentAt, endedAt);
+      this.#size.onProbed(kind, result.kind === "committed" ? endedAt - sentAt : null, endedAt);
+    });
   }
 
   /** Reports whether calls are waiting for space although all that fit have been sent. */
@@ -143,43 +133,42 @@ export class Flight {
     this.#size.onFull(this.#usedUs, activeTime(this.#host, now));
   }
 
-  /** Hands a request to the client, and counts it until its result arrives. */
-  send(request: Request, { lane, line }: Departure, now: Millis, onResult: OnResult): void {
-    const host = this.#host;
+  /** Hands a call to the client, and counts it in a lane. `onCompleted` must call `remove`. */
+  send(call: Call, lane: Lane, now: Millis, onCompleted: OnCompleted): void {
+    const { kind } = call;
     const load = this.#loads[lane];
-    const kind = kindOf(request.operation);
-    const workUs = estimateWorkUs(request.operation);
-    const sentAt = activeTime(host, now);
+    call.space = lane;
+    call.workUs = estimateWorkUs(call.operation);
+    call.admittedAt = activeTime(this.#host, now);
     load.calls += 1;
-    load.workUs += workUs;
-    this.#usedUs += workUs;
+    load.workUs += call.workUs;
+    this.#usedUs += call.workUs;
     this.#calls[kind] += 1;
-    this.#progress.onSent(line, sentAt);
+    this.#progress.onSent(call.line, call.admittedAt);
     // In a full window, even the first call shares its batch with many others.
-    const isTimed = !this.#isFull && !this.#isTiming[kind] && this.#usedUs <= timedUsMax;
-    if (isTimed) this.#isTiming[kind] = true;
-    host.submit(request, (result) => {
-      const endedAt = activeTime(host, host.now);
-      load.calls -= 1;
-      load.workUs -= workUs;
-      this.#usedUs -= workUs;
-      this.#calls[kind] -= 1;
-      assert(load.calls > 0 || load.workUs === 0, "a request leaves the window once");
-      this.#progress.onEnded(line);
-      if (isTimed) this.#isTiming[kind] = false;
-      if (isTimed && result.kind === "committed") this.#onLatency(kind, endedAt - sentAt);
-      if (!isTimeout(result)) this.#onAnswer(lane, { workUs, sentAt }, endedAt);
-      onResult(result);
-    });
+    if (!this.#isFull && this.#usedUs <= timedUsMax) this.#timed[kind] ??= call;
+    this.#host.send(call, onCompleted, now);
   }
 
-  #onLatency(kind: CallKind, latencyMs: number): void {
-    this.#size.onLatency(kind, latencyMs);
-    this.isQuick[kind] = latencyMs <= quickMs;
-  }
-
-  #onAnswer(lane: Lane, { workUs, sentAt }: { workUs: number; sentAt: number }, now: number): void {
-    this.#progress.onAnswer(sentAt, now);
+  /** Frees the space of a call that has its result. */
+  remove(call: Call, result: RequestResult): void {
+    const { kind, workUs, admittedAt } = call;
+    const lane = must(call.space, "a call leaves the window once");
+    const load = this.#loads[lane];
+    const now = activeTime(this.#host, this.#host.now);
+    call.space = null;
+    load.calls -= 1;
+    load.workUs -= workUs;
+    this.#usedUs -= workUs;
+    this.#calls[kind] -= 1;
+    assert(load.calls > 0 || load.workUs === 0, "an empty lane has no work");
+    this.#progress.onEnded(call.line);
+    if (this.#timed[kind] === call) {
+      this.#timed[kind] = null;
+      if (result.kind === "committed") this.#size.onLatency(kind, now - admittedAt);
+    }
+    if (isTimeout(result)) return;
+    this.#progress.onAnswer(admittedAt, now);
     // The lanes that stay open must not prolong a drain that waits for an ignored call.
     if (this.closedUntil === null || !this.#isOpenDuringDrain(lane))
       this.#size.onAnswered(workUs, lane === this.#busiest, now);

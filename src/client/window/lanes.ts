@@ -6,65 +6,33 @@
  * not wait for the bursts of older groups. All methods take constant time.
  */
 import { must } from "../../base/assert.ts";
-import type { WriteLane } from "../request.ts";
-import type { RequestCall } from "./call.ts";
+import { LinkedList } from "../../base/linked-list.ts";
+import type { Call, Lane, WriteLane } from "../call.ts";
 import { turnWorkUs } from "./cost.ts";
 
-export const lanes = ["new-groups", "small", "large", "old-groups"] as const;
-export type Lane = (typeof lanes)[number];
 type GroupLane = Exclude<Lane, WriteLane>;
 
-type Linked<Item> = { previous: Item | null; next: Item | null };
-
-/** A doubly linked list, so that a call that is canceled can leave from the middle. */
-export class Queue<Item extends Linked<Item>> {
-  first: Item | null = null;
-  #last: Item | null = null;
-
-  append(item: Item): void {
-    item.previous = this.#last;
-    if (this.#last === null) this.first = item;
-    else this.#last.next = item;
-    this.#last = item;
-  }
-
-  remove(item: Item): void {
-    const { previous, next } = item;
-    if (previous === null) this.first = next;
-    else previous.next = next;
-    if (next === null) this.#last = previous;
-    else next.previous = previous;
-    item.previous = null;
-    item.next = null;
-  }
-}
-
 /** The calls with the same turn of the event loop, kind, timeout and signal. */
-class Group<Call extends Linked<Call>> extends Queue<Call> {
+class Group extends LinkedList<Call> {
   lane: GroupLane = "new-groups";
   /** The work that the group has sent in its current turn. */
   sentUs = 0;
-  previous: Group<Call> | null = null;
-  next: Group<Call> | null = null;
+  previous: Group | null = null;
+  next: Group | null = null;
 }
 
-type Queued<Call extends Linked<Call>> = Linked<Call> & {
-  readonly serial: number;
-  queue: Queue<Call> | null;
-};
-
-export class Lanes<Call extends Queued<Call>> {
-  readonly #writes: Readonly<Record<WriteLane, Queue<Call>>> = {
-    small: new Queue(),
-    large: new Queue(),
+export class Lanes {
+  readonly #writes: Readonly<Record<WriteLane, LinkedList<Call>>> = {
+    small: new LinkedList(),
+    large: new LinkedList(),
   };
   /** The groups that have calls. */
-  readonly #groups: Readonly<Record<GroupLane, Queue<Group<Call>>>> = {
-    "new-groups": new Queue(),
-    "old-groups": new Queue(),
+  readonly #groups: Readonly<Record<GroupLane, LinkedList<Group>>> = {
+    "new-groups": new LinkedList(),
+    "old-groups": new LinkedList(),
   };
   /** The groups of this turn of the event loop, by signal, and then by kind and timeout. */
-  readonly #groupsOfTurn = new Map<object | undefined, Map<string, Group<Call>>>();
+  readonly #groupsOfTurn = new Map<object | undefined, Map<string, Group>>();
 
   /** Returns true if a new call would be next in the lane. */
   isClear(lane: Lane): boolean {
@@ -87,8 +55,9 @@ export class Lanes<Call extends Queued<Call>> {
     call.queue.append(call);
   }
 
-  addToGroup(call: Call, { signal, operation, timeoutMs }: RequestCall): void {
-    const byName = this.#groupsOfTurn.get(signal) ?? new Map<string, Group<Call>>();
+  addToGroup(call: Call): void {
+    const { signal, operation, timeoutMs } = call;
+    const byName = this.#groupsOfTurn.get(signal) ?? new Map<string, Group>();
     const name = timeoutMs === undefined ? operation.kind : `${operation.kind} ${timeoutMs}`;
     let group = byName.get(name);
     if (group === undefined) {

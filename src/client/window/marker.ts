@@ -9,10 +9,10 @@
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
 import type { Operation } from "../../store/operations/command.ts";
+import { type Call, createCall, isUnsent } from "../call.ts";
 import { closeLink, createLink, type Link } from "../link.ts";
-import type { Rejection, Request, RequestResult, WriteLane } from "../request.ts";
-import { backlogLimits } from "./call.ts";
-import { isUnsent, type Ticket } from "./ticket.ts";
+import type { Rejection, RequestResult } from "../request.ts";
+import { backlogLimits } from "./backlog.ts";
 
 /** It deletes an empty range, which needs no permission and works even in a full store. */
 const markerOperation: Operation = {
@@ -29,11 +29,7 @@ const markerOperation: Operation = {
 export const markedBytesMax = 512 << 10;
 
 /** Creates the marker for a write. Whatever had to follow the `get` calls now follows the marker. */
-export function createMarker(
-  write: Link,
-  gets: readonly Ticket[],
-  now: Millis,
-): Request & { readonly link: Link; readonly lane: WriteLane } {
+export function createMarker(write: Link, gets: readonly Call[], now: Millis): Call {
   const link = createLink("write");
   link.state = "abandoned";
   link.isMarker = true;
@@ -47,15 +43,12 @@ export function createMarker(
     own.after = [link];
   }
   const { defaultTimeoutMs } = backlogLimits;
-  return {
-    operation: markerOperation,
-    consistency: "linearizable",
-    retryOf: null,
-    lane: link.isLarge ? "large" : "small",
-    link,
-    deadline: addMs(now, defaultTimeoutMs),
-    extendDeadline: (later) => addMs(later, gets.some(isUnsent) ? defaultTimeoutMs : 0),
-  };
+  const marker = createCall(markerOperation, addMs(now, defaultTimeoutMs));
+  marker.link = link;
+  marker.lane = link.isLarge ? "large" : "small";
+  marker.line = marker.lane;
+  marker.extendDeadline = (later) => addMs(later, gets.some(isUnsent) ? defaultTimeoutMs : 0);
+  return marker;
 }
 
 /** Returns the revision at which the `get` calls must read, or the reason why they cannot. */
@@ -68,3 +61,17 @@ export function readMarker(result: RequestResult): Revision | Rejection {
   const isReplaced = result.kind === "unknown" && result.reason === "store-replaced";
   return { kind: isReplaced ? "store-replaced" : "overwritten" };
 }
+
+/** Returns true if a `get` has been passed, and the store no longer has the marker's revision. */
+export const isOverwritten = ({ role, operation }: Call, result: RequestResult): boolean =>
+  role === "keyed-read" &&
+  operation.kind === "get" &&
+  result.kind === "committed" &&
+  result.reply.kind === "revision-unavailable";
+
+export const overwritten: RequestResult = {
+  kind: "rejected",
+  reason: { kind: "overwritten" },
+  requestId: null,
+  nodes: [],
+};

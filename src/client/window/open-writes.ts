@@ -4,8 +4,6 @@
  */
 import { type Link, onChangeOf } from "../link.ts";
 
-type Write = { readonly serial: number; readonly link: Link };
-
 /** The writes with a serial number >= `from` and < `before` that pass the test. */
 export type Selection = {
   readonly from: number;
@@ -13,24 +11,26 @@ export type Selection = {
   readonly test: (link: Link) => boolean;
 };
 
-const sweptWritesMin = 1024;
+const sweptWritesMin = 256;
 
 export class OpenWrites {
   /** In the order of their serial numbers. */
-  #writes: Write[] = [];
+  #writes: Link[] = [];
   #sweepAt = sweptWritesMin;
 
-  get isEmpty(): boolean {
-    return this.#writes.length === 0;
-  }
-
   add(serial: number, link: Link): void {
-    if (this.#writes.length >= this.#sweepAt) this.sweep();
-    this.#writes.push({ serial, link });
+    if (this.#writes.length >= this.#sweepAt) this.#sweep();
+    link.serial = serial;
+    this.#writes.push(link);
   }
 
-  sweep(): void {
-    this.#writes = this.#writes.filter(({ link }) => link.state !== "closed");
+  /** Frees the memory that a burst has left behind. */
+  shrink(): void {
+    if (this.#writes.length > sweptWritesMin) this.#sweep();
+  }
+
+  #sweep(): void {
+    this.#writes = this.#writes.filter((link) => link.state !== "closed");
     this.#sweepAt = Math.max(sweptWritesMin, 2 * this.#writes.length);
   }
 
@@ -47,13 +47,13 @@ export class OpenWrites {
       const newest = this.#newestIn({ ...selection, before });
       if (newest === null) return onDone();
       before = newest.serial + 1;
-      cancel = onChangeOf(newest.link, waitForNewest);
+      cancel = onChangeOf(newest, waitForNewest);
     };
     waitForNewest();
     return () => cancel();
   }
 
-  #newestIn({ from, before, test }: Selection): Write | null {
+  #newestIn({ from, before, test }: Selection): Link | null {
     const writes = this.#writes;
     let low = 0;
     let high = writes.length;
@@ -63,7 +63,7 @@ export class OpenWrites {
       else high = middle;
     }
     for (let at = low - 1; at >= 0 && writes[at]!.serial >= from; at--)
-      if (test(writes[at]!.link)) return writes[at]!;
+      if (test(writes[at]!)) return writes[at]!;
     return null;
   }
 }

@@ -4,12 +4,7 @@
  * Answers to later calls do not restart it, or a call that the cluster ignores would never fail.
  */
 
-/**
- * The calls of one line stall together. If the leader throttles large writes or its disk hangs, the
- * other lines can still move. The last line is for rate limits and other writes that take turns.
- */
-export const lines = ["small", "large", "reads", "other-writes"] as const;
-export type Line = (typeof lines)[number];
+import type { Line } from "../call.ts";
 
 type LineState = { inFlightCount: number; lastSentAt: number; movedAt: number };
 
@@ -23,7 +18,6 @@ const idleLine = (): LineState => ({
 const slotMs = 250;
 
 export class Progress {
-  hasSlowAnswers = false;
   readonly #lines: Readonly<Record<Line, LineState>> = {
     small: idleLine(),
     large: idleLine(),
@@ -63,14 +57,12 @@ export class Progress {
     if (!this.#answeredAt.has(slot))
       for (const [old, at] of this.#answeredAt)
         if (now - at > this.#timeoutMs) this.#answeredAt.delete(old);
-    this.hasSlowAnswers = true;
     this.#answeredAt.set(slot, now);
   }
 
   /** Call it when no call is in flight. Later calls start from `movedAt`. */
   clear(): void {
-    this.#answeredAt.clear();
-    this.hasSlowAnswers = false;
+    if (this.#answeredAt.size > 0) this.#answeredAt.clear();
   }
 
   /** Returns the last time at which a call was answered that was ahead of one sent at `sentAt`. */

@@ -4,22 +4,24 @@
  * reply. Otherwise, the no-op uses up the ID, which cancels the write.
  */
 import { addMs } from "../../base/ids.ts";
+import { type Call, createCall, type Settlement } from "../call.ts";
 import { abandonLink, closeLink, type Link } from "../link.ts";
-import type { Request, RequestId } from "../request.ts";
+import type { RequestId } from "../request.ts";
 import { clientTiming } from "../timing.ts";
-import type { Settlement } from "./call.ts";
 import type { FlightHost } from "./flight.ts";
 
 /** Sends the no-op, which keeps trying for as long as the session is certain to last. */
 export function settleTimedOut(
   host: FlightHost,
-  { consistency, pin, lane }: Request,
+  { pin, lane }: Call,
   { link, retryOf }: { readonly link: Link; readonly retryOf: RequestId },
 ): Settlement {
   const deadline = addMs(host.now, clientTiming.sessionIdleMsMax);
-  const operation = { kind: "noop" } as const;
+  const noop = createCall({ kind: "noop" }, deadline, { retryOf, pin });
+  noop.lane = lane;
+  noop.link = link;
   const settlement: Settlement = {};
-  host.submit({ operation, consistency, retryOf, pin, lane, link, deadline }, (result) => {
+  host.send(noop, (result) => {
     closeLink(link);
     settlement.onResult?.(result);
   });

@@ -5,12 +5,13 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import { type Millis, millis, noDeadline } from "../../base/ids.ts";
-import { backlogLimits, type Timeout } from "./call.ts";
+import { type Call, type Line, lines, type Timeout } from "../call.ts";
+import { backlogLimits } from "./backlog.ts";
 import { estimateHeapBytes } from "./cost.ts";
 import { activeTime, type FlightHost } from "./flight.ts";
 import { type Guard, Guards } from "./guards.ts";
-import { type Line, lines, type Progress } from "./progress.ts";
-import type { Ticket } from "./ticket.ts";
+import { isPlace } from "./place.ts";
+import type { Progress } from "./progress.ts";
 
 export type TimeoutsHost = FlightHost & {
   readonly clock: Clock;
@@ -25,17 +26,17 @@ export class Timeouts {
   count = 0;
   readonly #host: TimeoutsHost;
   readonly #progress: Progress;
-  readonly #onDeadline: (ticket: Ticket) => void;
+  readonly #onDeadline: (call: Call) => void;
   readonly #guards = new Guards();
   /** The unsent calls with a default timeout, in the order in which they expire. */
-  readonly #patient: Readonly<Record<Line, Set<Ticket>>> = {
+  readonly #patient: Readonly<Record<Line, Set<Call>>> = {
     small: new Set(),
     large: new Set(),
     reads: new Set(),
     "other-writes": new Set(),
   };
   /** The other unsent calls, which have timers of their own. */
-  readonly #fixed = new Set<Ticket>();
+  readonly #fixed = new Set<Call>();
   /** The limit on `#heapBytes`. The runtime is only asked once a backlog has lasted. */
   #heapBytesMax: number | null = null;
   #bytes = 0;
@@ -51,7 +52,7 @@ export class Timeouts {
     readonly progress: Progress;
     readonly nextSerial: () => number;
     /** Called when the fixed deadline of an unsent call has passed. */
-    readonly onDeadline: (ticket: Ticket) => void;
+    readonly onDeadline: (call: Call) => void;
   }) {
     this.#host = options.host;
     this.#progress = options.progress;
@@ -60,23 +61,23 @@ export class Timeouts {
   }
 
   /** Returns all unsent calls, oldest first. */
-  tickets(): Ticket[] {
+  calls(): Call[] {
     const patient = lines.flatMap((line) => [...this.#patient[line]]);
     return [...patient, ...this.#fixed].sort((a, b) => a.serial - b.serial);
   }
 
   /** Starts to watch a call that cannot be sent yet. */
-  add(ticket: Ticket, now: Millis): void {
+  add(call: Call, now: Millis): void {
     const activeAt = activeTime(this.#host, now);
     if (this.count === 0) this.#backlogSince = activeAt;
-    ticket.heapBytes = estimateHeapBytes(ticket.operation);
+    call.heapBytes = estimateHeapBytes(call.operation);
     this.count += 1;
-    this.#bytes += ticket.bytes;
-    this.#heapBytes += ticket.heapBytes;
-    if (ticket.timeout === "fixed") return this.#fixDeadline(ticket, "fixed");
-    ticket.bytesMax = ticket.operation === null ? undefined : this.#exceededLimit(activeAt);
-    if (ticket.bytesMax === undefined) this.#patient[ticket.line].add(ticket);
-    else this.#fixDeadline(ticket, "too-much-memory");
+    this.#bytes += call.bytes;
+    this.#heapBytes += call.heapBytes;
+    if (call.timeout === "fixed") return this.#fixDeadline(call, "fixed");
+    call.bytesMax = isPlace(call) ? undefined : this.#exceededLimit(activeAt);
+    if (call.bytesMax === undefined) this.#patient[call.line].add(call);
+    else this.#fixDeadline(call, "too-much-memory");
   }
 
   /** The heap's limit spares a single burst, whose calls already exist and would only fail. */
@@ -91,68 +92,68 @@ export class Timeouts {
     return this.#heapBytes > this.#heapBytesMax ? this.#heapBytesMax : undefined;
   }
 
-  remove(ticket: Ticket): void {
-    if (!this.#patient[ticket.line].delete(ticket)) this.#fixed.delete(ticket);
-    ticket.cancelTimer?.();
+  remove(call: Call): void {
+    if (!this.#patient[call.line].delete(call)) this.#fixed.delete(call);
+    call.cancelTimer?.();
     this.count -= 1;
-    this.#bytes -= ticket.bytes;
-    this.#heapBytes -= ticket.heapBytes;
+    this.#bytes -= call.bytes;
+    this.#heapBytes -= call.heapBytes;
   }
 
   /** Moves an unsent call to another line. It keeps the time that it has gained in the old one. */
-  changeLine(ticket: Ticket, line: Line): void {
-    this.#keepGainedTime(ticket);
-    if (this.#patient[ticket.line].delete(ticket)) this.#patient[line].add(ticket);
-    ticket.line = line;
+  changeLine(call: Call, line: Line): void {
+    this.#keepGainedTime(call);
+    if (this.#patient[call.line].delete(call)) this.#patient[line].add(call);
+    call.line = line;
   }
 
-  #keepGainedTime(ticket: Ticket): void {
-    const movedAt = this.#progress.movedAt(ticket.line);
-    ticket.expiresAt = Math.max(ticket.expiresAt, movedAt + defaultTimeoutMs);
+  #keepGainedTime(call: Call): void {
+    const movedAt = this.#progress.movedAt(call.line);
+    call.expiresAt = Math.max(call.expiresAt, movedAt + defaultTimeoutMs);
   }
 
-  #fixDeadline(ticket: Ticket, timeout: Timeout): void {
-    const { deadline } = ticket.call;
-    this.#patient[ticket.line].delete(ticket);
-    this.#fixed.add(ticket);
-    ticket.timeout = timeout;
+  #fixDeadline(call: Call, timeout: Timeout): void {
+    const { deadline } = call;
+    this.#patient[call.line].delete(call);
+    this.#fixed.add(call);
+    call.timeout = timeout;
     if (deadline === noDeadline) return;
-    ticket.cancelTimer = this.#host.clock.scheduleAt(deadline, () => this.#onDeadline(ticket));
+    call.cancelTimer = this.#host.clock.scheduleAt(deadline, () => this.#onDeadline(call));
   }
 
   /** Returns the deadline of a call with a default timeout that is being sent. */
-  firstDeadline(ticket: Ticket, now: Millis): Millis {
-    this.#keepGainedTime(ticket);
-    return millis(ticket.expiresAt + this.#host.totalBlockedMs(now));
+  firstDeadline(call: Call, now: Millis): Millis {
+    this.#keepGainedTime(call);
+    return millis(call.expiresAt + this.#host.totalBlockedMs(now));
   }
 
   /** Returns the new deadline of such a call once its previous one has passed. */
-  laterDeadline(ticket: Ticket, sentAt: number, now: Millis): Millis {
+  readonly laterDeadline = (now: Millis, call: Call): Millis => {
     this.checkGuards(now);
-    if (ticket.kind === "write" && ticket.serial < this.#unguardedBefore) return now;
-    return this.#defaultDeadline(ticket, this.#progress.aheadOf(sentAt), now);
-  }
+    if (call.kind === "write" && call.serial < this.#unguardedBefore) return now;
+    return this.#defaultDeadline(call, this.#progress.aheadOf(call.admittedAt), now);
+  };
 
   /** Returns when an unsent call fails, as if its line had last moved `marginMs` earlier. */
-  waitsUntil(ticket: Ticket, now: Millis, marginMs = 0): Millis {
-    if (ticket.timeout !== "default") return ticket.call.deadline;
-    return this.#defaultDeadline(ticket, this.#progress.movedAt(ticket.line) - marginMs, now);
+  waitsUntil(call: Call, now: Millis, marginMs = 0): Millis {
+    if (call.timeout !== "default") return call.deadline;
+    return this.#defaultDeadline(call, this.#progress.movedAt(call.line) - marginMs, now);
   }
 
   /** Returns when a default timeout expires if the last answer ahead came at `answeredAt`. */
-  #defaultDeadline(ticket: Ticket, answeredAt: number, now: Millis): Millis {
-    const expiresAt = Math.max(ticket.expiresAt, answeredAt + defaultTimeoutMs);
+  #defaultDeadline(call: Call, answeredAt: number, now: Millis): Millis {
+    const expiresAt = Math.max(call.expiresAt, answeredAt + defaultTimeoutMs);
     const deadline = expiresAt + this.#host.totalBlockedMs(now);
-    return millis(Math.min(deadline, ticket.createdAt + waitMsMax));
+    return millis(Math.min(deadline, call.createdAt + waitMsMax));
   }
 
   /** Returns the unsent calls whose default timeout has expired. See `waitsUntil`. */
-  expired(now: Millis, marginMs: number): Ticket[] {
-    const expired: Ticket[] = [];
+  expired(now: Millis, marginMs: number): Call[] {
+    const expired: Call[] = [];
     for (const line of lines)
-      for (const ticket of this.#patient[line]) {
-        if (this.waitsUntil(ticket, now, marginMs) > now) break;
-        expired.push(ticket);
+      for (const call of this.#patient[line]) {
+        if (this.waitsUntil(call, now, marginMs) > now) break;
+        expired.push(call);
       }
     return expired;
   }
@@ -189,8 +190,7 @@ export class Timeouts {
     if (this.#unguardedBefore === this.#nextSerial()) return;
     this.#unguardedBefore = this.#nextSerial();
     for (const line of lines)
-      for (const ticket of this.#patient[line])
-        if (ticket.kind === "write" && ticket.operation !== null)
-          this.#fixDeadline(ticket, "guard-lost");
+      for (const call of this.#patient[line])
+        if (call.kind === "write" && !isPlace(call)) this.#fixDeadline(call, "guard-lost");
   }
 }

@@ -9,6 +9,7 @@
  * or the network have become slow. If the rate drops, the window therefore drains, as in BBR, and an
  * empty request measures the latency again.
  */
+import type { CallKind } from "../call.ts";
 
 const sizing = {
   /** A write can wait for two syncs, and the third share lets the window grow. */
@@ -27,9 +28,6 @@ const sizing = {
 
 /** While one large call is applied, a second can be replicated and a third sent. */
 export const callsInFlightMin = 3;
-
-/** Reads and writes have separate latencies, because only writes wait for the disks. */
-export type CallKind = "read" | "write";
 
 /** What the cluster has answered in one round. `calls` counts only those of the busiest lane. */
 type Round = { workUs: number; calls: number; elapsedMs: number };

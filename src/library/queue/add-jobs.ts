@@ -1,4 +1,5 @@
 /** Implements `add` and `addMany`, and validates a queue's default job options. */
+
 import {
   argumentError,
   checkArgument,
@@ -7,7 +8,7 @@ import {
   checkValue,
   fieldsOf,
 } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
+import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
 import { AddManyError, BoatError } from "../errors.ts";
 import { warnOnce } from "../recipes/warnings.ts";
@@ -24,7 +25,6 @@ import {
   type JobDefaults,
   type JobOptions,
   jobOptions,
-  limitsIn,
   newJob,
   outcomeOfAdd,
   type Producer,
@@ -69,6 +69,7 @@ const callLimits = { jobs: 100_000, bytes: 64 << 20 } as const;
  * transaction, so these limits are well below the store's transaction limits.
  */
 const commitLimits = { jobs: 2000, bytes: 1 << 20 } as const;
+const addOptions = [...jobOptions, "failedWith", ...callOptions];
 const newJobFields = ["data", ...jobOptions];
 
 /**
@@ -98,7 +99,7 @@ export async function addJob(
   options: AddOptions,
 ): Promise<AddedJob> {
   const call = "add";
-  checkOptions(options, [...jobOptions, "failedWith", ...callOptions], call, bullmqJobOptions);
+  checkOptions(options, addOptions, call, bullmqJobOptions);
   const job = newJob(producer, { data, call }, options);
   const { failedWith, delayMs, runAt } = options;
   if (failedWith !== undefined) {
@@ -202,7 +203,7 @@ async function commitJobs(
   try {
     const { results } = await host.root.txn({ do: steps }, options);
     const committed = jobs.map((job, at) => ({ keys, job, result: results[at] as Scheduled }));
-    await warnOfMixedNames(host, committed, options);
+    if (jobs.some(({ coalesces }) => coalesces)) await warnOfMixedNames(host, committed, options);
     return committed.map(({ job, result }) => outcomeOfAdd(job, result));
   } catch (error) {
     await explainFullStore(host, keys, error);

@@ -307,15 +307,6 @@ export function attemptLimit(
   return (attempts) => attempts < racesMax && unixMs() < deadline;
 }
 
-/**
- * @internal Extracts `signal` and `timeoutMs` from a call's options, so that they can be passed on
- * to its requests.
- */
-export const limitsIn = ({ signal, timeoutMs }: CallOptions): CallOptions => ({
-  ...(signal === undefined ? {} : { signal }),
-  ...(timeoutMs === undefined ? {} : { timeoutMs }),
-});
-
 /** @internal */
 export const randomIdPattern = /^[0-9a-f]{24}$/;
 

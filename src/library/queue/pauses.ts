@@ -3,10 +3,11 @@
  * an end time is the same key with a TTL, so it ends without any client, survives restarts and
  * restores, and is obeyed by the workers of every release.
  */
+
 import { storeLimits } from "../../store/operations/limits.ts";
 import { formatGroup } from "../../store/operations/queues/queue-keys.ts";
 import { checkArgument, checkDelay, checkOptions } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
+import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import type { Entry } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
@@ -14,7 +15,6 @@ import { signalStep } from "./job-changes.ts";
 import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
 import {
   attemptLimit,
-  limitsIn,
   needsLevel3,
   needsLevel5,
   needsLevel6,

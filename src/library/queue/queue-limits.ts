@@ -2,6 +2,7 @@
  * Reads and writes a queue's limits, and works out why a queue is not starting jobs. The limits
  * themselves are enforced by the store (store/queues/take-jobs.ts).
  */
+
 import {
   rateKey,
   timeOfStamp,
@@ -25,21 +26,14 @@ import {
   checkOptions,
   checkTtl,
 } from "../arguments.ts";
-import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
+import { type CallOptions, callOptions, limitsIn, type ReadOptions } from "../calls.ts";
 import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 import { warnOnce } from "../recipes/warnings.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
-import {
-  limitsIn,
-  needsLevel4,
-  needsLevel5,
-  needsLevel6,
-  type QueueCalls,
-  type QueueKeys,
-} from "./jobs.ts";
+import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };

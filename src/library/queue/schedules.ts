@@ -21,7 +21,7 @@ import {
   timedNameKey,
 } from "../../store/operations/queues/queue-keys.ts";
 import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
+import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { type Entry, encodeKey } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
@@ -44,7 +44,6 @@ import {
   encodeJob,
   type JobRecord,
   type JobRules,
-  limitsIn,
   nameOf,
   needsLevel3,
   needsLevel4,

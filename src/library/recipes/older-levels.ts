@@ -2,7 +2,7 @@
  * The fallback that `rateLimit` uses on clusters below feature level 3. The fallbacks for queues
  * are in queue/older-levels.ts.
  */
-import { ifSupported } from "../../connection/features.ts";
+import { isLevelTooLow } from "../../connection/features.ts";
 import type { AdmitMode } from "../../store/operations/queues/timed-steps.ts";
 import { quote } from "../errors.ts";
 import type { Host } from "./host.ts";
@@ -17,8 +17,12 @@ export async function countAtAnyLevel<Result>(
   { key, windowMs }: { readonly key: string; readonly windowMs: number },
   send: (fields: { admit?: string; mode?: AdmitMode }) => Promise<Result>,
 ): Promise<Result> {
-  const result = host.supports("rate-windows") ? await ifSupported(send({ mode: "count" })) : null;
-  return result ?? (await send({ admit: keyBelowLevel3(host, key, windowMs) }));
+  try {
+    if (host.supports("rate-windows")) return await send({ mode: "count" });
+  } catch (error) {
+    if (!isLevelTooLow(error)) throw error;
+  }
+  return await send({ admit: keyBelowLevel3(host, key, windowMs) });
 }
 
 /**

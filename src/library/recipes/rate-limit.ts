@@ -5,7 +5,7 @@
 
 import type { AdmitMode } from "../../store/operations/queues/timed-steps.ts";
 import { argumentError, checkOptions } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
+import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { checkedKey } from "../entry.ts";
 import { checkNameType } from "../holdings.ts";
 import { type Admission, checkRate, type Rate } from "../transaction.ts";
@@ -23,6 +23,17 @@ export type RateLimitResult = Admission & {
    */
   readonly resetMs: number;
 };
+
+const rateLimitOptions: readonly (keyof RateLimitOptions)[] = [
+  "limit",
+  "windowMs",
+  "cost",
+  ...callOptions,
+];
+
+type Sent = { readonly results: readonly unknown[] };
+
+const resultOf = ({ results }: Sent): RateLimitResult => results[0] as RateLimitResult;
 
 function keyOf(host: Host, name: string, call: string): string {
   const start = `rate-limit/${host.prefix}`;
@@ -42,11 +53,11 @@ function prepare(
   options: RateLimitOptions,
 ) {
   const key = keyOf(host, name, call);
-  checkOptions(options, ["limit", "windowMs", "cost", ...callOptions], call);
-  const { limit: _limit, windowMs: _windowMs, cost: _cost, ...limits } = options;
-  const step = { admit: key, ...checkRate(options, call) };
-  const send = async (fields: { admit?: string; mode?: AdmitMode }): Promise<RateLimitResult> =>
-    (await host.root.txn({ do: [{ ...step, ...fields }] }, limits)).results[0] as RateLimitResult;
+  checkOptions(options, rateLimitOptions, call);
+  const { limit, windowMs, cost } = checkRate(options, call);
+  const limits = limitsIn(options);
+  const send = ({ admit = key, mode }: { admit?: string; mode?: AdmitMode }): Promise<Sent> =>
+    host.root.txn({ do: [{ admit, limit, windowMs, cost, ...(mode && { mode }) }] }, limits);
   return { key, send };
 }
 
@@ -62,9 +73,11 @@ export async function rateLimit(
     { name, call: "rateLimit" },
     isLook ? { ...options, cost: 1 } : options,
   );
-  if (isLook) return await send({ mode: "look" });
+  if (isLook) return resultOf(await send({ mode: "look" }));
   const { windowMs } = options;
-  const { resetMs = windowMs, ...admission } = await countAtAnyLevel(host, { key, windowMs }, send);
+  const sent = await countAtAnyLevel(host, { key, windowMs }, send);
+  const { allowed, remaining, retryAfterMs, resetMs = windowMs } = resultOf(sent);
+  const admission: Admission = { allowed, remaining, retryAfterMs };
   // Make `resetMs` non-enumerable so that it does not break applications that compare this result
   // with `{ allowed, remaining, retryAfterMs }` by deep equality.
   return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
@@ -76,7 +89,8 @@ export async function refundRateLimit(
   name: string,
   options: RateLimitOptions,
 ): Promise<RateLimitResult> {
-  return await prepare(host, { name, call: "refundRateLimit" }, options).send({ mode: "refund" });
+  const { send } = prepare(host, { name, call: "refundRateLimit" }, options);
+  return resultOf(await send({ mode: "refund" }));
 }
 
 /** @internal */

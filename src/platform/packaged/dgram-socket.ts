@@ -26,11 +26,14 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
   let refused = 0;
   const onError = (error: unknown): void => {
-    if (error !== null) refused += 1;
+    refused += 1;
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
   socket.on("message", (bytes, { address, port }) =>
-    events.onDatagram({ host: address.replace(/^::ffff:(?=.*\.)/, ""), port }, bytes),
+    events.onDatagram(
+      { host: isIpv6 ? address.replace(/^::ffff:(?=.*\.)/, "") : address, port },
+      bytes,
+    ),
   );
   socket.on("error", onError);
   return {
@@ -50,7 +53,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
           // enforce a limit here. Deno does not report the queue size.
           const waitingBytes = socket.getSendQueueSize?.() ?? 0;
           if (waitingBytes > (isForUnauthenticated ? 0 : bufferBytes)) refused += 1;
-          else socket.send(Buffer.from(bytes), to.port, host, onError);
+          // Without a callback, which would cost a `process.nextTick`, a failed send is a lost datagram.
+          else socket.send(Buffer.from(bytes), to.port, host);
         } catch (error) {
           // `send` throws for port 0, which can happen when we reply to a datagram whose source
           // port was 0.

@@ -324,12 +324,12 @@ test("the next start finishes an interrupted restore", async () => {
   await Promise.all(Array.from({ length: 1500 }, (_, at) => first.put(`k${at}`, "v")));
   await first.dispose();
   const stopping = new AbortController();
-  const { submit } = Client.prototype;
+  const { send } = Client.prototype;
   spies.push(
-    spyOn(Client.prototype, "submit").mockImplementation(function (request, onResult) {
+    spyOn(Client.prototype, "send").mockImplementation(function (request, onResult) {
       if (request.operation.kind === "txn" && stopping.signal.aborted) throw stopping.signal.reason;
       if (request.operation.kind === "txn") stopping.abort();
-      submit.call(this, request, onResult);
+      send.call(this, request, onResult);
     }),
   );
   await expect(start({ disk: "new", signal: stopping.signal })).rejects.toMatchObject({

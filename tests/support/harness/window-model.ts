@@ -1,5 +1,7 @@
 /** A call window in front of a model of a cluster: one queue with a service time, and a latency. */
-import { explainWait } from "../../../src/client/window/call.ts";
+
+import { createCall } from "../../../src/client/call.ts";
+import { explainWait, waitOf } from "../../../src/client/window/backlog.ts";
 import { CallWindow } from "../../../src/client/window/call-window.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
@@ -34,11 +36,13 @@ export function play(settings) {
     totalBlockedMs: () => 0,
     explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),
     report: () => [],
-    submit(request, onResult) {
-      const { operation, extendDeadline } = request;
+    send(request, onResult) {
+      const { extendDeadline } = request;
+      const { operation } = request.spec;
+      request.state = "sent";
       const now = clock.now();
-      if (request.link !== undefined) request.link.request = request;
-      sent.push({ ...request, at: now, queueMs: Math.max(0, busyUntil - now) });
+      if (request.link?.kind === "write") request.link.request = request;
+      sent.push({ ...request, operation, at: now, queueMs: Math.max(0, busyUntil - now) });
       busyUntil = Math.max(busyUntil, now) + (isProbe(operation) ? 0 : cluster.workMs);
       const answerAt = cluster.ignores(operation)
         ? Infinity
@@ -46,9 +50,9 @@ export function play(settings) {
       const waitUntil = (deadline) =>
         clock.scheduleAt(Math.min(answerAt, deadline), () => {
           const isAnswered = answerAt <= deadline;
-          if (!isAnswered && extendDeadline?.(deadline) > deadline)
-            return waitUntil(extendDeadline(deadline));
-          onResult(isAnswered ? answer : timeout);
+          if (!isAnswered && extendDeadline?.(deadline, request) > deadline)
+            return waitUntil(extendDeadline(deadline, request));
+          onResult(isAnswered ? answer : timeout, request);
           clock.defer(onDelivered);
         });
       waitUntil(request.deadline);
@@ -60,16 +64,15 @@ export function play(settings) {
     const madeAt = clock.now();
     const made = {};
     openCount += 1;
-    made.ticket = window.submit({
-      operation,
-      deadline: madeAt + (timeoutMs ?? 5000),
+    made.record = createCall(operation, madeAt + (timeoutMs ?? 5000));
+    Object.assign(made.record, {
       timeout: timeoutMs === undefined ? "default" : "fixed",
       timeoutMs,
       signal,
-      onResult({ kind }, wait) {
-        openCount -= 1;
-        Object.assign(made, { kind, text: explainWait(wait), ms: clock.now() - madeAt });
-      },
+    });
+    window.submit(made.record, ({ kind }, record) => {
+      openCount -= 1;
+      Object.assign(made, { kind, text: explainWait(waitOf(record)), ms: clock.now() - madeAt });
     });
     return made;
   }

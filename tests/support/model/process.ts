@@ -3,10 +3,12 @@
  * can trigger a process pause, or a delay of the request or its result. Microtasks are drained
  * after each event, so a run is synchronous and depends only on its seed.
  */
+
 import { drainMicrotasks } from "bun:jsc";
 import { formatAddress } from "../../../src/base/address.ts";
 import { addMs } from "../../../src/base/ids.ts";
 import type { Random } from "../../../src/base/random.ts";
+import type { Call } from "../../../src/client/call.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
 import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
@@ -180,7 +182,7 @@ export class Process {
    * Sends a request, sometimes with a random stall. A request or result is never delayed past the
    * request's deadline, because the client would time the request out at that point.
    */
-  submit(request: Request, onResult: OnResult, send: (onResult: OnResult) => void): void {
+  submit(request: Call, onResult: OnResult, send: (onResult: OnResult) => void): void {
     const { random } = this;
     const { site, isFinishing, stallMsMax } = this.#run;
     const kind = `stalls of ${kindOf(request.operation)}`;
@@ -238,9 +240,10 @@ function kindOf(operation: Operation): string {
 
 /** Runs `work` with all requests from these processes routed through `Process.submit`. */
 export function withStalls<T>(processes: readonly Process[], work: () => T): T {
-  const { submit } = Client.prototype;
-  Client.prototype.submit = function (this: Client, request, onResult) {
-    const send = (callback: OnResult): void => submit.call(this, request, callback);
+  const { send: original } = Client.prototype;
+  Client.prototype.send = function (this: Client, request, onCompleted) {
+    const onResult: OnResult = (result) => onCompleted(result, request);
+    const send = (callback: OnResult): void => original.call(this, request, callback);
     const process = processes.findLast(({ machine }) => machine.clock === this.clock);
     if (process === undefined) send(onResult);
     else process.submit(request, onResult, send);
@@ -248,6 +251,6 @@ export function withStalls<T>(processes: readonly Process[], work: () => T): T {
   try {
     return work();
   } finally {
-    Client.prototype.submit = submit;
+    Client.prototype.send = original;
   }
 }

@@ -21,14 +21,11 @@ for (const first of [1, 2 ** 31 - 5_000, 2 ** 40]) {
       all.delete(asked);
     }
     expect([...some]).toEqual([...all.values()]);
-    expect(some.minOf(({ key }) => key)).toBe(Math.min(...all.keys()));
-    expect(some.minOf(({ key }) => -key)).toBe(-Math.max(...all.keys()));
     for (const [key, value] of all) {
       expect(some.remove(key)).toBe(value);
       expect(some.remove(key)).toBeNull();
     }
     expect([...some]).toEqual([]);
-    expect(some.minOf(({ key }) => key)).toBe(Infinity);
   });
 }
 

@@ -2,18 +2,18 @@
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { BusyLeader } from "../../../src/client/busy-leader.ts";
-import type { PendingRequest } from "../../../src/client/pending-requests.ts";
+import type { Call } from "../../../src/client/call.ts";
 
 const command = new Uint8Array(1 << 20);
 const write = (bytes = command.length) =>
   ({
-    ...{ state: "waiting", openAttempts: [{}], wasBusy: false },
+    ...{ state: "sent", openAttempts: [{}], wasBusy: false },
     body: { kind: "write", command: command.subarray(0, bytes) },
-  }) as unknown as PendingRequest;
+  }) as unknown as Call;
 
 test("after a busy response, large writes in flight are limited to 2 MiB for one second", () => {
   const leader = new BusyLeader();
-  const sent = (now: number, writes: PendingRequest[]) =>
+  const sent = (now: number, writes: Call[]) =>
     writes.filter((one) => leader.pace(one, false, millis(now)) === now).length;
   const writes = Array.from({ length: 8 }, () => write());
   expect(sent(0, writes)).toBe(8);

@@ -1,7 +1,9 @@
 /** Tests how the attempts of a request are tracked while it waits for a response. */
+
 import { expect, test } from "bun:test";
 import { type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { createCall, noOperation } from "../../../src/client/call.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { hasUnknownOutcome, PendingRequests } from "../../../src/client/pending-requests.ts";
 import { clientLimits } from "../../../src/client/timing.ts";
@@ -12,8 +14,7 @@ test("the outcome is unknown once an attempt has been evicted, whatever the othe
   const requests = new PendingRequests(seededRandom(1));
   const node = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 1 } }]).all[0]!;
   const operation = { kind: "delete", key: "k" } as const;
-  const parts = { deadline: at(1e6), retryOf: null } as const;
-  const pending = requests.add({ ...parts, spec: { kind: "command", operation } }, at(0));
+  const pending = requests.add(createCall(operation, at(1e6)), at(0));
   const tries = Array.from({ length: clientLimits.openAttemptsMax + 1 }, () =>
     requests.addAttempt(pending, { node, sentAt: at(0), epoch: 0 }),
   );
@@ -25,8 +26,7 @@ test("the outcome is unknown once an attempt has been evicted, whatever the othe
 test("a response resets the request's backoff", () => {
   const requests = new PendingRequests(seededRandom(1));
   const [node] = new Nodes([{ id: null, address: { host: "10.0.0.1", port: 1 } }]).all;
-  const spec = { kind: "probe" } as const;
-  const pending = requests.add({ spec, deadline: at(1000), retryOf: null }, at(0));
+  const pending = requests.add(createCall(noOperation, at(1000)), at(0));
   const attempt = requests.addAttempt(pending, { node: node!, sentAt: at(0), epoch: 0 });
   pending.timeouts = 2;
   requests.finishAttempt(attempt.id);

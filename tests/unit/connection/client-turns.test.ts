@@ -14,10 +14,14 @@ afterEach(restoreStubs);
 
 const mocks = (names: string) => Object.fromEntries(names.split(" ").map((name) => [name, mock()]));
 
+/** The calls that the core of the last client has received. */
+let calls = [];
+const request = { operation: { kind: "noop" } };
+
 async function open(target = {}) {
   const clock = Object.assign(new ManualClock(), mocks("beforeInput"));
   const [early, late, updated] = [[], [], []];
-  let handle = 0;
+  calls = [];
   const watch = { next: 1, ended: null };
   const core = {
     ...mocks("tick receive onOtherSecret onChannelLost onConnectionRefused timeOutAll"),
@@ -32,8 +36,8 @@ async function open(target = {}) {
       drainUpdated: () => updated.splice(0),
       subscriptionCount: 0,
     },
-    submit: () => ++handle,
-    submitToNode: () => ++handle,
+    send: (call) => calls.push(call),
+    submitToNode: (_request, _now, onCompleted) => calls.push({ onCompleted }),
     drainCompleted: () => early.splice(0),
     drainDatagrams: () => ({ datagrams: "lone", wakeAt: 1050 }),
     drainOutput: () => ({ datagrams: "turn", completed: late.splice(0), wakeAt: Infinity }),
@@ -61,7 +65,7 @@ async function open(target = {}) {
   };
 }
 
-const done = (handle) => ({ handle, result: { kind: "committed" } });
+const done = (handle) => ({ ...calls[handle - 1], result: { kind: "committed" } });
 
 test("the core can probe ports, open streams and resolve the configured host names", async () => {
   const { options, socket } = await open({ namedNodes: [address(2)] });
@@ -78,14 +82,14 @@ test("the core can probe ports, open streams and resolve the configured host nam
 test.each([
   ["nothing", () => {}, ["lone"], [50]],
   ["its result", ({ core }) => Object.assign(core, { hasResults: true }), ["lone"], [0]],
-  ["a second request", ({ client }) => client.submit({}), [], [0]],
+  ["a second request", ({ client }) => client.submit(request), [], [0]],
   ["closing the client", ({ client }) => client.close(), [], []],
 ])(
   "sends the right datagrams and sets the right timers when a lone request is followed by %s",
   async (_, follow, datagrams, delays) => {
     const played = await open();
     const { client, clock, core, sent } = played;
-    client.submit({});
+    client.submit(request);
     follow(played);
     clock.beforeInput.mock.lastCall[0]();
     expect([sent(), clock.delays]).toEqual([datagrams, delays]);
@@ -112,7 +116,7 @@ test.each([
     expect(client.hasPendingRequests).toBe(false);
     await clock.advance();
     client.timeOutAll();
-    client.submit({});
+    client.submit(request);
     expect([clock.delays, client.hasPendingRequests]).toEqual([delays, true]);
     client.close();
     expect(client.hasPendingRequests).toBe(false);
@@ -126,7 +130,7 @@ test.each([
   "a request submitted from a result that arrives %s in the turn sets timers with the delays %j",
   async (when, delays) => {
     const { client, clock, core, ...results } = await open();
-    client.submit({}, () => client.submit({}));
+    client.submit(request, () => client.submit(request));
     results[when].push(done(1));
     client.timeOutAll();
     expect([clock.delays, clock.beforeInput.mock.calls.length]).toEqual([delays, 1]);
@@ -199,7 +203,7 @@ test.each([
   const played = await open();
   const { client, clock, socket, early } = played;
   const onResult = mock();
-  client.submit({}, onResult);
+  client.submit(request, onResult);
   socket.send.mockImplementationOnce(fault);
   expect(stepOf(played)).toThrow("fault");
   early.push(done(1));
@@ -211,7 +215,7 @@ test.each([
 test("results are delivered even if sending or another result's callback throws", async () => {
   const { client, socket, late } = await open();
   const callbacks = [mock(fault), mock(), mock()];
-  for (const onResult of callbacks) client.submit({}, onResult);
+  for (const onResult of callbacks) client.submit(request, onResult);
   late.push(done(1), done(2), done(3));
   socket.send.mockImplementationOnce(fault);
   expect(() => client.timeOutAll()).toThrow("fault");

@@ -22,6 +22,37 @@ test("an error's stack trace includes the caller", async () => {
   boat.close();
 });
 
+test("every kind of call gives its error the caller's stack trace", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect({ timeoutMs: 100 });
+  cluster.pause(1);
+  async function applicationCode(client, name, ...words) {
+    await client[name](...words);
+  }
+  const calls = [
+    ...[boat, boat.namespace("a/")].flatMap((client) => [
+      [client, "get", "k"],
+      [client, "put", "k", "v"],
+      [client, "delete", "k"],
+      [client, "delete", "k", { ifRevision: 1 }],
+      [client, "delete", { prefix: "k" }],
+      [client, "increment", "k"],
+      [client, "expire", "k", { ttlMs: 1000 }],
+      [client, "ttl", "k"],
+      [client, "history", "k"],
+      [client, "txn", { do: [{ delete: "k" }] }],
+    ]),
+    [boat, "now"],
+    [boat, "lease", { ttlMs: 1000 }],
+    [boat, "rateLimit", "r", { limit: 1, windowMs: 1000 }],
+    [boat.queue("q"), "add", 1],
+  ];
+  for (const call of calls) {
+    const { stack } = await applicationCode(...call).catch((error) => error);
+    expect(stack, call[1]).toContain("applicationCode");
+  }
+});
+
 test("an argument that the cluster cannot store is rejected with a specific code before anything is sent", async () => {
   const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 60_000 });
   const codeOf = (call: () => Promise<unknown>): Promise<unknown> =>

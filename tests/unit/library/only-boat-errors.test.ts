@@ -14,11 +14,12 @@ const t = useBench();
  * milliseconds.
  */
 function delayReplies(delays) {
-  const { submit } = Client.prototype;
-  return spyOn(Client.prototype, "submit").mockImplementation(function (request, onResult) {
+  const { send } = Client.prototype;
+  return spyOn(Client.prototype, "send").mockImplementation(function (request, onResult) {
     const ms = delays[request.operation.kind]?.shift();
-    const late = (result) => this.clock.scheduleAt(this.clock.now() + ms, () => onResult(result));
-    submit.call(this, request, ms === undefined ? onResult : late);
+    const late = (result) =>
+      this.clock.scheduleAt(this.clock.now() + ms, () => onResult(result, request));
+    send.call(this, request, ms === undefined ? onResult : late);
   });
 }
 

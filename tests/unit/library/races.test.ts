@@ -18,17 +18,17 @@ afterEach(() => mock.restore());
  * Returns an array that collects the operations that the client submits.
  */
 async function slowDown(boat: Boat, delayMs: number, onRequest = (_operation) => delayMs) {
-  const { submit } = Client.prototype;
+  const { send } = Client.prototype;
   const operations = [];
-  const spy = spyOn(Client.prototype, "submit");
+  const spy = spyOn(Client.prototype, "send");
   await boat.get("billing/none");
   const [slow] = spy.mock.contexts;
   spy.mockImplementation(function (this: Client, request, onResult) {
-    if (this !== slow) return submit.call(this, request, onResult);
+    if (this !== slow) return send.call(this, request, onResult);
     operations.push(request.operation);
     if (operations.length > 500) throw new Error("the call does not end");
     const at = this.clock.now() + onRequest(request.operation);
-    this.clock.scheduleAt(at, () => submit.call(this, request, onResult));
+    this.clock.scheduleAt(at, () => send.call(this, request, onResult));
   });
   return operations;
 }

@@ -38,5 +38,12 @@ for (const [name, call] of Object.entries(calls)) {
   medians.all[name] = median(all);
   medians.client[name] = median(client);
 }
+/** The client's work for each call of a burst. The window holds fewer calls than the smaller one. */
+async function workInBurst(length: number): Promise<number> {
+  functionCalls.client = 0;
+  await Promise.all(Array.from({ length }, (_, at) => calls[at % 4 === 0 ? "get" : "put"]!(at)));
+  return functionCalls.client / length;
+}
+const bursts = { small: await workInBurst(2000), large: await workInBurst(6000) };
 await cluster[Symbol.asyncDispose]();
-process.stdout.write(JSON.stringify(medians));
+process.stdout.write(JSON.stringify({ ...medians, bursts }));

@@ -1,9 +1,11 @@
 /**
  * Counts the function calls that a client and three nodes make for one request.
  *
- * A caller that waits for each result pays for all of these calls with cold caches, and mostly
- * before the JIT compiler has optimized them. Each new feature adds a few calls to every replica or
- * client turn, which is too little to show up in any single timing measurement.
+ * Unlike a time, this count is the same on every machine. In the client, each iteration of a loop
+ * counts as a call, so that a scan shows up however it is written.
+ *
+ * A budget is about a fifth above the actual count. Extracting some functions stays within it, while
+ * a second request or a scan for each call exceeds it.
  */
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -22,7 +24,9 @@ function countersOf(bundle: string): CounterAt {
   const modules = [...bundle.matchAll(/^\/\/ (\S+\.[jt]s)$/gm)];
   return (position) => {
     const file = modules.findLast(({ index }) => index < position)?.[1] ?? "";
-    return /src.(client|connection)\b/.test(file) ? "functionCalls.client" : "functionCalls.other";
+    return /src.(client|connection|library)\b/.test(file)
+      ? "functionCalls.client"
+      : "functionCalls.other";
   };
 }
 
@@ -35,6 +39,9 @@ function findBodies(node: SyntaxNode, insertions: Insertion[], counterAt: Counte
       { at: body.start, text: `(${counterAt(body.start)}++,` },
       { at: body.end, text: ")" },
     );
+  const loop = /^(For(In|Of)?|(Do)?While)Statement$/.test(node.type ?? "") && node.body;
+  if (loop && counterAt(loop.start) === "functionCalls.client")
+    insertions.push({ at: loop.start, text: "if (++functionCalls.client < 0); else " });
   for (const [name, child] of Object.entries(node))
     if (name !== "loc" && typeof child === "object" && child !== null)
       findBodies(child, insertions, counterAt);
@@ -66,18 +73,21 @@ test("a put and other common calls stay within their function call budgets", asy
     const bundle = await runBun("build", "--target=bun", join(import.meta.dir, "daily-calls.ts"));
     const program = join(folder, "program.js");
     await Bun.write(program, instrument(bundle));
-    const { all, client } = JSON.parse(await runBun(program));
+    const { all, client, bursts } = JSON.parse(await runBun(program));
     const { put, get, ttl, add, lock } = all;
     expect(client.put).toBeGreaterThan(50);
-    expect(client.put).toBeLessThan(110);
-    expect(client.get).toBeLessThan(100);
-    expect(all.status).toBeLessThan(420);
-    expect(get).toBeLessThan(3350);
+    expect(client.put).toBeLessThan(270);
+    expect(client.get).toBeLessThan(260);
+    expect(client.add).toBeLessThan(430);
+    expect(bursts.small).toBeLessThan(225);
+    expect(bursts.large / bursts.small).toBeLessThan(1.25);
+    expect(all.status).toBeLessThan(480);
+    expect(get).toBeLessThan(4100);
     expect(put).toBeGreaterThan(1000);
-    expect(put).toBeLessThan(6400);
-    expect(ttl / put).toBeLessThan(1.1);
-    expect(add / put).toBeLessThan(1.3);
-    expect(lock / put).toBeLessThan(2.3);
+    expect(put).toBeLessThan(7500);
+    expect(ttl / put).toBeLessThan(1.3);
+    expect(add / put).toBeLessThan(1.5);
+    expect(lock / put).toBeLessThan(2.7);
   } finally {
     rmSync(folder, { recursive: true });
   }

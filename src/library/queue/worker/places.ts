@@ -27,9 +27,13 @@ export function whenPlaced({ window, wait }: WindowHost, signal: AbortSignal): P
   let forget = (): void => undefined;
   const placed = new Promise<void>((resolve) => {
     const onEnd = (): void => resolve();
-    const place = { operation: null, deadline: noDeadline, timeout: "fixed" } as const;
-    const ticket = window.submit({ ...place, onSend: onEnd, onResult: onEnd });
-    forget = callOnAbort([signal], () => window.cancel(ticket) && onEnd());
+    const place = window.reserve({
+      deadline: noDeadline,
+      timeout: "fixed",
+      onSend: onEnd,
+      onResult: onEnd,
+    });
+    forget = callOnAbort([signal], () => window.cancel(place) && onEnd());
   });
   return wait(placed.finally(forget));
 }

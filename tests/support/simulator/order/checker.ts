@@ -3,10 +3,10 @@
  * truth comes from what the servers apply, and the checker finds conflicts without the window's code.
  */
 import { addMs } from "../../../../src/base/ids.ts";
+import { type Call, createCall } from "../../../../src/client/call.ts";
 import { formatRequestId, type RequestResult } from "../../../../src/client/request.ts";
-import { backlogLimits } from "../../../../src/client/window/call.ts";
+import { backlogLimits } from "../../../../src/client/window/backlog.ts";
 import { CallWindow } from "../../../../src/client/window/call-window.ts";
-import type { Ticket } from "../../../../src/client/window/ticket.ts";
 import type { Replica } from "../../../../src/replica/replica.ts";
 import type { SimClient } from "../../../../src/simulator/client.ts";
 import type { SimCluster } from "../../../../src/simulator/cluster.ts";
@@ -80,7 +80,7 @@ export type CheckedCall = {
   readonly operation: Operation;
   readonly written: readonly (string | KeyRange)[];
   readonly read: readonly (string | KeyRange)[];
-  ticket: Ticket | null;
+  record: Call | null;
   result: RequestResult | null;
   isAborted: boolean;
 };
@@ -114,24 +114,20 @@ export class OrderChecker {
       operation,
       written: keysOf(operation, ["put", "update", "delete", "incr", "delete-range"]),
       read: keysOf(operation, ["get", "compare"]),
-      ticket: null,
+      record: null,
       result: null,
       isAborted: false,
     };
     this.calls.push(call);
     this.openCount += 1;
-    call.ticket = this.window.submit({
-      operation,
-      consistency,
-      retryOf: null,
-      deadline: addMs(this.#cluster.clock.now(), timeoutMs ?? backlogLimits.defaultTimeoutMs),
-      timeout: timeoutMs === undefined ? "default" : "fixed",
-      timeoutMs,
-      onResult: (result) => {
-        this.openCount -= 1;
-        call.result = result;
-        onResult?.(result);
-      },
+    const deadline = addMs(this.#cluster.clock.now(), timeoutMs ?? backlogLimits.defaultTimeoutMs);
+    call.record = createCall(operation, deadline, { consistency });
+    call.record.timeout = timeoutMs === undefined ? "default" : "fixed";
+    call.record.timeoutMs = timeoutMs;
+    this.window.submit(call.record, (result) => {
+      this.openCount -= 1;
+      call.result = result;
+      onResult?.(result);
     });
     return call;
   }
@@ -139,7 +135,7 @@ export class OrderChecker {
   abort(call: CheckedCall): void {
     if (call.result !== null || call.isAborted) return;
     call.isAborted = true;
-    if (this.window.cancel(call.ticket!)) this.openCount -= 1;
+    if (this.window.cancel(call.record!)) this.openCount -= 1;
   }
 
   /** Starts a piece of work, such as holding a lock. The returned function ends it. */

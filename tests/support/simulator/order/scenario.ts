@@ -56,11 +56,11 @@ export function checkOrder(seed: number): void {
   new OrderScenario(drawOrderPlan(seed)).run();
 }
 
-const hasFailedUnexpectedly = ({ result, ticket }: CheckedCall): boolean =>
+const hasFailedUnexpectedly = ({ result, record }: CheckedCall): boolean =>
   result !== null &&
   result.kind !== "committed" &&
   denialIn(result) === null &&
-  ticket?.call.timeout === "default";
+  record?.timeoutMs === undefined;
 
 export class OrderScenario {
   readonly cluster: SimCluster;
@@ -300,7 +300,7 @@ export class OrderScenario {
   #awaitCalls(checker: OrderChecker): void {
     const isDone = (): boolean => checker.openCount === 0 && this.#disturbed.size === 0;
     if (this.cluster.runUntil(isDone, waitMs)) return;
-    const open = checker.calls.find(({ ticket }) => ticket?.state !== "ended");
+    const open = checker.calls.find(({ record }) => record?.state !== "ended");
     const subject = open === undefined ? "the end of a piece of work" : describe(open);
     throw new Violation("L11", `${subject} is still waiting`);
   }

@@ -1,6 +1,6 @@
 /** Checks the size and the timeouts of the window against a model of a cluster. */
 import { expect, test } from "bun:test";
-import { backlogLimits } from "../../../../src/client/window/call.ts";
+import { backlogLimits } from "../../../../src/client/window/backlog.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 import { isProbe, play } from "../../../support/harness/window-model.ts";
 
@@ -298,10 +298,10 @@ for (const [ahead, write, count, passing] of [
     (ms) => {
       const { burst, clock, cluster, finish, host, warmUp } = play();
       warmUp();
-      const { submit } = host;
-      host.submit = (request, onResult) => {
+      const { send } = host;
+      host.send = (request, onResult) => {
         cluster.workMs = request.operation === passing ? 300 : 3000 / count;
-        submit(request, onResult);
+        send(request, onResult);
       };
       const writes = burst(count, write);
       clock.advance(ms);
@@ -318,7 +318,7 @@ test("calls keep overtaking while uploads drain, and the drain still ends", () =
   clock.advance(450);
   cluster.workMs = 1;
   const count = sent.length;
-  expect([getOperation("third"), otherPut].map((one) => call(one).ticket.state)).toEqual([
+  expect([getOperation("third"), otherPut].map((one) => call(one).record.state)).toEqual([
     "sent",
     "sent",
   ]);
@@ -330,18 +330,18 @@ test.each([get, otherPut, { kind: "history", key: "k", limit: 1 }])(
   "expensive scans never hold up a visitor for long (%#)",
   (visit) => {
     const { burst, call, clock, cluster, finish, host } = play({ latencyMs: 1 });
-    const { submit } = host;
+    const { send } = host;
     const report = scanOf("row/");
-    host.submit = (request, onResult) => {
+    host.send = (request, onResult) => {
       cluster.workMs = request.operation === report ? 20 : 0;
-      submit(request, onResult);
+      send(request, onResult);
     };
     burst(500, report);
     for (let step = 0; step < 80; step++) {
       clock.advance(100);
-      const { ticket } = call(visit);
+      const { record } = call(visit);
       clock.advance(20);
-      expect(ticket.state).not.toBe("waiting");
+      expect(record.state).not.toBe("in-line");
     }
     finish();
   },

@@ -83,7 +83,7 @@ describe("writes leave in order, but small ones pass large ones", () => {
     call(txnOf([putOf("k"), putOf("tied")]));
     call(txnOf([getOperation("k"), getOperation("read")]));
     const calls = ["tied", "read", "other"].map((key) => call(putOf(key)));
-    expect(calls.map(({ ticket }) => ticket.state)).toEqual(["waiting", "waiting", "sent"]);
+    expect(calls.map(({ record }) => record.state)).toEqual(["in-line", "in-line", "sent"]);
   });
 
   test("small writes do not starve large ones", () => {

@@ -44,9 +44,17 @@ function play(embedded?) {
     onWatchUnserved() {},
     onOtherStore() {},
     explainTimeout: () => ({ kind: "no-leader" }),
-    submit(request, respond) {
-      if (request.link !== undefined) request.link.request = request;
-      requests.push({ ...request, respond });
+    submit: (request, respond) => requests.push({ ...request, respond }),
+    send(call, onCompleted) {
+      if (call.link?.kind === "write") call.link.request = call;
+      const respond = (result) => onCompleted(result, call);
+      requests.push({
+        consistency: "linearizable",
+        ...call.settings,
+        ...call,
+        retryOf: call.requestId,
+        respond,
+      });
     },
   };
   const target = {

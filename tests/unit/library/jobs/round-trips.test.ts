@@ -52,20 +52,20 @@ test.each([
 
 test("a worker held back by a limit sends at most one take request per slow job", async () => {
   const queue = await queueWithJobs({ running: 2 }, 20);
-  const submit = spyOn(Client.prototype, "submit");
+  const send = spyOn(Client.prototype, "send");
   let started = 0;
   await runJobs(queue, () => t.cluster.advance(100 + 37 * (started++ % 3)), 20);
-  const takes = submit.mock.calls.filter(([request]) => isTake(request));
+  const takes = send.mock.calls.filter(([request]) => isTake(request));
   expect(takes.length).toBeLessThanOrEqual(20);
 });
 
 test("the next request for jobs is sent before the handlers of a large batch start", async () => {
   const queue = await queueWithJobs({ runningPerGroup: 2 });
   let hasUnsentTake = false;
-  const { submit } = Client.prototype;
-  spyOn(Client.prototype, "submit").mockImplementation(function (request, onResult) {
+  const { send } = Client.prototype;
+  spyOn(Client.prototype, "send").mockImplementation(function (request, onResult) {
     hasUnsentTake ||= isTake(request);
-    submit.call(this, request, onResult);
+    send.call(this, request, onResult);
   });
   const { drainDatagrams } = ClientCore.prototype;
   spyOn(ClientCore.prototype, "drainDatagrams").mockImplementation(function () {

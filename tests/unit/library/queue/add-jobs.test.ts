@@ -1,7 +1,8 @@
 /** Tests the options, size limits and warnings of `add` and `addMany`. */
 
 import { beforeEach, expect, test } from "bun:test";
-import { limitsIn, newJob } from "../../../../src/library/queue/jobs.ts";
+import { limitsIn } from "../../../../src/library/calls.ts";
+import { newJob } from "../../../../src/library/queue/jobs.ts";
 import { Queue } from "../../../../src/library/queue/queue.ts";
 import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import { useWarnings } from "../jobs/support.ts";
