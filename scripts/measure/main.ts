@@ -15,6 +15,7 @@ await runSubcommand({
     startup: "the start of a small store after few and after many jobs, beside a new store",
     restart: "the time to restart and the slowest writes of a large store, beside Valkey and etcd",
     neighbors: "what one busy application does to the small calls and the lock of another",
+    "app-cost": "the CPU time that a call costs the application, beside ioredis and BullMQ",
     bursts: "what a burst of calls does to the application that makes it, beside Valkey",
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",

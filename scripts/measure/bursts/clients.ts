@@ -24,16 +24,22 @@ const keyAt = (at: number): string => `row/${at}`;
 const batchOf = <Item>(create: (at: number) => Item): Item[] =>
   Array.from({ length: 1000 }, (_, at) => create(at));
 
-async function openBoat(
-  { kind, library, ...location }: Exclude<Target, { kind: "valkey" }>,
-  { timeoutMs, lockTtlMs }: Plan,
-): Promise<BurstClient> {
+type BoatTarget = Exclude<Target, { kind: "valkey" }>;
+type ValkeyTarget = Extract<Target, { kind: "valkey" }>;
+
+export async function connectBoat(
+  { kind, library, ...location }: BoatTarget,
+  timeoutMs?: number,
+): Promise<Boat> {
   const load = (file: string) => import(pathToFileURL(join(library, file)).href);
   const options = timeoutMs === undefined ? location : { ...location, timeoutMs };
-  const boat: Boat =
-    kind === "embedded"
-      ? await (await load("embedded.js")).open(options)
-      : await (await load("index.js")).connect(options);
+  return kind === "embedded"
+    ? await (await load("embedded.js")).open(options)
+    : await (await load("index.js")).connect(options);
+}
+
+async function openBoat(target: BoatTarget, { timeoutMs, lockTtlMs }: Plan): Promise<BurstClient> {
+  const boat = await connectBoat(target, timeoutMs);
   await boat.put(sessionKey, value);
   const lock = await boat.lock("burst", { ttlMs: lockTtlMs });
   const queue = boat.queue("q");
@@ -61,18 +67,22 @@ async function openBoat(
   };
 }
 
-async function openValkey({
-  module,
-  port,
-}: Extract<Target, { kind: "valkey" }>): Promise<BurstClient> {
+/** The peer's packages are installed at run time, so they have no types here. */
+type Untyped = ReturnType<NodeJS.Require>;
+
+export function connectValkey({ module, port }: ValkeyTarget): Record<"redis" | "queue", Untyped> {
   const load = createRequire(module);
   const { Redis } = load("ioredis");
   const { Queue } = load("bullmq");
   const redis = new Redis({ host: "127.0.0.1", port });
   // Connecting fails until the server has started, and ioredis retries by itself.
   redis.on("error", () => {});
+  return { redis, queue: new Queue("q", { connection: redis }) };
+}
+
+async function openValkey(target: ValkeyTarget): Promise<BurstClient> {
+  const { redis, queue } = connectValkey(target);
   await redis.set(sessionKey, value);
-  const queue = new Queue("q", { connection: redis });
   return {
     calls: {
       get: () => redis.get(sessionKey),
