@@ -107,9 +107,9 @@ export class CallOrder {
     };
   }
 
-  /** Frees the memory that a burst has left behind. Call it when the client is idle. */
-  shrink(): void {
-    this.#keys.shrink();
-    this.openWrites.shrink();
+  /** Forgets the calls that have ended. Call it when the client is idle. */
+  sweep(): void {
+    if (!this.#keys.isEmpty) this.#keys.sweep();
+    this.openWrites.sweep();
   }
 }

@@ -49,10 +49,10 @@ export class KeyIndex<Item extends Indexed> {
     if (item !== undefined && !visit(item)) last.byKey.delete(keys);
   }
 
-  *items(node: Node<Item> = this.#root): Generator<Item, void> {
-    yield* node.byKey.values();
-    yield* node.ranges;
-    for (const child of node.children?.values() ?? []) yield* this.items(child);
+  items(node: Node<Item> = this.#root): Item[] {
+    const items = [...node.byKey.values(), ...node.ranges];
+    if (node.children === null) return items;
+    return items.concat(...Array.from(node.children.values(), (child) => this.items(child)));
   }
 
   /** Returns the node that holds the keys. For a range, that node has few unrelated items. */

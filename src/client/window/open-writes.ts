@@ -11,7 +11,7 @@ export type Selection = {
   readonly test: (link: Link) => boolean;
 };
 
-const sweptWritesMin = 256;
+const sweptWritesMin = 1024;
 
 export class OpenWrites {
   /** In the order of their serial numbers. */
@@ -19,17 +19,12 @@ export class OpenWrites {
   #sweepAt = sweptWritesMin;
 
   add(serial: number, link: Link): void {
-    if (this.#writes.length >= this.#sweepAt) this.#sweep();
+    if (this.#writes.length >= this.#sweepAt) this.sweep();
     link.serial = serial;
     this.#writes.push(link);
   }
 
-  /** Frees the memory that a burst has left behind. */
-  shrink(): void {
-    if (this.#writes.length > sweptWritesMin) this.#sweep();
-  }
-
-  #sweep(): void {
+  sweep(): void {
     this.#writes = this.#writes.filter((link) => link.state !== "closed");
     this.#sweepAt = Math.max(sweptWritesMin, 2 * this.#writes.length);
   }
