@@ -24,7 +24,7 @@ import { OperatorError } from "../base/error.ts";
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 import { sleep } from "../platform/deferred.ts";
 import type { FileDisk } from "../platform/disk.ts";
-import type { ReplicaInput } from "../replica/replica.ts";
+import type { ReplicaInput } from "../replica/inputs-and-effects.ts";
 import { DiskError } from "../storage/disk.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import { folderLostError } from "./folder-lost.ts";

@@ -103,9 +103,9 @@ export type RaftInput =
   /** This server's link cannot carry the writes. If the server is the leader, it steps down. */
   | { readonly kind: "link-saturated" }
   /**
-   * This server's disk is full, so the server stops participating until space is available again.
+   * Replaces the tick while this server cannot participate, for example because its disk is full.
    */
-  | { readonly kind: "disk-full" }
+  | { readonly kind: "withdraw" }
   /**
    * Runs once per replica turn, after all messages and proposals. A leader sends new entries and
    * any heartbeats that are due, and a follower sends its read index requests.
@@ -180,7 +180,7 @@ function handleInput(state: RaftState, input: RaftInput): void {
       return onDiskStalled(state);
     case "link-saturated":
       return onLinkSaturated(state);
-    case "disk-full":
+    case "withdraw":
       return becomeFollower(state, null);
     case "flush":
       return flush(state, input);

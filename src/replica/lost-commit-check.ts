@@ -23,11 +23,13 @@ import {
 import type { AppendRequest, HeartbeatResponse, Message } from "../raft/message.ts";
 import { type RaftState, reportEvent } from "../raft/state.ts";
 import type { Entry, EntryId } from "../raft/types.ts";
+import type { LifeCycle } from "./life-cycle.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
 export class LostCommitCheck {
   readonly #state: RaftState;
   readonly #transport: Pick<ReplicaTransport, "sendLevelMessage">;
+  readonly #lifeCycle: LifeCycle;
   /**
    * Set once this server finds that a leader is missing some of this server's committed entries.
    * The field is never cleared.
@@ -36,14 +38,14 @@ export class LostCommitCheck {
   /** Followers that were found to be ahead of this server while it was their leader. */
   readonly #followers = new Map<NodeId, LostCommits>();
 
-  constructor(state: RaftState, transport: Pick<ReplicaTransport, "sendLevelMessage">) {
+  constructor(
+    state: RaftState,
+    transport: Pick<ReplicaTransport, "sendLevelMessage">,
+    lifeCycle: LifeCycle,
+  ) {
     this.#state = state;
     this.#transport = transport;
-  }
-
-  /** True if this server has committed entries that a leader lacks. */
-  get isAhead(): boolean {
-    return this.#own !== null;
+    this.#lifeCycle = lifeCycle;
   }
 
   /**
@@ -128,6 +130,7 @@ export class LostCommitCheck {
   #onAhead(leader: NodeId): void {
     const { settings, commitIndex } = this.#state;
     this.#own = { node: settings.me, leader, commit: commitIndex };
+    this.#lifeCycle.withdraw("ahead");
     this.#warn(`n${settings.me} has stopped voting and following because`, this.#own);
   }
 

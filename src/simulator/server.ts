@@ -24,10 +24,12 @@ import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
 import { drainTiming, startDrain } from "../replica/failover/drain.ts";
+import type { ReplicaInput } from "../replica/inputs-and-effects.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
-import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
+import { Replica } from "../replica/replica.ts";
+import type { ReplicaSettings } from "../replica/settings.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import { type DiskEffect, DiskError } from "../storage/disk.ts";
@@ -481,7 +483,7 @@ export class SimServer {
   }
 
   /**
-   * Shuts down gracefully, as on SIGTERM (node/start-node.ts). A leader first transfers its
+   * Shuts down gracefully, as on SIGTERM (node/stop-node.ts). A leader first transfers its
    * leadership. The server then takes a snapshot if the cost is low, and finally writes the
    * journal's trailer.
    */

@@ -45,8 +45,8 @@ import { activityWithoutRaft } from "../activity-recorder.ts";
 import { Counters } from "../counters.ts";
 import { describeRepair, formatRepairSummary } from "../describe.ts";
 import { diskFailedError, releaseTooOldError, repairFailedError } from "../errors.ts";
+import { type ReplicaEffects, type ReplicaInput, stopEffects } from "../inputs-and-effects.ts";
 import type { MachineDefinition } from "../machine-definition.ts";
-import { type ReplicaEffects, type ReplicaInput, stopEffects } from "../replica.ts";
 import { SnapshotReceiver } from "../snapshots/receiver.ts";
 import { ChunkReader, defaultSnapshotSettings, snapshotFile } from "../snapshots/snapshot-file.ts";
 import {

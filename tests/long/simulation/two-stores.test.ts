@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { StoreTracker } from "../../../src/client/stores/known-store.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { StoreChanges } from "../../../src/client/stores/store-changes.ts";
-import { Replica } from "../../../src/replica/replica.ts";
+import { StatusReporter } from "../../../src/replica/status-reporter.ts";
 import { checkStores } from "../../support/simulator/stores/scenario.ts";
 
 function ignoreOtherClusters() {
@@ -18,9 +18,9 @@ function ignoreOtherClusters() {
 const neverTrustAgain = () => [spyOn(StoreTracker.prototype, "trust").mockImplementation(() => {})];
 
 function forgetRecoveries() {
-  const { describe } = Replica.prototype;
+  const { describe } = StatusReporter.prototype;
   return [
-    spyOn(Replica.prototype, "describe").mockImplementation(function (...args) {
+    spyOn(StatusReporter.prototype, "describe").mockImplementation(function (...args) {
       return describe.apply(this, args).replace("(origin recovered", "(origin restored");
     }),
   ];

@@ -35,7 +35,8 @@ import {
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import { Replica, type ReplicaEffects, type ReplicaInput } from "../../../src/replica/replica.ts";
+import type { ReplicaEffects, ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
+import { Replica } from "../../../src/replica/replica.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import { type DiskError, performDiskEffect } from "../../../src/storage/disk.ts";

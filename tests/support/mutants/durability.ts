@@ -338,7 +338,7 @@ export const durabilityMutants: readonly Mutant[] = [
   {
     name: "repair-source-treats-log-as-committed",
     why: "A peer reports an uncommitted entry as a committed conflict, so the repairing node discards acknowledged entries.",
-    file: "replica/replica.ts",
+    file: "replica/components.ts",
     before: "repairSourceOf(state.log, state.commitIndex)",
     after: "repairSourceOf(state.log, state.log.lastIndex)",
   },

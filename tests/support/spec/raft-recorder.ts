@@ -305,7 +305,7 @@ export class RaftRecorder {
           : [received];
       }
       case "leader-port-closed":
-      case "disk-full":
+      case "withdraw":
         return hasChanged ? one(before.role === "leader" ? "StepDown" : "ForgetLeader") : [];
       case "tick":
       case "disk-stalled":

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import type { ReplicaEffects, ReplicaInput } from "../../../src/replica/replica.ts";
+import type { ReplicaEffects, ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import { performDiskEffect } from "../../../src/storage/disk.ts";
 import { LoneReplica } from "../../support/harness/lone-replica.ts";
 

@@ -8,7 +8,7 @@ import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
 import type { Role } from "../../../src/protocol/encryption.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { requestLimits } from "../../../src/replica/admission/limits.ts";
-import type { ReplicaInput } from "../../../src/replica/replica.ts";
+import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import {
   getOperation,
   listAllKeys,

@@ -4,7 +4,7 @@ import type { Address } from "../../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
 import { senderTiming } from "../../../src/protocol/reliable-transfer.ts";
-import type { ReplicaInput } from "../../../src/replica/replica.ts";
+import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import {
   getOperation,
   listAllKeys,
