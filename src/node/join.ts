@@ -22,6 +22,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { JournalIdentity } from "../storage/record.ts";
 import { warnOfBootstrappingMembers } from "./bootstrap-guard.ts";
 import type { JoinOptions, NodeConfig } from "./config.ts";
+import { StartCanceled } from "./life-cycle.ts";
 import type { Logger } from "./logger.ts";
 
 const membershipTiming = {
@@ -217,17 +218,17 @@ function joinRefusedError(
 }
 
 /**
- * Asks the given nodes for their cluster ID. Returns "stopped" if the signal is aborted before one
- * of them answers.
+ * Asks the given nodes for their cluster ID. Throws `StartCanceled` if the signal is aborted before
+ * one of them answers.
  */
 export async function discoverClusterId(
   addresses: readonly Address[],
   keys: RoleKeys,
   signal: AbortSignal,
-): Promise<number | "stopped"> {
+): Promise<number> {
   const deadline = performance.now() + membershipTiming.discoverMs;
   while (performance.now() < deadline) {
-    if (signal.aborted) return "stopped";
+    if (signal.aborted) throw new StartCanceled();
     const timeoutMs = membershipTiming.responseMs;
     for (const result of await queryStatus({
       nodes: addresses,

@@ -10,7 +10,7 @@ import { acceptCopyOfAnyFormat } from "../upgrade/detect-format.ts";
 import { convertNodeFiles } from "./convert-files.ts";
 import { FolderClaim } from "./data-folder.ts";
 import { executableLocks, withClaimedDisk } from "./executable-claim.ts";
-import type { NodeHost } from "./start-node.ts";
+import type { NodeHost } from "./node-host.ts";
 
 export const processHost: NodeHost = {
   machine: thisMachine,

@@ -20,6 +20,7 @@ import {
   openJournalInSteps,
 } from "../storage/open-journal.ts";
 import { openOrSalvageInSteps, type SalvagedJournal } from "../storage/salvage.ts";
+import { StartCanceled } from "./life-cycle.ts";
 import type { Logger } from "./logger.ts";
 import { runReplay, type StandInOptions, serveStandIn } from "./replay-runner.ts";
 
@@ -34,20 +35,18 @@ export type RepairOptions<Machine extends StateMachine = StateMachine> = StandIn
 };
 
 /**
- * Opens the journal, repairing it first if necessary. Returns "stopped" if the node is stopped
+ * Opens the journal, repairing it first if necessary. Throws `StartCanceled` if the node is stopped
  * before the journal is open. A repair that is stopped before it completes leaves the journal
  * unchanged.
  */
 export async function openOrRepair<Machine extends StateMachine>(
   options: RepairOptions<Machine>,
-): Promise<OpenedJournal<Machine> | "stopped"> {
+): Promise<OpenedJournal<Machine>> {
   const opened = await runReplay(openOrSalvageInSteps(options.journal), options);
-  if (opened === "stopped") return opened;
   if (opened.kind === "opened") return opened;
   const { salvage, error } = opened;
   logDamage(salvage, options.log);
   const outcome = await runRepair(options, { salvage, openError: error });
-  if (outcome === "stopped") return "stopped";
   const { disk } = options;
   const damagedFiles = withOpenErrors(disk, () =>
     installRepairedJournal(disk, outcome.replacement),
@@ -63,7 +62,7 @@ type RepairOutcome = { readonly replacement: RepairedJournal; readonly summary: 
 async function runRepair(
   options: RepairOptions,
   damaged: { readonly salvage: SalvagedJournal; readonly openError: OperatorError },
-): Promise<RepairOutcome | "stopped"> {
+): Promise<RepairOutcome> {
   const { transport, stopRequested } = options;
   const { cluster, incarnation } = damaged.salvage.identity;
   const finished = deferred<RepairOutcome>();
@@ -92,7 +91,8 @@ async function runRepair(
   });
   try {
     const outcome = await interruptibleBy(stopRequested)(finished.promise);
-    return typeof outcome === "string" ? "stopped" : outcome;
+    if (typeof outcome === "string") throw new StartCanceled();
+    return outcome;
   } finally {
     close();
   }

@@ -19,6 +19,7 @@ import type { ReplicaTransportSettings } from "../replica/transport.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import type { SegmentHeader } from "../storage/record.ts";
 import { fileSource, RecordReader } from "../storage/record-reader.ts";
+import { StartCanceled } from "./life-cycle.ts";
 import type { Logger } from "./logger.ts";
 import { type ServedReplica, serveReplica } from "./serve-replica.ts";
 
@@ -59,13 +60,13 @@ export type StandInOptions = {
 };
 
 /**
- * Runs `steps` to completion and returns their result, or "stopped" if the node is stopped first.
- * Either way, the node's port is free again on return.
+ * Runs `steps` to completion and returns their result. Throws `StartCanceled` if the node is
+ * stopped first. Either way, the node's port is free again afterwards.
  */
 export async function runReplay<Result>(
   steps: Steps<Result>,
   options: StandInOptions,
-): Promise<Result | "stopped"> {
+): Promise<Result> {
   const isStopped = trackSettled(options.stopRequested);
   const announceAt = systemClock.now() + timing.quietMs;
   let stopAnswering: (() => void) | null = null;
@@ -89,7 +90,7 @@ export async function runReplay<Result>(
       }
       await nextTurn();
     }
-    return "stopped";
+    throw new StartCanceled();
   } finally {
     stopAnswering?.();
   }

@@ -19,6 +19,7 @@ import type { UdpSocket } from "../platform/udp-socket.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isPeerHello } from "../protocol/peer-hello.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig, nodeDefaults } from "./config.ts";
+import { StartCanceled } from "./life-cycle.ts";
 import { isOwnAddress } from "./own-address.ts";
 
 export type SearchOptions = {
@@ -110,7 +111,7 @@ function listenMsFor(electionMsMin: number): number {
 export async function listenForMembers(
   options: Pick<SearchOptions, "config" | "keys" | "cluster">,
   { machine, stopRequested }: { machine: Machine<UdpSocket>; stopRequested: Promise<unknown> },
-): Promise<FoundMembers | "stopped"> {
+): Promise<FoundMembers> {
   const { id, listen, electionMsMin, datagramBytesMax } = options.config;
   const found = deferred<FoundMembers>();
   const search = createMemberSearch({
@@ -129,7 +130,9 @@ export async function listenForMembers(
   });
   search.searchAfter(listenMsFor(electionMsMin));
   try {
-    return await Promise.race([found.promise, stopRequested.then(() => "stopped" as const)]);
+    const members = await Promise.race([found.promise, stopRequested.then(() => null)]);
+    if (members === null) throw new StartCanceled();
+    return members;
   } finally {
     search.stop();
     socket.close();

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
 import type { Steps } from "../../../src/base/steps.ts";
 import { connect } from "../../../src/index.ts";
+import { StartCanceled } from "../../../src/node/life-cycle.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { runReplay } from "../../../src/node/replay-runner.ts";
@@ -76,7 +77,7 @@ test("clients are told that the node is replaying its log, and the port is relea
 test("a stop request aborts the replay", async () => {
   const { result, stop } = await startReplay();
   stop("SIGTERM");
-  expect(await result).toBe("stopped");
+  await expect(result).rejects.toBeInstanceOf(StartCanceled);
 });
 
 test("a long replay logs its progress every two seconds", async () => {

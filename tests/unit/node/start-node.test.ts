@@ -1,7 +1,7 @@
 /** Tests starting a node and stopping it gracefully. */
 
 import { expect, spyOn, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { folderFiles } from "../../../src/cli/commands/inspect/log-files.ts";
@@ -14,6 +14,7 @@ import { garbageCollector } from "../../../src/platform/garbage-collector.ts";
 import { recordedEnd } from "../../../src/upgrade/detect-format.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
 
 useFastMachine();
 
@@ -110,4 +111,22 @@ test("a running node records a write in its location file without waiting for an
   rmSync(folder, { recursive: true });
   expect(offset).toBeGreaterThan(0);
   expect(recordedWhileRunning).toBeGreaterThan(offset);
+});
+
+test("a node describes itself before it listens and after it has stopped", async () => {
+  const node = start(temporaryFolder());
+  expect(node.describe()).toBe("(starting)");
+  await node.listening;
+  await node.stop();
+  expect(node.describe()).toStartWith("(node 1");
+});
+
+test("a node that is stopped while it looks for its cluster does not fail, and creates no journal", async () => {
+  const folder = temporaryFolder();
+  const silent = await Bun.udpSocket({ hostname: "127.0.0.1" });
+  const addresses = [{ host: "127.0.0.1", port: silent.port }];
+  const node = start(folder, 0, { clusterId: 0, join: { addresses, as: "voter", replaces: null } });
+  await node.stop().finally(() => silent.close());
+  expect(await node.listening).toBeNull();
+  expect(existsSync(join(folder, "node1.log"))).toBe(false);
 });
