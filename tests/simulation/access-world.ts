@@ -167,9 +167,11 @@ class AccessClients implements SimulatedClients {
     const ttlMs = random.below(20 * plan.timing.heartbeatMs);
     const expiresAt = random.below(4) === 0 ? Math.floor(simulatedEpochMs + now + ttlMs) : null;
     const grants = prefixGrants({ read: [], write: [prefix] });
-    const change = model.validAt(safety.commitIndex).some((life) => life.name === name)
-      ? { kind: "revoke-key", name }
-      : { kind: "create-key", name, grants, key: { id, secret, createdAt: 0, expiresAt } };
+    const revoked = model.validAt(safety.commitIndex).find((life) => life.name === name);
+    const change =
+      revoked !== undefined
+        ? { kind: "revoke-key", name }
+        : { kind: "create-key", name, grants, key: { id, secret, createdAt: 0, expiresAt } };
     this.#submit(this.#operator, { kind: "access", change }, {}, ({ reply }) => {
       this.#later(4, () => this.#manage());
       if (change.kind !== "create-key" || reply?.answer?.kind !== "changed") return;
@@ -185,6 +187,17 @@ class AccessClients implements SimulatedClients {
       });
       this.#addHolder(keysOf(parseSecret(child)), { ...holder, prefix: `${prefix}1` });
     });
+    const holder = this.#holders.find(({ id }) => model.lives.get(id) === revoked);
+    if (holder !== undefined) this.#raceRevocation(holder);
+  }
+
+  /** Sends requests right behind a revocation, so that some reach the log before it is applied. */
+  #raceRevocation(holder: Holder): void {
+    for (const ms of [0, 1, 2, 4]) this.#world.after(ms, () => this.#request(holder));
+  }
+
+  #keepRequesting(holder: Holder): void {
+    this.#request(holder, () => this.#later(1, () => this.#keepRequesting(holder)));
   }
 
   #addHolder(keys, parts): void {
@@ -194,8 +207,8 @@ class AccessClients implements SimulatedClients {
     this.#holders.push(holder);
     for (const prefix of [holder.prefix, pick(this.#random, ["", ...prefixes])])
       this.#watch(holder, prefix);
-    this.#request(holder);
-    this.#request(holder);
+    this.#keepRequesting(holder);
+    this.#keepRequesting(holder);
   }
 
   #close(holder: Holder): void {
@@ -224,7 +237,7 @@ class AccessClients implements SimulatedClients {
     holder.client.watch({ prefix, from: 1 }, { onEvents, onEnded });
   }
 
-  #request(holder: Holder): void {
+  #request(holder: Holder, onAnswered = (): void => {}): void {
     if (holder.isClosed) return;
     const [random, startedAt] = [this.#random, this.#world.now];
     const key = random.below(4) > 0 ? `${holder.prefix}1` : `${pick(random, prefixes)}2`;
@@ -239,7 +252,7 @@ class AccessClients implements SimulatedClients {
     const operation = pick(random, [put, txn, getOperation(key)]);
     const consistency = pick(random, ["linearizable", "anywhere", "stale", "stale"]);
     this.#submit(holder.client, operation, { consistency }, (result) => {
-      this.#later(1, () => this.#request(holder));
+      onAnswered();
       if (result.kind === "rejected") this.#rejected.push(text);
       const denial = result.denial ?? result.reason?.denial;
       if (denial !== undefined) this.#checkDenial(holder, key, denial);

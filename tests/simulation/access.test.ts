@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { sweep } from "../support/harness/sweep.ts";
 import { runAccess } from "./access-world.ts";
 
-const seeds = process.env["ACCESS_SEEDS"] ?? sweep({ sample: "9..10", whole: "9..20" });
+const seeds = process.env["ACCESS_SEEDS"] ?? sweep({ sample: "18..19", whole: "9..20" });
 const [first, last] = seeds.split("..").map(Number);
 
 test(`access rights are enforced while keys are created and revoked under faults, for seeds ${first} to ${last}`, () => {
