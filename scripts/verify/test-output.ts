@@ -7,7 +7,7 @@ const fileHeading = /^(?:::group::)?(\S+\.test\.ts):$/;
 const countLine = /^ *(\d+) (pass|fail|skip)$/;
 const skipNotice = /^skipped: some tests need (.*)/;
 const routineLine =
-  /^(\((pass|skip)\) |bun test v|::endgroup::|Ran \d+ tests? |\d+ tests? skipped:| *\d+ .*expect\(\) calls$)/;
+  /^(\((pass|skip)\) |bun test v|::endgroup::|Ran \d+ tests? |\d+ tests? skipped:| *\d+ filtered out$| *\d+ .*expect\(\) calls$)/;
 
 export class TestOutput {
   readonly files = new Set<string>();

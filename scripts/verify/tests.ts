@@ -21,13 +21,15 @@ import {
   stopAtExit,
 } from "../shared/programs.ts";
 import { buildRelease, hasRelease, releaseNames } from "../shared/releases.ts";
+import { slowTag, soakTag, withoutTag } from "../shared/test-tags.ts";
 import { type Counts, formatCounts, TestOutput } from "./test-output.ts";
 import { TestTimings } from "./test-timings.ts";
 
 const { operands, flags } = parseCommandLine({
   name: "verify tests",
   description: `Runs tiers of tests (default: quick and cluster). "cluster" is tests/cluster, "long" is tests/long, and "quick" is
-everything else. "sweeps" runs all cases of the tests of which "quick" and "cluster" run a sample.`,
+everything else. "sweeps" adds what "quick" and "cluster" leave out: the tests that are tagged ${slowTag}, and all cases
+of the tests of which they run a sample.`,
   operands: { placeholder: "[TIER…]", choices: ["quick", "cluster", "sweeps", "long"] },
   flags: {
     soak: toggle(
@@ -86,11 +88,44 @@ function filesOf({ paths, ignoredPaths = [] }: Suite): readonly string[] {
   return testFiles.filter((file) => isIn(file, paths) && !isIn(file, ignoredPaths));
 }
 
+/**
+ * Settings for tests in simulated time. They have no real deadlines, so they use the CPU time that
+ * the real clusters leave. A real node that has to wait for the CPU misses heartbeats, which causes
+ * elections.
+ */
+const inBackground = {
+  flags: inProcess,
+  environment: shortRunEnvironment,
+  timeoutMs: 30 * 60_000,
+  isBackground: true,
+} as const;
+
+/**
+ * The tests of the quick tier that have no real deadlines. The long tier spends much of its
+ * time waiting, so they run in its background if both tiers are selected.
+ */
+const quickSimulation: Suite = {
+  ...inBackground,
+  name: "quick, in simulated time",
+  paths: [
+    // Backups use the real clock, even on a simulated cluster.
+    ...testFiles.filter((file) => /^simulation\/(?!backup|restore)/.test(file)),
+    "unit/client/",
+    "unit/library/",
+    "unit/protocol/",
+    "unit/raft/",
+    "unit/replica/",
+    "unit/storage/",
+    "unit/store/",
+  ],
+};
+const isQuickSplit = tiers.has("quick") && tiers.has("long");
+
 const quick: Suite = {
   name: "quick",
   flags: inProcess,
   paths: [""],
-  ignoredPaths: ["cluster/", "long/"],
+  ignoredPaths: ["cluster/", "long/", ...(isQuickSplit ? quickSimulation.paths : [])],
   environment: shortRunEnvironment,
 };
 
@@ -102,14 +137,15 @@ const cluster: Suite = {
   environment: {},
 };
 
+function hasSweeps(file: string): boolean {
+  const source = readFileSync(join(root, "tests", file), "utf8");
+  return source.includes('/harness/sweep.ts"') || source.includes(slowTag);
+}
+
 const sweeps: Suite = {
   name: "sweeps",
   flags: inProcess,
-  paths: [quick, cluster]
-    .flatMap(filesOf)
-    .filter((file) =>
-      readFileSync(join(root, "tests", file), "utf8").includes('/harness/sweep.ts"'),
-    ),
+  paths: [quick, cluster].flatMap(filesOf).filter(hasSweeps),
   environment: shortRunEnvironment,
 };
 
@@ -120,18 +156,11 @@ const checkerTests: readonly string[] = [
   "long/simulation/two-stores.test.ts",
 ];
 
-/**
- * Simulations have no real deadlines, so they use the CPU time that the real clusters leave. A real
- * node that has to wait for the CPU misses heartbeats, which causes elections.
- */
 const longSimulation: Suite = {
+  ...inBackground,
   name: "long/simulation",
-  flags: inProcess,
   paths: ["long/simulation/"],
   ignoredPaths: flags.soak ? [] : checkerTests,
-  environment: shortRunEnvironment,
-  timeoutMs: 30 * 60_000,
-  isBackground: true,
 };
 
 /**
@@ -160,10 +189,13 @@ const slowestFilesShown = 20;
 
 function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
   const { name, paths, ignoredPaths = [], environment } = suite;
+  const isLong = [longSimulation, longHosts, longProcesses].includes(suite);
+  const isWhole = flags.soak || (!isLong && tiers.has("sweeps"));
   const args = [
     "--timeout=600000",
     ...(timings?.record(name) ?? []),
     ...suite.flags,
+    ...(isWhole ? [] : [withoutTag(isLong ? soakTag : slowTag)]),
     ...ignoredPaths.map((path) => `--path-ignore-patterns=**/tests/${path}**`),
     ...paths.map((path) => `./tests/${path}`),
   ];
@@ -173,9 +205,7 @@ function spawnSuite(suite: Suite): Bun.Subprocess<"ignore", "inherit", "pipe"> {
     env: {
       ...(flags.soak ? { TEST_SOAK: "1" } : environment),
       ...(suite.timeoutMs === undefined ? {} : { TEST_TIMEOUT_MS: `${suite.timeoutMs}` }),
-      ...(tiers.has("sweeps") && [quick, cluster, sweeps].includes(suite)
-        ? { TEST_SWEEPS: "1" }
-        : {}),
+      ...(isWhole && !isLong ? { TEST_SWEEPS: "1" } : {}),
       ...plainTestEnvironment(),
     },
   });
@@ -243,11 +273,21 @@ async function buildPrograms(): Promise<void> {
   await Promise.allSettled([buildExecutable().then(buildLibrary), ...releases.map(buildRelease)]);
 }
 
+async function runForeground(): Promise<void> {
+  await Promise.all([quick, cluster].filter(({ name }) => tiers.has(name)).map(run));
+  // If both tiers are selected, "quick" includes the whole sweeps.
+  if (tiers.has("sweeps") && !tiers.has("quick")) await run(sweeps);
+  if (!tiers.has("long")) return;
+  await run(longHosts);
+  await run(longProcesses);
+}
+
+async function runBackground(): Promise<void> {
+  if (isQuickSplit) await run(quickSimulation);
+  if (tiers.has("long")) await run(longSimulation);
+}
+
 if (tiers.has("cluster") || tiers.has("long")) await buildPrograms();
-await Promise.all([quick, cluster].filter(({ name }) => tiers.has(name)).map(run));
-// If both tiers are selected, "quick" has already run the whole sweeps.
-if (tiers.has("sweeps") && !tiers.has("quick")) await run(sweeps);
-if (tiers.has("long"))
-  await Promise.all([run(longSimulation), run(longHosts).then(() => run(longProcesses))]);
+await Promise.all([runForeground(), runBackground()]);
 printSummary();
 process.exit(results.every(({ hasPassed }) => hasPassed) ? 0 : 1);

@@ -226,7 +226,7 @@ posixTest(
   },
 );
 
-test("bench exits with 1 if the throughput is below --min-ops", async () => {
+test("bench exits with 1 if the throughput is below --min-ops [slow]", async () => {
   const args = ["bench", "--ops", "500", "--clients", "8", "--json"];
   const { exit, stdout, stderr } = await client(args);
   expect({ exit, stderr }).toEqual({ exit: 0, stderr: "" });
@@ -234,7 +234,7 @@ test("bench exits with 1 if the throughput is below --min-ops", async () => {
   expect((await client([...args, "--min-ops", "100000000"])).exit).toBe(1);
 });
 
-posixTest("an interrupted bench prints its results and exits with 130", async () => {
+posixTest("an interrupted bench prints its results and exits with 130 [slow]", async () => {
   const commit = async () => Math.max(...(await cluster.status()).nodes.map((node) => node.commit));
   const before = await commit();
   const args = ["client", "bench", "--seconds", "60", "--warmup", "0", "--json"];

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { createApplication, packLibrary } from "../../scripts/shared/application.ts";
 import { temporaryFolder } from "../support/harness/real-cluster.ts";
 import { lacksProgram } from "../support/harness/skip.ts";
+import { sweep } from "../support/harness/sweep.ts";
 
 /**
  * An application that counts how often it has started, and kills itself as soon as the backup
@@ -24,7 +25,7 @@ beforeAll(async () => {
   cwd = await createApplication(await packLibrary(), { "app.cjs": application });
 });
 
-for (const name of ["bun", "node"])
+for (const name of sweep({ sample: ["node"], whole: ["bun", "node"] }))
   test.skipIf(name === "node" && lacksProgram(name))(
     `on ${name}, an application keeps its data after it is killed, and restores it from the backup on a new disk`,
     async () => {

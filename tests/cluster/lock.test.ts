@@ -176,7 +176,7 @@ posixTest(
 );
 
 posixTest(
-  "if the client is killed, its command is killed, and the lock expires with its lease",
+  "if the client is killed, its command is killed, and the lock expires with its lease [slow]",
   async () => {
     const script = "echo $$ > killed; sleep 60; :";
     const holder = start("lock", "f", "--ttl", "4s", "--", "sh", "-c", script);
@@ -189,7 +189,7 @@ posixTest(
 );
 
 posixTest(
-  "if the client is suspended, its command is suspended and does not continue without the lock",
+  "if the client is suspended, its command is suspended and does not continue without the lock [slow]",
   async () => {
     const script = `while ${testsRun}; do echo x >> count; sleep 0.01; done`;
     const holder = start("lock", "g", "--ttl", "4s", "--", "sh", "-c", script);

@@ -27,7 +27,7 @@ async function connectWith(variables: Record<string, string>): Promise<Boat> {
   });
 }
 
-test("mirrors and calls switch to a new cluster at the same address, unless the client was given a cluster ID", async () => {
+test("mirrors and calls switch to a new cluster at the same address, unless the client was given a cluster ID [slow]", async () => {
   const folder = temporaryFolder();
   await using ends = new AsyncDisposableStack();
   ends.defer(() => rmSync(folder, { recursive: true }));

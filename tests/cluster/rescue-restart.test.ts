@@ -15,7 +15,7 @@ import {
   temporaryFolder,
 } from "../support/harness/real-cluster.ts";
 import { posixTest } from "../support/harness/skip.ts";
-import { posixSweepTest, sweep } from "../support/harness/sweep.ts";
+import { sweep } from "../support/harness/sweep.ts";
 import { errorOf } from "../unit/library/recipe-support.ts";
 
 beforeAll(buildExecutable);
@@ -89,31 +89,34 @@ const [recoverInManual, startEmptyInManual, renamedInManual] = [
   ...blocksIn("reference/old-releases.md#Stores saved by 0.9.0"),
 ].map((commands) => `set -e\n${commands}`);
 
-posixTest("each of several rescues stops the restart, and can be recovered afterward", async () => {
-  const { data, spawn, run, recover, startEmpty } = createPlace();
-  const node = `exec rusty-boat node --id 1 --listen 127.0.0.1:${port} --data data --insecure`;
-  const client = `rusty-boat client --nodes 127.0.0.1:${port} --timeout 60s`;
-  const refusals: string[] = [];
-  const keys = ["first", "second", "third"].slice(0, sweep({ sample: 2, whole: 3 }));
-  for (const key of keys) {
-    const { ended } = spawn(node);
-    await run(`${client} put ${key} v`);
-    removeLogs(data);
-    expect((await ended).exit).toBe(7);
-    const files = readdirSync(data);
-    refusals.push(await run(node, 6));
-    expect(await run(`${node} --repair`, 6)).toBe(refusals.at(-1));
-    expect(readdirSync(data)).toEqual(files);
-    await startEmpty(refusals.at(-1));
-  }
-  const doctor = await run(`rusty-boat cluster doctor --data data 2>&1; true`);
-  const commands = doctor.match(/rusty-boat cluster recover .*/g);
-  const stores = [];
-  for (const command of commands) stores.push(await keysIn(await recover(command)));
-  expect(stores).toEqual(keys.toReversed().map((key) => [key]));
-  expect(await run(commands.at(-1))).toMatch(/warning: .*rescued-2 holds/);
-  expect(doctor + refusals.join()).not.toMatch(/delete|\brm\b/);
-});
+posixTest(
+  "each of several rescues stops the restart, and can be recovered afterward [slow]",
+  async () => {
+    const { data, spawn, run, recover, startEmpty } = createPlace();
+    const node = `exec rusty-boat node --id 1 --listen 127.0.0.1:${port} --data data --insecure`;
+    const client = `rusty-boat client --nodes 127.0.0.1:${port} --timeout 60s`;
+    const refusals: string[] = [];
+    const keys = ["first", "second", "third"].slice(0, sweep({ sample: 2, whole: 3 }));
+    for (const key of keys) {
+      const { ended } = spawn(node);
+      await run(`${client} put ${key} v`);
+      removeLogs(data);
+      expect((await ended).exit).toBe(7);
+      const files = readdirSync(data);
+      refusals.push(await run(node, 6));
+      expect(await run(`${node} --repair`, 6)).toBe(refusals.at(-1));
+      expect(readdirSync(data)).toEqual(files);
+      await startEmpty(refusals.at(-1));
+    }
+    const doctor = await run(`rusty-boat cluster doctor --data data 2>&1; true`);
+    const commands = doctor.match(/rusty-boat cluster recover .*/g);
+    const stores = [];
+    for (const command of commands) stores.push(await keysIn(await recover(command)));
+    expect(stores).toEqual(keys.toReversed().map((key) => [key]));
+    expect(await run(commands.at(-1))).toMatch(/warning: .*rescued-2 holds/);
+    expect(doctor + refusals.join()).not.toMatch(/delete|\brm\b/);
+  },
+);
 
 posixTest("the manual's commands recover an embedded store, or start it empty", async () => {
   const { cwd, data, run } = createPlace();
@@ -130,8 +133,8 @@ posixTest("the manual's commands recover an embedded store, or start it empty", 
   expect(await keysIn(join(cwd, "recovered-earlier"))).toEqual(["saved"]);
 });
 
-posixSweepTest(
-  "`open` refuses with any options, and a node with a log starts as before",
+posixTest(
+  "`open` refuses with any options, and a node with a log starts as before [slow]",
   async () => {
     const { cwd, data, run, recover, startEmpty } = createPlace();
     const backup = { backup: join(cwd, "backup"), restoreIfEmpty: true };
@@ -155,8 +158,8 @@ posixSweepTest(
   },
 );
 
-posixSweepTest(
-  "a client that takes over a shared folder is told about the saved store",
+posixTest(
+  "a client that takes over a shared folder is told about the saved store [slow]",
   async () => {
     const { data, recover } = createPlace();
     const { promise: failed, resolve: onFailure } = Promise.withResolvers<Error>();
@@ -175,7 +178,7 @@ posixSweepTest(
   },
 );
 
-posixSweepTest("`cluster up` replaces one lost node, and refuses once all are lost", async () => {
+posixTest("`cluster up` replaces one lost node, and refuses once all are lost [slow]", async () => {
   const { data, run, recover, startEmpty } = createPlace();
   const up = `rusty-boat cluster up --base-port ${port} --http off --detach`;
   const client = "rusty-boat client --timeout 60s";
@@ -207,7 +210,7 @@ posixSweepTest("`cluster up` replaces one lost node, and refuses once all are lo
   expect(await run(`${up} && ${client} list`)).not.toMatch(/saved|fresh/);
 });
 
-posixSweepTest("no member of a cluster that grew from one node starts empty", async () => {
+posixTest("no member of a cluster that grew from one node starts empty [slow]", async () => {
   const { cwd, spawn, run, recover, startEmpty } = createPlace();
   const node = (id: number, flags = "") =>
     `exec rusty-boat node --id ${id} --listen 127.0.0.1:${port + id} --data n${id} --insecure ${flags}`;

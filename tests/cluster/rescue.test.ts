@@ -30,7 +30,7 @@ import { useFastMachine } from "../support/harness/fast-machine.ts";
 import { freePorts } from "../support/harness/ports.ts";
 import { eventually, temporaryFolder } from "../support/harness/real-cluster.ts";
 import { posixTest } from "../support/harness/skip.ts";
-import { sweep, sweepTest } from "../support/harness/sweep.ts";
+import { sweep } from "../support/harness/sweep.ts";
 import { runArgv } from "../unit/cli/support.ts";
 import { errorOf, times } from "../unit/library/recipe-support.ts";
 
@@ -251,7 +251,7 @@ test("a node replaces a snapshot that was cut in half, and starts again", async 
   expect(await startAndListKeys(folder, 1)).toEqual(keys);
 });
 
-sweepTest("a single node ignores the loss of a segment that its snapshot covers", async () => {
+test("a single node ignores the loss of a segment that its snapshot covers [slow]", async () => {
   const { folder, nodes, keys } = await startFilled(1);
   const segments = namesIn(folder, /\d{15}\.log$/);
   // This first loss makes the node take a snapshot.

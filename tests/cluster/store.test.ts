@@ -45,7 +45,7 @@ async function whileWriting<T>(write: (count: number) => Promise<unknown>, read:
 const client = (words: readonly string[], stdin = "") =>
   runExecutable(["client", ...words, "--data", cluster.folder], stdin);
 
-test("counters that several clients increment stay exact when the leader is killed", async () => {
+test("counters that several clients increment stay exact when the leader is killed [slow]", async () => {
   const lines = 'incr total\n(do (incr "pairs" 2) (incr "total"))\n'.repeat(60);
   const pipes = Array.from({ length: 4 }, () => client(["--timeout", "30s"], lines));
   const leader = await cluster.leader();
@@ -88,7 +88,7 @@ test("a multi-page list is a consistent snapshot, even while keys are being dele
   expect(range.stdout.split("\n")).toHaveLength(6);
 });
 
-test("an export under load is a consistent snapshot, and can be imported into another cluster", async () => {
+test("an export under load is a consistent snapshot, and can be imported into another cluster [slow]", async () => {
   // The padding spreads the accounts over several pages.
   const accounts = Array.from({ length: 100 }, (_, n) => ({ put: `account/${n}`, value: "100" }));
   const padding = Array.from({ length: 2400 }, (_, n) => ({

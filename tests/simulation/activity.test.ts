@@ -152,7 +152,7 @@ test("a link that is cut in one direction shows as silent at the receiving end, 
   expect(linkOf(to, from)).toMatchObject({ lostProbes: 5 });
 });
 
-test("a busy server records a bounded number of events, but every step of the sampled entries", () => {
+test("a busy server records a bounded number of events, but every step of the sampled entries [slow]", () => {
   const { cluster, leader } = startCluster(1);
   const client = cluster.client();
   const { sampledIndexes, burstMax, perSecond } = progressLimits;
@@ -173,7 +173,7 @@ test("a busy server records a bounded number of events, but every step of the sa
   expect(steps(sampled)).toEqual([sampled, sampled, sampled]);
 });
 
-test("responses are limited in size, and each one continues where the previous one ended", () => {
+test("responses are limited in size, and each one continues where the previous one ended [slow]", () => {
   const { cluster, leader } = startCluster(1);
   const client = cluster.client();
   for (let at = 0; at < 400; at++) {

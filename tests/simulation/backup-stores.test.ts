@@ -11,6 +11,7 @@ import {
   until,
   type World,
 } from "../support/harness/backup-world.ts";
+import { sampled } from "../support/harness/sweep.ts";
 
 afterEach(async () => {
   await closeWorlds();
@@ -76,7 +77,7 @@ const levels = [
 ];
 const cases = Object.keys(strangers).flatMap((name) => levels.map((one) => ({ name, ...one })));
 
-test.each(cases)(
+test.each(sampled(cases, 5))(
   "$name that has $ours is rejected by a target whose store has $theirs",
   async ({ name, theirs, ours }) => {
     const { running, files } = await production({ hasNoId: theirs === "no id" });
@@ -92,7 +93,7 @@ test.each(cases)(
   },
 );
 
-test.each(Object.keys(strangers))(
+test.each(sampled(Object.keys(strangers), 3))(
   "a running backup waits if %s replaces its store, and resumes after a restore",
   async (name) => {
     const world = await production();
@@ -112,23 +113,25 @@ test.each(Object.keys(strangers))(
   },
 );
 
-test.each(cases.filter((one) => one.theirs === "no id" && one.ours === "no id"))(
-  "a running backup fails if $name that has $ours replaces its store",
-  async ({ name, theirs }) => {
-    const world = await production({ hasNoId: theirs === "no id" });
-    await world.running.stop();
-    const running = world.follow({ unobservedMs: 0 });
-    await running.stored(world.store.revision);
-    const staging = await createWorld();
-    await strangers[name]!(staging);
-    const before = [...world.files.keys()];
-    Object.assign(world.address, staging.address);
-    expect(await running.ended).toMatchObject({ details: { code: "backup-of-other-store" } });
-    expect([...world.files.keys()]).toEqual(before);
-  },
-);
+test.each(
+  sampled(
+    cases.filter((one) => one.theirs === "no id" && one.ours === "no id"),
+    3,
+  ),
+)("a running backup fails if $name that has $ours replaces its store", async ({ name, theirs }) => {
+  const world = await production({ hasNoId: theirs === "no id" });
+  await world.running.stop();
+  const running = world.follow({ unobservedMs: 0 });
+  await running.stored(world.store.revision);
+  const staging = await createWorld();
+  await strangers[name]!(staging);
+  const before = [...world.files.keys()];
+  Object.assign(world.address, staging.address);
+  expect(await running.ended).toMatchObject({ details: { code: "backup-of-other-store" } });
+  expect([...world.files.keys()]).toEqual(before);
+});
 
-test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+test.each(sampled([1, 2, 3, 4, 5, 6, 7, 8], 5))(
   "if the store is replaced just before read %d, none of the new store's keys reach the backup",
   async (count) => {
     for (const call of ["once", "catchUp"] as const) {
@@ -326,12 +329,17 @@ async function endingWithDelete(kept: readonly string[]) {
   return world;
 }
 
-test.each([
-  { kept: ["color"], isCompacted: false },
-  { kept: ["color"], isCompacted: true },
-  { kept: [], isCompacted: false },
-  { kept: [], isCompacted: true },
-])(
+test.each(
+  sampled(
+    [
+      { kept: ["color"], isCompacted: false },
+      { kept: ["color"], isCompacted: true },
+      { kept: [], isCompacted: false },
+      { kept: [], isCompacted: true },
+    ],
+    4,
+  ),
+)(
   "a backup that ends with a delete continues after an upgrade: %j",
   async ({ kept, isCompacted }) => {
     const world = await endingWithDelete(kept);

@@ -10,6 +10,7 @@ import {
   createWorld,
   until,
 } from "../support/harness/backup-world.ts";
+import { sampled } from "../support/harness/sweep.ts";
 
 const limits = { ...listingLimits };
 
@@ -128,12 +129,17 @@ test("restoring to a time picks the last revision before it, and --keep removes 
   await expect(at(hour(9))).rejects.toThrow("it ends at 2030-01-01T06:00:01");
 });
 
-test.each([
-  ["the folder", (name: string) => name !== ""],
-  ["the full copy", (name: string) => name.endsWith(".full")],
-  ["the first changes", (name: string, changes: string[]) => name === changes[0]],
-  ["the last changes", (name: string, changes: string[]) => name === changes.at(-1)],
-])(
+test.each(
+  sampled(
+    [
+      ["the folder", (name: string) => name !== ""],
+      ["the full copy", (name: string) => name.endsWith(".full")],
+      ["the first changes", (name: string, changes: string[]) => name === changes[0]],
+      ["the last changes", (name: string, changes: string[]) => name === changes.at(-1)],
+    ],
+    4,
+  ),
+)(
   "after losing %s, the backup reports the lag of the remaining files until it has a new full copy",
   async (what, isLost) => {
     const { follow, put, load, files, faults, names, events } = await createWorld();
@@ -269,7 +275,7 @@ test("catching up stores the latest writes, and takes a full copy only if needed
   expect(await catchUp()).toEqual(["a=4", 2]);
 });
 
-test("catching up stores all changes, even if they do not fit in its memory", async () => {
+test("catching up stores all changes, even if they do not fit in its memory [slow]", async () => {
   const { create, put, target } = await createWorld();
   await create().backup.once();
   let last = 0;

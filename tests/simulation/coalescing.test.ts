@@ -5,7 +5,7 @@ import { Testbed } from "../support/model/programs/testbed.ts";
 
 const queueOf = (testbed) => testbed.connect(testbed.addMachine(), null).queue("q");
 
-test("coalescing jobs keep their guarantee under faults", () => {
+test("coalescing jobs keep their guarantee under faults [slow]", () => {
   expect(runCoalescing(1)).toBeNull();
 });
 
@@ -19,7 +19,7 @@ test.each([
   expect(copy.restore(source.backUp(), false).warnings).toEqual(warnings);
 });
 
-test("after a restore, a successor still gets new data and waits for the earlier job", () => {
+test("after a restore, a successor still gets new data and waits for the earlier job [slow]", () => {
   const [source, copy] = [1, 2].map((seed) => new Testbed({ seed, nodes: 1, syncMs: 1 }));
   const options = { coalesce: "page", priority: -1 };
   const original = queueOf(source);

@@ -18,7 +18,7 @@ test.each([
   { good: 1, outcome: "no-quorum", count: 675, stride: 29 },
   { good: 0, outcome: "no-quorum", count: 3375, stride: 97 },
 ])(
-  "with $good of 3 servers undamaged, the outcome is $outcome",
+  "with $good of 3 servers undamaged, the outcome is $outcome [slow]",
   ({ good, outcome, count, stride }) => {
     const journals = writeJournals();
     expect(cases.get(good)).toHaveLength(count);

@@ -10,7 +10,7 @@ import { runCounter } from "./counter-world.ts";
 const range = process.env["COUNTER_SEEDS"] ?? sweep({ sample: "1..3", whole: "1..25" });
 const [first, last] = range.split("..").map(Number);
 
-test(`the counter passes seeds ${first} to ${last}, with snapshots and membership changes`, () => {
+test(`the counter passes seeds ${first} to ${last}, with snapshots and membership changes [slow]`, () => {
   const counts = {
     committed: 0,
     "snapshots-compared": 0,

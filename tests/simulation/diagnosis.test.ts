@@ -44,7 +44,7 @@ const cut = (cluster: SimCluster, from: number, to: number): void => {
   cluster.network.rules.add(dropOneWay([name(from)], [name(to)]));
 };
 
-test("reports a healthy cluster when all nodes follow the leader", () => {
+test("reports a healthy cluster when all nodes follow the leader [slow]", () => {
   expect(diagnose(startCluster(3))).toEqual({
     ...{ state: "well", text: "Node 1 is the leader, and nodes 2 and 3 follow." },
   });
@@ -209,7 +209,7 @@ test("reports a slow disk and a lossy link", () => {
   );
 });
 
-test("a leader reports a follower that it has not heard from for an election timeout", () => {
+test("a leader reports a follower that it has not heard from for an election timeout [slow]", () => {
   const cluster = startCluster(3);
   const silentFollowers = () =>
     parseNodeStatus(cluster.server(1).replica.describe()).silentFollowers;

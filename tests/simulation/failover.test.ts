@@ -8,6 +8,7 @@ import { firstLevel } from "../../src/machine/feature-level.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
 import { ReplicaTransport } from "../../src/replica/transport.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
+import { sampled } from "../support/harness/sweep.ts";
 
 const { heartbeatMs, electionMsMin } = defaultRaftTiming;
 const get = { kind: "get", key: "k", revision: 0 };
@@ -46,7 +47,7 @@ function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () =
 }
 
 describe("a planned stop", () => {
-  test("no write waits for a timeout during a rolling restart, even at a node that has lost the client's channel", () => {
+  test("no write waits for a timeout during a rolling restart, even at a node that has lost the client's channel [slow]", () => {
     const { cluster, longestWrite, leader, term } = start({ reportsClosedPorts: false });
     for (let round = 0; round < 4; round++) {
       const [stopping, termBefore] = [leader(), term()];
@@ -127,7 +128,7 @@ test("a write to a restarted node waits only for a handshake, not for a timeout"
 });
 
 describe("a killed leader", () => {
-  test.each([3, 5])(
+  test.each(sampled([3, 5], 2))(
     "in a cluster of %i is replaced in one term, soon after a missed heartbeat",
     (servers) => {
       for (let seed = 1; seed <= 4; seed++) {
@@ -248,7 +249,7 @@ describe("across machines, which rate-limit their port refusals", () => {
     ]);
   });
 
-  test("a leader that is not busy, or is on loopback, is probed only when its heartbeat is overdue", () => {
+  test("a leader that is not busy, or is on loopback, is probed only when its heartbeat is overdue [slow]", () => {
     expect(probeTimes(startBusy(200))).toEqual([90, 150, 210]);
     expect(probeTimes(startBusy(14, "127.0.0.1"))).toEqual([90, 150, 210]);
   });

@@ -34,7 +34,7 @@ describe("a crashed leader is replaced as fast as in the paper's Figure 16", () 
   }
 });
 
-test("with a narrow timeout range, pre-vote makes elections at least 1.5 times faster", () => {
+test("with a narrow timeout range, pre-vote makes elections at least 1.5 times faster [slow]", () => {
   const timeoutMs = { min: 150, max: 155 };
   const without = sortedTrials(timeoutMs, { preVote: false, disk: "gated" });
   const withPreVote = sortedTrials(timeoutMs, { preVote: true, disk: "gated" });
@@ -48,7 +48,7 @@ test("with a wide timeout range, pre-vote costs less than 10 ms", () => {
   expect(Math.abs(quantile(withPreVote, 0.5) - quantile(without, 0.5))).toBeLessThan(10);
 });
 
-test("with timeouts of 150-151 ms, split votes are frequent, but a leader is always elected", () => {
+test("with timeouts of 150-151 ms, split votes are frequent, but a leader is always elected [slow]", () => {
   const sorted = sortedTrials({ min: 150, max: 151 }, { preVote: false, disk: "locked" });
   expect(quantile(sorted, 0.5)).toBeGreaterThan(1000);
   expect(sorted.at(-1)).toBeLessThan(30_000);

@@ -17,7 +17,7 @@ test.each(
     ],
     3,
   ),
-)("a %s that was frozen for %d s takes part again at once", async (role, seconds) => {
+)("a %s that was frozen for %d s takes part again at once [slow]", async (role, seconds) => {
   await using cluster = await clusterBehindLink(2);
   const boat = await cluster.connect();
   await cluster.advance("100s");
@@ -50,10 +50,13 @@ async function mirrored(roundTripMs: number) {
 }
 
 test.each(
-  [2, 180].flatMap((roundTripMs) =>
-    sweep({ sample: [8], whole: [2, 8, 20] }).flatMap((seconds) =>
-      [1, 1000].map((size) => [seconds, size, roundTripMs]),
+  sampled(
+    [2, 180].flatMap((roundTripMs) =>
+      sweep({ sample: [8], whole: [2, 8, 20] }).flatMap((seconds) =>
+        [1, 1000].map((size) => [seconds, size, roundTripMs]),
+      ),
     ),
+    4,
   ),
 )(
   "after a freeze of %d s, a mirror is current only with the latest value (socket of %d, round trip of %d ms)",
@@ -97,7 +100,7 @@ test("a watch that is cut off during a freeze does not become connected by readi
   expect(watch.connected).toBe(true);
 });
 
-test("after a partition, a mirror is current only once it has applied its whole backlog", async () => {
+test("after a partition, a mirror is current only once it has applied its whole backlog [slow]", async () => {
   const { cluster, boat, writer, mirror, valueWhenCurrent } = await mirrored(2);
   await using _ = cluster;
   cluster.partition([boat], [1, 2, 3]);
@@ -111,7 +114,7 @@ test("after a partition, a mirror is current only once it has applied its whole 
   expect(seen).toEqual([...Array(20).fill(false), true]);
 });
 
-test.each([false, true])(
+test.each(sampled([false, true], 2))(
   "after a partition, a mirror is current in its last update (compacted: %p)",
   async (isCompacted) => {
     const { cluster, boat, writer, mirror } = await mirrored(2);
@@ -198,7 +201,7 @@ test("a process that keeps freezing does not prolong a mirror's wait for confirm
   expect(mirror.get("config/a").text()).toBe("new");
 });
 
-test("a mirror stays current under load, and through a pause that is shorter than its timeout", async () => {
+test("a mirror stays current under load, and through a pause that is shorter than its timeout [slow]", async () => {
   const { cluster, boat, writer, mirror } = await mirrored(2);
   await using _ = cluster;
   const seen = new Set();
@@ -216,7 +219,7 @@ test("a mirror stays current under load, and through a pause that is shorter tha
 });
 
 test.each([8, 170])(
-  "a lock holder that was frozen for %d s knows that it has lost the lock",
+  "a lock holder that was frozen for %d s knows that it has lost the lock [slow]",
   async (seconds) => {
     await using cluster = await clusterBehindLink(180);
     const boat = await cluster.connect();
@@ -232,7 +235,7 @@ test.each([8, 170])(
   },
 );
 
-test("a worker that was frozen while it asked for jobs starts a delayed job on time", async () => {
+test("a worker that was frozen while it asked for jobs starts a delayed job on time [slow]", async () => {
   await using cluster = await clusterBehindLink(100);
   const boat = await cluster.connect();
   const queue = boat.queue("q");

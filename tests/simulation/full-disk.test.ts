@@ -71,7 +71,7 @@ test.each(
     5,
   ),
 )(
-  "if a minority's disks fill up after %d writes, locks keep working, and those nodes warn and catch up later",
+  "if a minority's disks fill up after %d writes, locks keep working, and those nodes warn and catch up later [slow]",
   (writes) => {
     const { cluster, lockAndWrite, diagnose } = startCluster(writes + 1, writes % 4 === 3 ? 5 : 3);
     const leader = cluster.leaders()[0]!;

@@ -14,6 +14,7 @@ import { Client, machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { Boat } from "../../src/library/boat.ts";
 import { listAllKeys, noLease, putOperation } from "../../src/store/operations/command.ts";
+import { sampled } from "../support/harness/sweep.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 
 const cleanups: (() => void)[] = [];
@@ -178,12 +179,17 @@ test("a restore preserves a queue's schedules, its paused state and its jobs' ru
   expect((await work()).toSorted()).toEqual([1, 2, 3]);
 });
 
-test.each([
-  ["no clock was wrong", 0, 0, ""],
-  ["the clocks of the saved store were set back", 365, 0, ""],
-  ["the clocks of the new store were set back", 0, 365, ""],
-  ["only the queues are restored", 30, 365, "queue/"],
-])("a restored job keeps its run time if %s", async (_, savedDays, newDays, prefix) => {
+test.each(
+  sampled(
+    [
+      ["no clock was wrong", 0, 0, ""],
+      ["the clocks of the saved store were set back", 365, 0, ""],
+      ["the clocks of the new store were set back", 0, 365, ""],
+      ["only the queues are restored", 30, 365, "queue/"],
+    ],
+    4,
+  ),
+)("a restored job keeps its run time if %s", async (_, savedDays, newDays, prefix) => {
   const dayMs = 86_400_000;
   const [old, fresh] = [await start(), await start()];
   const today = old.cluster.timeOfDay;
@@ -254,7 +260,7 @@ test.each([
   },
 );
 
-test.each(["an import", "a restore"])(
+test.each(sampled(["an import", "a restore"], 2))(
   "an idle worker notices the schedules and running jobs added by %s",
   async (how) => {
     const [old, fresh] = [await start(), await start()];
@@ -285,7 +291,7 @@ test("a worker follows a schedule that a restore has rolled back", async () => {
   expect(seen).toEqual(Array(2).fill("hourly@2030-01-01T01:00:00.000Z"));
 });
 
-test.each(["an import", "a restore", "a restore over later changes"])(
+test.each(sampled(["an import", "a restore", "a restore over later changes"], 3))(
   "%s preserves a queue's limits, the round-robin order of its groups, and a running job's slot",
   async (how) => {
     const old = await start();

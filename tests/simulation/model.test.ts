@@ -21,7 +21,7 @@ test.each(sampled(seeds, 4))("the program for seed %d agrees with the model", (s
   expect(play(drawProgram(seed)).failure).toBeNull();
 });
 
-test("a program runs the same way every time", () => {
+test("a program runs the same way every time [slow]", () => {
   const program = drawProgram(3);
   expect(play(program).log).toEqual(play(program).log);
 });

@@ -157,7 +157,7 @@ test("Rejoin3B: an isolated leader's three uncommitted commands are replaced aft
   }
 });
 
-test("Backup3B: logs with fifty conflicting entries from each of several leaders are repaired quickly", () => {
+test("Backup3B: logs with fifty conflicting entries from each of several leaders are repaired quickly [slow]", () => {
   const lab = new Lab({ servers: 5 });
   const refusals = countRefusals(lab);
   const commands = (count: number) => Array.from({ length: count }, () => lab.command());

@@ -87,7 +87,7 @@ function newestLeader(lab: Lab): number | null {
   return leader;
 }
 
-test("Figure83C: a thousand leaders crash before or after a command is committed, and nothing committed is lost", () => {
+test("Figure83C: a thousand leaders crash before or after a command is committed, and nothing committed is lost [slow]", () => {
   const lab = new Lab({ servers: 5 });
   lab.one(lab.command(), 1, true);
   let crashes = 0;
@@ -107,7 +107,7 @@ test("Figure83C: a thousand leaders crash before or after a command is committed
   expect(crashes).toBeGreaterThan(10);
 });
 
-test("UnreliableAgree3C: five concurrent commands are committed although a tenth of all messages is lost", () => {
+test("UnreliableAgree3C: five concurrent commands are committed although a tenth of all messages is lost [slow]", () => {
   const lab = new Lab({ servers: 5 });
   lab.tap.reliability = "unreliable";
   for (let round = 1; round < 50; round++) {
@@ -121,7 +121,7 @@ test("UnreliableAgree3C: five concurrent commands are committed although a tenth
   lab.one(lab.command(), 5, true);
 });
 
-test("Figure8Unreliable3C: servers agree after leaders were isolated and responses were delayed by seconds", () => {
+test("Figure8Unreliable3C: servers agree after leaders were isolated and responses were delayed by seconds [slow]", () => {
   const lab = new Lab({ servers: 5 });
   lab.tap.reliability = "unreliable";
   lab.one(lab.command(), 1, true);
@@ -186,8 +186,8 @@ function work(lab: Lab, clients: readonly ChurnClient[], ms: number): void {
   }
 }
 
-test("ReliableChurn3C: a command that a client saw committed stays in the log", () =>
+test("ReliableChurn3C: a command that a client saw committed stays in the log [slow]", () =>
   churn("reliable"));
 
-test("UnreliableChurn3C: a command that a client saw committed stays in the log, even if a tenth of all messages is lost", () =>
+test("UnreliableChurn3C: a command that a client saw committed stays in the log, even if a tenth of all messages is lost [slow]", () =>
   churn("unreliable"));

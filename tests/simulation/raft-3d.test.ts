@@ -67,19 +67,19 @@ test("SnapshotBasic3D: the log stays short, and no server needs a snapshot from 
   expect(installed(lab)).toBe(0);
 });
 
-test("SnapshotInstall3D: a server that was disconnected installs a snapshot and continues from it", () => {
+test("SnapshotInstall3D: a server that was disconnected installs a snapshot and continues from it [slow]", () => {
   expect(installed(play({ victim: "is-cut-off", network: "reliable" }))).toBeGreaterThan(5);
 });
 
-test("SnapshotInstallUnreliable3D: a server that was disconnected installs a snapshot over an unreliable network", () => {
+test("SnapshotInstallUnreliable3D: a server that was disconnected installs a snapshot over an unreliable network [slow]", () => {
   expect(installed(play({ victim: "is-cut-off", network: "unreliable" }))).toBeGreaterThan(5);
 });
 
-test("SnapshotInstallCrash3D: a restarted server keeps its entries and receives the missing ones", () => {
+test("SnapshotInstallCrash3D: a restarted server keeps its entries and receives the missing ones [slow]", () => {
   expect(installed(play({ victim: "crashes", network: "reliable" }))).toBeGreaterThan(5);
 });
 
-test("SnapshotInstallUnCrash3D: a restarted server receives the missing entries over an unreliable network", () => {
+test("SnapshotInstallUnCrash3D: a restarted server receives the missing entries over an unreliable network [slow]", () => {
   expect(installed(play({ victim: "crashes", network: "unreliable" }))).toBeGreaterThan(5);
 });
 

@@ -10,7 +10,7 @@ test.each([
   [0, 30],
   [2, 1000],
 ])(
-  "with %d percent loss, frequent exchanges cause no election, handshake or stall",
+  "with %d percent loss, frequent exchanges cause no election, handshake or stall [slow]",
   (lossPercent, ms) => {
     Object.assign(channelLimits, { exchangeMs: { min: 200, max: 400 } });
     const seen = runUnderLoad({ ms: 6000, pauseMs: 50, lossPercent });

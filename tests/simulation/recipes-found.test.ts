@@ -33,7 +33,7 @@ test("no job overtakes a job whose lease is renewed before its handler starts", 
 });
 
 // The restore needs several batches to delete the running jobs.
-test("groups take turns after a restore over a later state", () => {
+test("groups take turns after a restore over a later state [slow]", () => {
   const jobs = [add("plain"), add("g", { group: "g" }), add("h", { group: "h" })];
   expectToPass({}, [
     { kind: "transact", steps: jobs, times: 12 },
@@ -69,7 +69,7 @@ test.each([
   ]);
 });
 
-test("a paused worker loses its job, even if the store runs out of space during the pause", () => {
+test("a paused worker loses its job, even if the store runs out of space during the pause [slow]", () => {
   const setup = { seed: 627238986, nodes: 1, syncMs: 1, quotaBytes: 150_000 };
   const large = add("job", { data: { mark: 1, resultBytes: 20_000 } });
   const steps = [

@@ -21,7 +21,7 @@ async function startOutage(kind: string, prepare) {
   return cluster;
 }
 
-test.each(cases)("a worker resumes right after a %s of %d s", async (kind, seconds) => {
+test.each(cases)("a worker resumes right after a %s of %d s [slow]", async (kind, seconds) => {
   const started = new Set();
   const onError = mock();
   await using cluster = await startOutage(kind, async (boat, cluster) => {
@@ -42,7 +42,7 @@ test.each(cases)("a worker resumes right after a %s of %d s", async (kind, secon
 });
 
 test.each([50, 55])(
-  "a dead worker's job is requeued right after a partition of %d s",
+  "a dead worker's job is requeued right after a partition of %d s [slow]",
   async (seconds) => {
     let runs = 0;
     await using cluster = await startOutage("partition", async (boat, cluster) => {
@@ -61,7 +61,7 @@ test.each([50, 55])(
   },
 );
 
-test("a job's own backoff does not end with the outage", async () => {
+test("a job's own backoff does not end with the outage [slow]", async () => {
   let runs = 0;
   await using cluster = await startOutage("partition", async (boat, cluster) => {
     const fail = () => Promise.reject(new Error(`run ${++runs}`));

@@ -20,7 +20,7 @@ import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.t
 import { listAllKeys, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
 import { createSite as createRestoreSite, memoryTarget } from "../support/harness/restore-site.ts";
-import { sweepTest } from "../support/harness/sweep.ts";
+import { sampled } from "../support/harness/sweep.ts";
 import { jobs, putOf } from "../unit/store/job-keys.ts";
 
 const cleanups: (() => unknown)[] = [];
@@ -201,7 +201,7 @@ test("a revision inside a revision jump is rejected, while those on either side 
   expect(old.content()).not.toContain("later=1");
 });
 
-test("small files are read in parallel, but not all at once", async () => {
+test("small files are read in parallel, but not all at once [slow]", async () => {
   const { old, target, reads } = await savedSite();
   for (let at = 0; at < readAheadLimits.filesMax + 8; at++) {
     await old.put("k100", `${at}`);
@@ -216,7 +216,7 @@ test("small files are read in parallel, but not all at once", async () => {
 
 // The restore mark
 
-test("wherever a restore is interrupted, the store is either marked or untouched, and a rerun finishes the restore", async () => {
+test("wherever a restore is interrupted, the store is either marked or untouched, and a rerun finishes the restore [slow]", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -317,7 +317,7 @@ test("a rerun finishes restoring the original revision, even if the backup has g
   expect(site.content()).toEqual(old.content());
 });
 
-test("a rerun with the same relative time uses the same revision, and a different restore point or backup needs --overwrite", async () => {
+test("a rerun with the same relative time uses the same revision, and a different restore point or backup needs --overwrite [slow]", async () => {
   const { old, target } = await savedSite();
   const [first, begun] = [old.store().keys.revision, old.content()];
   await old.put("k100", "changed");
@@ -361,12 +361,17 @@ test("a restore into the same store keeps its ID, its live leases and its curren
   expect(old.store().identity.parent).toBe(0);
 });
 
-test.each([
-  ["before the command", undefined],
-  ["before the command, and the backup has no store id", 2],
-  ["just before the mark", undefined],
-  ["before an attempt that stops", undefined],
-])(
+test.each(
+  sampled(
+    [
+      ["before the command", undefined],
+      ["before the command, and the backup has no store id", 2],
+      ["just before the mark", undefined],
+      ["before an attempt that stops", undefined],
+    ],
+    4,
+  ),
+)(
   "the backup continues after a restore overwrites a key that was written %s",
   async (when, level) => {
     const { old, target } = await savedSite(level);
@@ -420,7 +425,7 @@ test("abandoning a restore lets clients use the keys restored so far", async () 
   expect((await (await site.cluster.connect()).get("k100"))?.text()).toBe("v0");
 });
 
-test("at level 6, a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
+test("at level 6, a restore that exceeds the quota writes nothing, and one that just fits succeeds [slow]", async () => {
   const { old, target } = await savedSite();
   // At level 6, the 20 keys also stop paying for their copies in the leases, and a TTL counts as
   // 40 bytes more.
@@ -495,25 +500,22 @@ const doesNotFit = "the restore does not fit into the quota";
 const inOwnQueue = (at, _, group, rank) => jobs.grouped(at, `q${at}`, group, rank);
 const undroppable = [jobs.grouped, jobs.groupedDelayed, jobs.failed, jobs.paused, jobs.ranked];
 
-sweepTest(
-  "at level 6, the quota check counts the queues' index to the byte, also for a prefix next to other queues",
-  async () => {
-    const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
-    for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
-    await old.backUp(target);
-    const bytes = usedBytes(old.store());
-    expect(bytes - storedBytes(old.store())).toBeGreaterThan(1 << 20);
-    const within = (memoryBytes, options?) => restoreWithin(site, target, { memoryBytes }, options);
-    expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
-    await site.send({ kind: "delete-range", prefix: "queue/b/:failed/", from: "", to: "" });
-    const prefix = { prefix: "queue/b/" };
-    expect(await within(bytes - 1, prefix)).toBe(doesNotFit);
-    expect(await within(bytes, { overwrites: true })).toBe("restored");
-    expect(usedBytes(site.store())).toBe(bytes);
-  },
-);
+test("at level 6, the quota check counts the queues' index to the byte, also for a prefix next to other queues [slow]", async () => {
+  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
+  for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
+  await old.backUp(target);
+  const bytes = usedBytes(old.store());
+  expect(bytes - storedBytes(old.store())).toBeGreaterThan(1 << 20);
+  const within = (memoryBytes, options?) => restoreWithin(site, target, { memoryBytes }, options);
+  expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
+  await site.send({ kind: "delete-range", prefix: "queue/b/:failed/", from: "", to: "" });
+  const prefix = { prefix: "queue/b/" };
+  expect(await within(bytes - 1, prefix)).toBe(doesNotFit);
+  expect(await within(bytes, { overwrites: true })).toBe("restored");
+  expect(usedBytes(site.store())).toBe(bytes);
+});
 
-test("the quota check does not count an index that fits in the memory beyond a disk quota", async () => {
+test("the quota check does not count an index that fits in the memory beyond a disk quota [slow]", async () => {
   const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
   await addJobs(old, "a", undroppable);
   await old.backUp(target);
@@ -728,28 +730,28 @@ test("without an operator key, a backup omits the users and a restore cannot pro
   );
 });
 
-test.each([
-  ["was using its reserve", jobs.plain, usedBytes],
-  ["did not count its queues", inOwnQueue, (store) => storedBytes(store) + savedBytes(store)],
-])(
-  "a backup of a store that %s restores whole, but a larger one does not",
-  async (_, job, size) => {
-    const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
-    await addJobs(old, "a", [job]);
-    await old.backUp(target);
-    // The limit is the quota, a sixteenth of it for jobs that have grown, and the reserve.
-    const memoryBytes = Math.ceil(((size(old.store()) - (256 << 10)) * 16) / 17);
-    expect(await restoreWithin(site, target, { memoryBytes: memoryBytes - 1 })).toBe(doesNotFit);
-    expect(await restoreWithin(site, target, { memoryBytes }, { prefix: "queue/" })).toBe(
-      doesNotFit,
-    );
-    await site.interrupt(target, () => site.store().keys.size > 0, { batchKeysMax: 100 });
-    const { warnings } = await site.restore(target, { batchKeysMax: 100 });
-    expect(warnings).toEqual([expect.stringContaining("exceeds its quota")]);
-    expect(site.content()).toEqual(old.content());
-    expect((await site.put("more", "x")).kind).toBe("store-full");
-  },
-);
+test.each(
+  sampled(
+    [
+      ["was using its reserve", jobs.plain, usedBytes],
+      ["did not count its queues", inOwnQueue, (store) => storedBytes(store) + savedBytes(store)],
+    ],
+    2,
+  ),
+)("a backup of a store that %s restores whole, but a larger one does not", async (_, job, size) => {
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  await addJobs(old, "a", [job]);
+  await old.backUp(target);
+  // The limit is the quota, a sixteenth of it for jobs that have grown, and the reserve.
+  const memoryBytes = Math.ceil(((size(old.store()) - (256 << 10)) * 16) / 17);
+  expect(await restoreWithin(site, target, { memoryBytes: memoryBytes - 1 })).toBe(doesNotFit);
+  expect(await restoreWithin(site, target, { memoryBytes }, { prefix: "queue/" })).toBe(doesNotFit);
+  await site.interrupt(target, () => site.store().keys.size > 0, { batchKeysMax: 100 });
+  const { warnings } = await site.restore(target, { batchKeysMax: 100 });
+  expect(warnings).toEqual([expect.stringContaining("exceeds its quota")]);
+  expect(site.content()).toEqual(old.content());
+  expect((await site.put("more", "x")).kind).toBe("store-full");
+});
 
 test("a leader refuses a level that would fill the store, and the status says why", async () => {
   const site = await createSite(5);

@@ -50,7 +50,7 @@ test("Basic4A: ten sequential commands are applied on all servers", () => {
   expectLevel(lab);
 });
 
-test("Concurrent4A: commands of fifty concurrent clients are applied on all servers", () => {
+test("Concurrent4A: commands of fifty concurrent clients are applied on all servers [slow]", () => {
   const lab = new Lab({ servers: 3 });
   const asked = times(50, (at) => lab.client().client.submit(put(`c${at}`)));
   expect(lab.settle(asked, 5000)).toBe(true);

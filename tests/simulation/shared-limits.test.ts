@@ -17,7 +17,6 @@ import { measuredKeysMax } from "../../src/store/keys/prefix-sizes.ts";
 import { type Operation, storeLimits } from "../../src/store/operations/command.ts";
 import { prefixGrants, rightsOf } from "../../src/store/operations/rights.ts";
 import { readStore } from "../../src/store/store.ts";
-import { sweepTest } from "../support/harness/sweep.ts";
 import { put, SessionStore } from "../unit/store/session-store.ts";
 
 const batch = (count: number, stepAt: (at: number) => Operation): Operation => ({
@@ -71,22 +70,19 @@ test("from 80 percent of the lease limit, a warning appears in the diagnosis, th
   expect(cluster.server(1).replica!.describe({ showsUsers: false })).not.toContain("web/");
 });
 
-sweepTest(
-  "the session limit warns only while the sessions' clients have been active recently",
-  () => {
-    const { cluster, problem } = startCluster();
-    const clients = Array.from({ length: 8 }, () => cluster.client());
-    for (const client of clients) client.submit({ kind: "noop" });
-    cluster.clock.advance(2000);
-    expect(problem()).toMatch(/^the session limit is 80 % used .* without a named key has 8/);
-    for (const client of clients) client.close();
-    // On the fast clock, a sync of a millisecond would look like a slow disk.
-    cluster.server(1).nextSyncMs = () => 1 / 3600;
-    cluster.server(1).changeClock((time) => time.setRate(3600));
-    cluster.clock.advance(1100);
-    expect(problem()).toBeNull();
-  },
-);
+test("the session limit warns only while the sessions' clients have been active recently [slow]", () => {
+  const { cluster, problem } = startCluster();
+  const clients = Array.from({ length: 8 }, () => cluster.client());
+  for (const client of clients) client.submit({ kind: "noop" });
+  cluster.clock.advance(2000);
+  expect(problem()).toMatch(/^the session limit is 80 % used .* without a named key has 8/);
+  for (const client of clients) client.close();
+  // On the fast clock, a sync of a millisecond would look like a slow disk.
+  cluster.server(1).nextSyncMs = () => 1 / 3600;
+  cluster.server(1).changeClock((time) => time.setRate(3600));
+  cluster.clock.advance(1100);
+  expect(problem()).toBeNull();
+});
 
 test("the store's largest prefix is found even if measuring takes several steps", () => {
   const { send, messages, statuses } = startCluster({ memoryBytes: 1_500_000 });

@@ -6,6 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { findSlowLeader } from "../../src/client/status/slow-leader.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { SickCluster, unharmed } from "../support/harness/sick-cluster.ts";
+import { sampled } from "../support/harness/sweep.ts";
 
 const put = (bytes = 1) => putOperation("key", new Uint8Array(bytes));
 const get = getOperation("key");
@@ -120,15 +121,18 @@ describe("a slow disk", () => {
 describe("a slow link", () => {
   const stepDowns = (sick: SickCluster): number => sick.count("link is too slow");
 
-  test.each([100, 250])("a leader with %d kbit/s is replaced within seconds", (kbit) => {
-    const sick = new SickCluster();
-    sick.bandwidth(sick.leader, kbit);
-    for (let round = 0; round < 150 && stepDowns(sick) === 0; round++) sick.offer(100);
-    expect(stepDowns(sick)).toBe(1);
-    sick.offer(3000);
-    expect(sick.followers).toContain(sick.cluster.leaders()[0]);
-    expect(sick.measure(1000)).toEqual(unharmed);
-  });
+  test.each(sampled([100, 250], 2))(
+    "a leader with %d kbit/s is replaced within seconds",
+    (kbit) => {
+      const sick = new SickCluster();
+      sick.bandwidth(sick.leader, kbit);
+      for (let round = 0; round < 150 && stepDowns(sick) === 0; round++) sick.offer(100);
+      expect(stepDowns(sick)).toBe(1);
+      sick.offer(3000);
+      expect(sick.followers).toContain(sick.cluster.leaders()[0]);
+      expect(sick.measure(1000)).toEqual(unharmed);
+    },
+  );
 
   test("a leader that has stepped down campaigns only if no other node takes over", () => {
     const sick = new SickCluster();
@@ -162,7 +166,7 @@ describe("a slow link", () => {
         sick.slowSyncs(sick.followers[1], 4000);
       },
     ],
-  ])("the leader stays if %s", (_, cause) => {
+  ])("the leader stays if %s [slow]", (_, cause) => {
     const sick = new SickCluster();
     cause(sick);
     sick.offer(10_000);
@@ -202,7 +206,7 @@ describe("the advice about slow commits", () => {
     return findSlowLeader(poll(), earlier);
   }
 
-  test("names a distant leader, and the suggested transfer cures the problem", () => {
+  test("names a distant leader, and the suggested transfer cures the problem [slow]", () => {
     const sick = new SickCluster();
     sick.delay(sick.leader, 75);
     const { node, commitMs, fasterNode } = observe(sick);

@@ -3,7 +3,6 @@
  * more.
  */
 import { expect, test } from "bun:test";
-import { sweepTest } from "../support/harness/sweep.ts";
 import { checkOverlaps, drawOverlapPlan } from "../support/simulator/overlaps.ts";
 import { runAndVerify, runSeed } from "../support/simulator/run.ts";
 
@@ -30,7 +29,7 @@ test.each([
   },
 );
 
-sweepTest("the same seed produces the same events", () => {
+test("the same seed produces the same events [slow]", () => {
   const hashes = new Set();
   for (const seed of [3, 8]) {
     const [one, other] = [runSeed(seed, { steps }), runSeed(seed, { steps })];

@@ -66,7 +66,7 @@ test("every kind of write accepts `expiresAt`, and entries, history and watches 
     expect(await boat.put("a", "", options).catch(String)).toContain("`expiresAt`");
 });
 
-test("after downtime, no request sees an expired key, while locks and leases stay valid", async () => {
+test("after downtime, no request sees an expired key, while locks and leases stay valid [slow]", async () => {
   const { cluster, boat } = await start(3);
   const lease = await boat.lease({ ttlMs: 60_000 });
   await boat.put("member", "", { lease });
@@ -164,7 +164,7 @@ test("a read-only transaction finishes even if keys are constantly refreshed or 
   expect(await runsOf((key) => boat.delete(key))).toBe(2);
 });
 
-test("after downtime, no node serves an expired key before the leader has set the time", async () => {
+test("after downtime, no node serves an expired key before the leader has set the time [slow]", async () => {
   const { cluster, boat, servers } = await start(3);
   await boat.put("token", "", { ttlMs: hourMs });
   const readers = [];

@@ -2,6 +2,7 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { Client } from "../../src/connection/client.ts";
 import { testCluster } from "../../src/testing.ts";
+import { sampled } from "../support/harness/sweep.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 import { errorOf } from "../unit/library/recipe-support.ts";
 
@@ -30,11 +31,16 @@ describe.each([
   ["elect", (boat) => boat.elect("a", "me", { ttlMs, waitMs: 300 }, () => {})],
   ["lease", (boat) => boat.lease({ ttlMs })],
 ])("a failed `%s` leaves nothing behind", (_, acquire) => {
-  test.each([
-    [5000, 2000],
-    [1000, 0],
-    [1000, 20_000],
-  ])("with a timeout of %d ms, if the node stalls for %d ms more", async (timeoutMs, moreMs) => {
+  test.each(
+    sampled(
+      [
+        [5000, 2000],
+        [1000, 0],
+        [1000, 20_000],
+      ],
+      3,
+    ),
+  )("with a timeout of %d ms, if the node stalls for %d ms more", async (timeoutMs, moreMs) => {
     using world = await start(timeoutMs);
     const { cluster, boat } = world;
     cluster.pause(1);

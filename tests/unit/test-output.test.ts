@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
+import { slowTag, withoutTag } from "../../scripts/shared/test-tags.ts";
 import { TestOutput } from "../../scripts/verify/test-output.ts";
 import { TestTimings } from "../../scripts/verify/test-timings.ts";
 
@@ -21,6 +22,19 @@ test.each([{}, { GITHUB_ACTIONS: "true" }])("only failures are shown with %j", (
   expect(shown).not.toMatch(/good|works|waits/);
   expect(output.counts).toEqual({ pass: 1, fail: 1, skip: 1 });
   expect([output.files.size, [...output.missing]]).toEqual([2, ["fish"]]);
+});
+
+test("only tagged tests are left out, and they do not count as skipped", () => {
+  const cwd = temporaryFolder();
+  const names = ["a slow disk", "two\nlines", `tagged ${slowTag}`, `two\nlines ${slowTag}`];
+  const source = `test.each(${JSON.stringify(names)})("%s", () => {});`;
+  writeFileSync(join(cwd, "some.test.ts"), source);
+  writeFileSync(join(cwd, "all.test.ts"), `test("tagged ${slowTag}", () => {});`);
+  const words = [process.execPath, "test", "--parallel=2", "--only-failures", withoutTag(slowTag)];
+  const { stderr, success } = Bun.spawnSync(words, { cwd, env: {} });
+  const output = new TestOutput();
+  expect(`${stderr}`.split(/\r?\n/).flatMap((line) => output.read(line) ?? [])).toEqual([]);
+  expect([success, output.counts]).toEqual([true, { pass: 2, fail: 0, skip: 0 }]);
 });
 
 test("the slowest files of all runs are listed, without those of an earlier run", () => {

@@ -154,7 +154,8 @@ export class TreeCopy {
   }
 
   async ask(detector: Detector, msMax: number): Promise<Finding> {
-    const { end, ms, output } = await this.run(detector.words, { ms: msMax });
+    const env = { TEST_SWEEPS: "1" };
+    const { end, ms, output } = await this.run(detector.words, { ms: msMax, env });
     if (end === "passed") return { detector, ms, noticed: null };
     const seed = runsSeeds(detector) ? lastSeed(output) : null;
     if (end === "failed") return { detector, ms, noticed: { ...noticeIn(output), seed } };

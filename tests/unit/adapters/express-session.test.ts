@@ -2,6 +2,7 @@
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import session from "express-session";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { useWarnings } from "../library/jobs/support.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { call, dayMs, hourMs, lasting, minuteMs } from "./session-support.ts";
@@ -12,19 +13,24 @@ const key = "express-session/a";
 
 const minutesLeft = async (name = key) => Math.round((await t.boat.ttl(name))! / minuteMs);
 
-test.each([
-  ["no cookie", () => ({}), {}, 24 * 60],
-  ["no expiry", () => ({ cookie: { expires: null } }), { ttlMs: hourMs }, 60],
-  ["only `expires`", () => lasting(hourMs, null), { ttlMs: 100 }, 60],
-  ["an outdated `expires`", () => lasting(-dayMs, hourMs), {}, 60],
-  ["an extended `expires`", () => lasting(hourMs, minuteMs), {}, 60],
-  ["an endless cookie", () => lasting(1e15), {}, 9e12 / minuteMs],
-])("a session with %s gets the right TTL", async (_, create, options, minutes) => {
+test.each(
+  sampled(
+    [
+      ["no cookie", () => ({}), {}, 24 * 60],
+      ["no expiry", () => ({ cookie: { expires: null } }), { ttlMs: hourMs }, 60],
+      ["only `expires`", () => lasting(hourMs, null), { ttlMs: 100 }, 60],
+      ["an outdated `expires`", () => lasting(-dayMs, hourMs), {}, 60],
+      ["an extended `expires`", () => lasting(hourMs, minuteMs), {}, 60],
+      ["an endless cookie", () => lasting(1e15), {}, 9e12 / minuteMs],
+    ],
+    4,
+  ),
+)("a session with %s gets the right TTL", async (_, create, options, minutes) => {
   await call(new BoatStore(t.boat, options), "set", "a", create());
   expect(await minutesLeft()).toBe(minutes);
 });
 
-test("`touch` does not wait behind the application's burst", async () => {
+test("`touch` does not wait behind the application's burst [slow]", async () => {
   const store = new BoatStore(t.boat);
   await call(store, "set", "a", lasting(minuteMs));
   const burst = Promise.all(times(4000, () => t.boat.put("row", "")));
@@ -57,7 +63,7 @@ test.each([
   expect(await call(store, "get", "a")).toBeNull();
 });
 
-test("`all`, `length` and `clear` cover any number of sessions, and only their prefix", async () => {
+test("`all`, `length` and `clear` cover any number of sessions, and only their prefix [slow]", async () => {
   const store = new BoatStore(t.boat, { prefix: "s/" });
   const ids = times(600, (at) => `${1000 + at}`.padEnd(1000, "x"));
   await Promise.all(ids.map((id) => call(store, "set", id, { user: "ann" })));
@@ -103,7 +109,7 @@ test("bad arguments are rejected at once", () => {
   );
 });
 
-test.each([0, -dayMs, null, undefined])(
+test.each(sampled([0, -dayMs, null, undefined], 4))(
   "a past `expires` with an `originalMaxAge` of %p deletes the session",
   async (originalMaxAge) => {
     const store = new BoatStore(t.boat);

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-test("node-cron: only one instance executes each run, even if another instance asks a minute late", async () => {
+test("node-cron: only one instance executes each run, even if another instance asks a minute late [slow]", async () => {
   await using cluster = await testCluster();
   const [first, second] = [await cluster.connect(), await cluster.connect()].map((boat) =>
     runCoordinator(boat),

@@ -20,6 +20,7 @@ import {
 import { instrument } from "../../../src/adapters/opentelemetry.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { PermanentError, SnoozeError } from "../../../src/index.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { earlierRelease, useWarnings } from "../library/jobs/support.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../library/recipe-support.ts";
 
@@ -122,30 +123,35 @@ test("a request, its job and the handler's calls share one trace, and a retry li
   ]);
 });
 
-test.each([
-  ["tx.add", (q) => t.boat.transact((tx) => tx.add(q, 0)), continued("request > create q")],
-  [
-    "tx.add in a namespace",
-    (q) => t.boat.namespace("app/").transact((tx) => tx.add(q, 0)),
-    continued("request > create q"),
-  ],
-  [
-    "a priority and a group",
-    (q) => q.add(0, { priority: 1, group: "g" }),
-    continued("request > send q"),
-  ],
-  ["a delay", (q) => q.add(0, { delayMs: 1 }), linked("request > send q")],
-  [
-    "a fixed start time",
-    (q) => q.add(0, { runAt: t.cluster.timeOfDay + 100 }),
-    linked("request > send q"),
-  ],
-  [
-    "reschedule",
-    async (q) => q.reschedule((await q.add(0)).id, { delayMs: 100 }),
-    linked("request > send q"),
-  ],
-])(
+test.each(
+  sampled(
+    [
+      ["tx.add", (q) => t.boat.transact((tx) => tx.add(q, 0)), continued("request > create q")],
+      [
+        "tx.add in a namespace",
+        (q) => t.boat.namespace("app/").transact((tx) => tx.add(q, 0)),
+        continued("request > create q"),
+      ],
+      [
+        "a priority and a group",
+        (q) => q.add(0, { priority: 1, group: "g" }),
+        continued("request > send q"),
+      ],
+      ["a delay", (q) => q.add(0, { delayMs: 1 }), linked("request > send q")],
+      [
+        "a fixed start time",
+        (q) => q.add(0, { runAt: t.cluster.timeOfDay + 100 }),
+        linked("request > send q"),
+      ],
+      [
+        "reschedule",
+        async (q) => q.reschedule((await q.add(0)).id, { delayMs: 100 }),
+        linked("request > send q"),
+      ],
+    ],
+    3,
+  ),
+)(
   "a job's run continues the producer's trace, or links to it if the job was deferred: %s",
   async (_, add, expected) => {
     await inSpan("request", () => add(t.boat.queue("q")));
@@ -287,7 +293,7 @@ test("below feature level 4, jobs are added without trace context, and only the 
   expect(runs()).toEqual(times(3, () => ["process q"]));
 });
 
-test("trace context never pushes a job or a transaction over its size limit", async () => {
+test("trace context never pushes a job or a transaction over its size limit [slow]", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => {
     for (let at = 0; at < 9999; at++) tx.delete(`${at}`);

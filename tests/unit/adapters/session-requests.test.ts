@@ -13,6 +13,7 @@ import express from "express";
 import session from "express-session";
 import fastify from "fastify";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { useWarnings } from "../library/jobs/support.ts";
 import { times, useBench } from "../library/recipe-support.ts";
 import { call, hourMs, minuteMs } from "./session-support.ts";
@@ -132,7 +133,7 @@ describe.each([
   ["express-session with `resave`", expressWith({ resave: true })],
   ["@fastify/session", fastifyWith({})],
 ])("%s", (_, listen) => {
-  test("a session keeps its changes while it is used, and expires when it is idle", async () => {
+  test("a session keeps its changes while it is used, and expires when it is idle [slow]", async () => {
     const visit = await startSite(listen, t.boat);
     const { cookie } = await visit("", logIn("ann"));
     await visit(cookie, ({ session }) => Object.assign(session, { user: "bob" }));
@@ -144,7 +145,8 @@ describe.each([
     expect([await t.boat.count({ prefix: "express-session/" }), warnings]).toEqual([0, []]);
   });
 
-  test.each(Object.keys(events))("%s at any point of a request is final", async (event) => {
+  const eventNames = sampled(Object.keys(events), 5);
+  test.each(eventNames)("%s at any point of a request is final", async (event) => {
     let pause: () => Promise<void>;
     const visitPaused = await startSite(listen, t.boat, () => pause());
     const visit = await startSite(listen, t.other);

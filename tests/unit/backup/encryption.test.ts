@@ -249,7 +249,7 @@ async function keyedWorld() {
   };
 }
 
-test("an encrypted backup contains no plain text, and restores each point in time", async () => {
+test("an encrypted backup contains no plain text, and restores each point in time [slow]", async () => {
   const { follow, keyed, restore, files, names, events } = await keyedWorld();
   const { save, stop } = follow({ partsMax: 2 }, keyed(a));
   const first = await save("secret-key", "secret-1");

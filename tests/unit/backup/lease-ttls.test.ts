@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { LeaseTtls } from "../../../src/backup/lease-ttls.ts";
 
-test("leases in any order, and repeated leases, behave as in a Map", () => {
+test("leases in any order, and repeated leases, behave as in a Map [slow]", () => {
   const pairs = fc.array(fc.tuple(fc.nat(60), fc.nat()), { size: "large" });
   fc.assert(
     fc.property(pairs, pairs, (sorted, others) => {

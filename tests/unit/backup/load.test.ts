@@ -10,6 +10,7 @@ import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 const startMs = Date.UTC(2026, 0);
 /** Revision `n` is written `n` seconds after the start. */
@@ -98,7 +99,7 @@ test("a full copy that finishes after later changes neither reverses its span no
   expect(spans).toEqual([{ from: 3, to: 6, fromMs: timeOf(6), toMs: timeOf(6) }]);
 });
 
-test.each(range(1, 6))(
+test.each(sampled(range(1, 6), 5))(
   "every revision matches the model, no matter how files and pages are split or overlap (seed %d)",
   async (seed) => {
     const random = seededRandom(seed);

@@ -313,7 +313,7 @@ function restorableFrom(first, names) {
   return revisions;
 }
 
-test("with overlapping, lost and locked files, retention keeps every restore point after the cutoff", async () => {
+test("with overlapping, lost and locked files, retention keeps every restore point after the cutoff [slow]", async () => {
   for (let seed = 1; seed <= 12; seed++) {
     const random = seededRandom(seed);
     const names = history(100, 350);

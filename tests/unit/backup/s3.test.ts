@@ -14,6 +14,7 @@ import type { Variables } from "../../../src/backup/s3/settings.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { type Fault, type Kind, s3Error, silence, startS3 } from "../../support/harness/s3-mock.ts";
 import { lacksPosix, posixTest } from "../../support/harness/skip.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-s3-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -139,18 +140,23 @@ test.each([
 const kinds: readonly Kind[] = ["list", "get", "put", "start", "part", "complete", "delete"];
 const lostResponse: Fault = (serve) => serve() && s3Error(502, "BadGateway");
 
-test.each([
-  ["500", () => s3Error(500, "Other")],
-  ["503", () => s3Error(503, "SlowDown")],
-  ["429", () => new Response("", { status: 429 })],
-  ["RequestTimeout", () => s3Error(400, "RequestTimeout")],
-  ["silence", silence],
-  ["a lost response", lostResponse],
-  [
-    "a stalled response body",
-    () => new Response(new ReadableStream({ start: (to) => to.enqueue("<") })),
-  ],
-] as [string, Fault][])("every kind of request is retried after %s", async (_, fault) => {
+test.each(
+  sampled(
+    [
+      ["500", () => s3Error(500, "Other")],
+      ["503", () => s3Error(503, "SlowDown")],
+      ["429", () => new Response("", { status: 429 })],
+      ["RequestTimeout", () => s3Error(400, "RequestTimeout")],
+      ["silence", silence],
+      ["a lost response", lostResponse],
+      [
+        "a stalled response body",
+        () => new Response(new ReadableStream({ start: (to) => to.enqueue("<") })),
+      ],
+    ] as [string, Fault][],
+    5,
+  ),
+)("every kind of request is retried after %s", async (_, fault) => {
   using s3 = startS3();
   for (const kind of kinds) s3.faults[kind] = [fault];
   await useAll(storageOf(s3.variables, { silenceMs: 100, silencesMax: 8 }));

@@ -11,7 +11,6 @@ import {
   type RequestResult,
 } from "../../../src/client/request.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 import { type ClientTestOptions, client, FakeCluster, report } from "./client-support.ts";
 
 const rejecting = (reason: Rejection, nodes: readonly NodeReport[] = []): FakeCluster => {
@@ -278,7 +277,7 @@ describe("an invalid command line sends nothing", () => {
     expect(setting.cluster?.requests).toHaveLength(0);
   });
 
-  sweepTest("a value of exactly 1 MiB is valid", async () => {
+  test("a value of exactly 1 MiB is valid [slow]", async () => {
     expect((await client(["put", "k", "--file", fits])).exit).toBe(0);
   });
 });

@@ -145,7 +145,7 @@ const oddTexts = [
 const oddBytes = [new Uint8Array([0xff]), new Uint8Array([0xed, 0xa0, 0x80]), new Uint8Array(0)];
 const { keyBytesMax, valueBytesMax } = storeLimits;
 
-test("import accepts everything that export writes, including the largest and most unusual keys and values", async () => {
+test("import accepts everything that export writes, including the largest and most unusual keys and values [slow]", async () => {
   const from = new FakeCluster();
   const values = [
     ...oddTexts.map(encodeUtf8),

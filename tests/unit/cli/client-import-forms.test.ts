@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { parseExportLine } from "../../../src/backup/export-format.ts";
 import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
 import { toBinaryString } from "../../../src/base/bytes.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 async function importText(stdin: string, flags: readonly string[] = []) {
@@ -146,10 +147,15 @@ test("etcd records that are already decoded are imported as text, with a warning
   expect(stderr).toContain("all lines as text");
 });
 
-test.each([
-  ["an object with a toString field", '{"toString":0}'],
-  ["a deeply nested array", `${"[".repeat(100_000)}${"]".repeat(100_000)}`],
-])("%s in a revision or flags field is ignored", async (_, field) => {
+test.each(
+  sampled(
+    [
+      ["an object with a toString field", '{"toString":0}'],
+      ["a deeply nested array", `${"[".repeat(100_000)}${"]".repeat(100_000)}`],
+    ],
+    2,
+  ),
+)("%s in a revision or flags field is ignored", async (_, field) => {
   const records = [
     `{"header":{"revision":${field}}}`,
     `{"key":"YQ==","value":"MQ==","mod_revision":${field}}`,

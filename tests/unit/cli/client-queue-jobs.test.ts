@@ -7,6 +7,7 @@ import { OperatorError } from "../../../src/base/error.ts";
 import { BoatError } from "../../../src/index.ts";
 import * as jobChanges from "../../../src/library/queue/job-changes.ts";
 import * as queueNames from "../../../src/library/queue/queue-names.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
 
@@ -227,21 +228,31 @@ test("`show` reports which running limit is holding jobs back", async () => {
 const slow = { jobs: 1, windowMs: 60_000 };
 const workerRate = "a worker's rate limit has been reached";
 const groupsFull = "every group with waiting jobs has reached its limit on running jobs";
-test.each([
-  ["pause", "paused", "the queue is paused", { pause: {} }],
-  ["pause", "groups paused", "every group with waiting jobs is paused", { pause: { group: "g" } }],
-  ["rate", "rate limit", "the rate limit has been reached", { limits: { rate: slow } }],
-  ["rate", "rate limit", workerRate, { limit: slow }],
-  ["rate", "rate limit", workerRate, { limit: slow, limits: { rate: { ...slow, jobs: 9 } } }],
-  [
-    "running",
-    "running limit",
-    "the queue's limit on running jobs has been reached",
-    { limits: { running: 1 } },
-  ],
-  ["running", "running limit", groupsFull, { limits: { running: 9, runningPerGroup: 1 } }],
-  ["no-worker", "no worker", "no worker is taking jobs", { hasWorker: false }],
-])(
+test.each(
+  sampled(
+    [
+      ["pause", "paused", "the queue is paused", { pause: {} }],
+      [
+        "pause",
+        "groups paused",
+        "every group with waiting jobs is paused",
+        { pause: { group: "g" } },
+      ],
+      ["rate", "rate limit", "the rate limit has been reached", { limits: { rate: slow } }],
+      ["rate", "rate limit", workerRate, { limit: slow }],
+      ["rate", "rate limit", workerRate, { limit: slow, limits: { rate: { ...slow, jobs: 9 } } }],
+      [
+        "running",
+        "running limit",
+        "the queue's limit on running jobs has been reached",
+        { limits: { running: 1 } },
+      ],
+      ["running", "running limit", groupsFull, { limits: { running: 9, runningPerGroup: 1 } }],
+      ["no-worker", "no worker", "no worker is taking jobs", { hasWorker: false }],
+    ],
+    5,
+  ),
+)(
   "the library, `ls` and `show` agree on why a queue is blocked: %s, %s (case %#)",
   async (blockedBy, label, reason, { pause, limits = {}, limit, hasWorker = true }) => {
     const queue = t.boat.queue("mail");
@@ -263,7 +274,7 @@ test.each([
   },
 );
 
-test("the output includes the limits, the reason why jobs are waiting, and skipped scheduled runs", async () => {
+test("the output includes the limits, the reason why jobs are waiting, and skipped scheduled runs [slow]", async () => {
   const queue = t.boat.queue("mail");
   const rate = { jobs: 1, windowMs: 60_000 };
   for (const id of ["a", "b"]) await queue.add(0, { id, group: "customer/7" });

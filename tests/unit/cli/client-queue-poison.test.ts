@@ -1,5 +1,6 @@
 /** Tests how `client queue` and the metrics show suspect jobs, crashes and timed pauses. */
 import { expect, test } from "bun:test";
+import { sampled } from "../../support/harness/sweep.ts";
 import { atLevel } from "../library/jobs/support.ts";
 import { gate, times, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
@@ -16,11 +17,16 @@ async function endProcess(how: "close" | "dispose", concurrency = 1) {
 
 const crashesOf = async () => /crashes_total\{queue="q"\} (\d+)/.exec(await t.boat.metrics())[1];
 
-test.each([
-  ["no options", {}],
-  ["a priority", { priority: 1 }],
-  ["a group", { group: "g" }],
-])(
+test.each(
+  sampled(
+    [
+      ["no options", {}],
+      ["a priority", { priority: 1 }],
+      ["a group", { group: "g" }],
+    ],
+    3,
+  ),
+)(
   "`show` names a job with %s that has ended two processes, until it is gone",
   async (_, options) => {
     const queue = t.boat.queue("q");

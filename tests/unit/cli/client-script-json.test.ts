@@ -59,7 +59,7 @@ test("a lone bracket can be a key or a program name", () => {
   expect(wordsOf('lock n [ "a" ]')).toEqual(["lock", "n", "[", "a", "]"]);
 });
 
-test("a quoted value can contain a million escape sequences", () => {
+test("a quoted value can contain a million escape sequences [slow]", () => {
   expect(wordsOf(`put k "${"\\n".repeat(1 << 20)}"`)[2]).toHaveLength(1 << 20);
 });
 
@@ -95,6 +95,6 @@ test.each([
   expect(wordsOf(`put k '${text(2000)}'`)).toEqual(["put", "k", text(2000)]);
 });
 
-test("valid JSON and brackets that are not nested never reach the search limit", () => {
+test("valid JSON and brackets that are not nested never reach the search limit [slow]", () => {
   expect(wordsOf('a[1] [x] {"a":[1]} '.repeat(20_000))).toHaveLength(60_000);
 });

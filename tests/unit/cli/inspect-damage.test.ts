@@ -76,7 +76,7 @@ const simDisk = (log: LogWriter): SimDisk => {
 };
 
 describe("--verify reports the same result as a starting node", () => {
-  test("for a log that is truncated at any offset", async () => {
+  test("for a log that is truncated at any offset [slow]", async () => {
     const disk = simDisk(sampleLogWithTail());
     const size = disk.size("node1.log");
     const outcomes = new Set<string>();
@@ -89,7 +89,7 @@ describe("--verify reports the same result as a starting node", () => {
     expect(outcomes).toEqual(new Set(["valid", "truncated", "invalid"]));
   });
 
-  test("for any flipped bit", async () => {
+  test("for any flipped bit [slow]", async () => {
     const disk = simDisk(sampleLogWithTail());
     const outcomes = new Set<string>();
     for (let bit = 3; bit < disk.size("node1.log") * 8; bit += 37) {

@@ -38,7 +38,7 @@ test("an operation that exceeds a limit is rejected immediately and not sent", (
   expect(cluster.bytesSent).toBe(0);
 });
 
-test("if the leader crashes under load, every write is committed once and without an error", () => {
+test("if the leader crashes under load, every write is committed once and without an error [slow]", () => {
   for (let seed = 1; seed <= 20; seed++) {
     const cluster = new FakeCluster({ size: 5, seed });
     cluster.elect(1);

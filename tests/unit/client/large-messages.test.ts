@@ -11,7 +11,7 @@ const largePut = (key: string): Operation => {
   return putOperation(key, new Uint8Array(1 << 20));
 };
 
-test("a 1 MiB value can be written and read in 1,200-byte datagrams, even with packet loss", () => {
+test("a 1 MiB value can be written and read in 1,200-byte datagrams, even with packet loss [slow]", () => {
   for (const lost of [0, 5]) {
     const network = { lost, delayMsMax: 2 };
     const cluster = new FakeCluster({ size: 3, seed: 5, network, datagramBytesMax: 1_200 });
@@ -30,7 +30,7 @@ test("a 1 MiB value can be written and read in 1,200-byte datagrams, even with p
   }
 });
 
-test("when the leader changes, large writes in transit are canceled and sent to the new leader", () => {
+test("when the leader changes, large writes in transit are canceled and sent to the new leader [slow]", () => {
   const cluster = new FakeCluster({ size: 3, datagramBytesMax: 1_200 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });

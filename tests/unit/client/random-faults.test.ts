@@ -104,7 +104,7 @@ const networks: readonly (readonly [name: string, network: NetworkFaults, window
 ];
 
 for (const [name, network, window] of sweep({ sample: networks.slice(2), whole: networks })) {
-  test(`${name}: committed writes are applied once, rejected writes never, and unknown writes at most once`, () => {
+  test(`${name}: committed writes are applied once, rejected writes never, and unknown writes at most once [slow]`, () => {
     const total: Tally = { committed: 0, rejected: 0, unknown: 0 };
     for (let seed = 1; seed <= 30; seed++) {
       const tally = play(seed, network, window);

@@ -15,7 +15,7 @@ const tightWindow = {
   sessionIdleMs: 86_400_000,
 };
 
-test("many concurrent writes register only one session and are all committed", () => {
+test("many concurrent writes register only one session and are all committed [slow]", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(2);
   const handles = Array.from({ length: 1_000 }, (_, at) =>

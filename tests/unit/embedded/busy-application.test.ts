@@ -10,14 +10,13 @@ import { millis } from "../../../src/base/ids.ts";
 import { Stalls } from "../../../src/client/stalls.ts";
 import { open } from "../../../src/embedded.ts";
 import { freePorts } from "../../support/harness/ports.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-busy-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const timeoutMs = 60_000;
 
-test("if a call times out because the event loop was blocked, the error says so", async () => {
+test("if a call times out because the event loop was blocked, the error says so [slow]", async () => {
   await using boat = await open({ data: join(folder, "blocked"), timeoutMs });
   const calls = Promise.allSettled([
     boat.get("k", { timeoutMs: 50 }),
@@ -54,27 +53,24 @@ test("calls still complete and time out under fake timers", async () => {
   }
 });
 
-sweepTest(
-  "on the first instance, locks, mirrors and workers wait for the other instances, and other calls suggest a longer timeoutMs",
-  async () => {
-    const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1}`;
-    const common = { data: join(folder, "peers"), peers, insecure: true, log: () => {} };
-    await using first = await open({ ...common, id: 1, timeoutMs: 1 });
-    const stop = new AbortController();
-    const { signal } = stop;
-    const waits = [
-      first.lock("job", { signal }),
-      first.mirror({ signal }),
-      first.queue("mail").work(() => {}, { signal }),
-    ].map((call) => call.catch((error) => error.code));
-    // It takes a while before the node reports that it has no leader.
-    for (let message = ""; !message.includes("pass a longer `timeoutMs`"); )
-      message = await first.put("k", "v", { timeoutMs: 200 }).catch((error) => error.message);
-    stop.abort();
-    expect(await Promise.all(waits)).toEqual(["aborted", "aborted", "aborted"]);
+test("on the first instance, locks, mirrors and workers wait for the other instances, and other calls suggest a longer timeoutMs [slow]", async () => {
+  const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1}`;
+  const common = { data: join(folder, "peers"), peers, insecure: true, log: () => {} };
+  await using first = await open({ ...common, id: 1, timeoutMs: 1 });
+  const stop = new AbortController();
+  const { signal } = stop;
+  const waits = [
+    first.lock("job", { signal }),
+    first.mirror({ signal }),
+    first.queue("mail").work(() => {}, { signal }),
+  ].map((call) => call.catch((error) => error.code));
+  // It takes a while before the node reports that it has no leader.
+  for (let message = ""; !message.includes("pass a longer `timeoutMs`"); )
+    message = await first.put("k", "v", { timeoutMs: 200 }).catch((error) => error.message);
+  stop.abort();
+  expect(await Promise.all(waits)).toEqual(["aborted", "aborted", "aborted"]);
 
-    const lock = first.lock("other", { ttlMs: 600_000 });
-    await using _ = await open({ ...common, id: 2 });
-    expect((await lock).signal.aborted).toBe(false);
-  },
-);
+  const lock = first.lock("other", { ttlMs: 600_000 });
+  await using _ = await open({ ...common, id: 2 });
+  expect((await lock).signal.aborted).toBe(false);
+});

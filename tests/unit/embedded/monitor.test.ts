@@ -8,7 +8,6 @@ import { embeddedExamples } from "../../../scripts/shared/application.ts";
 import { open } from "../../../src/embedded.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-monitor-"));
@@ -75,25 +74,22 @@ test("a failed node is not alive, and an unknown health check is rejected", asyn
   });
 });
 
-sweepTest(
-  "the guide's example HTTP server responds with 503 once the client is closed",
-  async () => {
-    const boat = await open({ ...common, data: join(folder, "guide") });
-    const port = basePort + 20;
-    const example = embeddedExamples().find((code) => code.startsWith("createServer"));
-    const start = new Function("createServer", "boat", `return ${example.replace("9100", port)}`);
-    await using _server = start(createServer, boat);
-    const scrape = () =>
-      Promise.all(
-        ["metrics", "readyz", "livez"].map(async (path) => {
-          const response = await fetch(`http://127.0.0.1:${port}/${path}`, { keepalive: false });
-          return `${response.status} ${await response.text()}`;
-        }),
-      );
-    const responses = (...patterns) => patterns.map((pattern) => expect.stringMatching(pattern));
-    await boat.put("key", "value");
-    expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*readyz/s, /^200 .*livez/s));
-    await boat.dispose();
-    expect(await scrape()).toEqual(responses(/^503 .*closed/, /^503 /, /^503 /));
-  },
-);
+test("the guide's example HTTP server responds with 503 once the client is closed [slow]", async () => {
+  const boat = await open({ ...common, data: join(folder, "guide") });
+  const port = basePort + 20;
+  const example = embeddedExamples().find((code) => code.startsWith("createServer"));
+  const start = new Function("createServer", "boat", `return ${example.replace("9100", port)}`);
+  await using _server = start(createServer, boat);
+  const scrape = () =>
+    Promise.all(
+      ["metrics", "readyz", "livez"].map(async (path) => {
+        const response = await fetch(`http://127.0.0.1:${port}/${path}`, { keepalive: false });
+        return `${response.status} ${await response.text()}`;
+      }),
+    );
+  const responses = (...patterns) => patterns.map((pattern) => expect.stringMatching(pattern));
+  await boat.put("key", "value");
+  expect(await scrape()).toEqual(responses(/^200 # HELP/, /^200 .*readyz/s, /^200 .*livez/s));
+  await boat.dispose();
+  expect(await scrape()).toEqual(responses(/^503 .*closed/, /^503 /, /^503 /));
+});

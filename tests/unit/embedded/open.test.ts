@@ -15,7 +15,6 @@ import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { overwritesInPlace } from "../../../src/platform/resources.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { lacksLinux } from "../../support/harness/skip.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-"));
@@ -46,7 +45,7 @@ test("a folder cannot be opened twice and keeps its data, and a copy opens only 
   expect(await third.count()).toBe(1);
 });
 
-test("the log is preallocated with zeros on file systems that benefit, and the zeros are removed on close", async () => {
+test("the log is preallocated with zeros on file systems that benefit, and the zeros are removed on close [slow]", async () => {
   const data = at("zeros");
   const size = (): number => statSync(join(data, "node1.log")).size;
   const boat = await open({ data, timeoutMs });
@@ -79,79 +78,70 @@ test.skipIf(lacksLinux())(
   },
 );
 
-sweepTest(
-  "`open` waits for the folder's previous node to stop, no matter how long that takes",
-  async () => {
-    const data = at("slow");
-    const first = await open({ data, timeoutMs });
-    await first.put("k", "v");
-    const post = spyOn(Worker.prototype, "postMessage").mockImplementation(() => undefined);
-    first.close();
-    const [threads, messages] = [[...post.mock.contexts], [...post.mock.calls]];
-    post.mockRestore();
-    expect(messages.at(-1)![0]).toEqual({ kind: "stop" });
+test("`open` waits for the folder's previous node to stop, no matter how long that takes [slow]", async () => {
+  const data = at("slow");
+  const first = await open({ data, timeoutMs });
+  await first.put("k", "v");
+  const post = spyOn(Worker.prototype, "postMessage").mockImplementation(() => undefined);
+  first.close();
+  const [threads, messages] = [[...post.mock.contexts], [...post.mock.calls]];
+  post.mockRestore();
+  expect(messages.at(-1)![0]).toEqual({ kind: "stop" });
 
-    const started: unknown[] = [];
-    const onWorker = (worker: unknown): void => void started.push(worker);
-    process.on("worker", onWorker);
-    const opening = open({ data: `${data}/.`, timeoutMs });
-    await new Promise(setImmediate);
-    const startedEarly = started.length;
-    (threads.at(-1) as Worker).postMessage({ kind: "stop" });
-    await using second = await opening;
-    process.off("worker", onWorker);
-    expect([startedEarly, started.length, (await second.get("k"))?.text()]).toEqual([0, 1, "v"]);
-  },
-);
+  const started: unknown[] = [];
+  const onWorker = (worker: unknown): void => void started.push(worker);
+  process.on("worker", onWorker);
+  const opening = open({ data: `${data}/.`, timeoutMs });
+  await new Promise(setImmediate);
+  const startedEarly = started.length;
+  (threads.at(-1) as Worker).postMessage({ kind: "stop" });
+  await using second = await opening;
+  process.off("worker", onWorker);
+  expect([startedEarly, started.length, (await second.get("k"))?.text()]).toEqual([0, 1, "v"]);
+});
 
-sweepTest(
-  "a second node can `join` a single node, which transfers leadership when it is disposed",
-  async () => {
-    const lines: string[] = [];
-    const log = ({ message }: LogEntry): void => void lines.push(message);
-    const promoted = Promise.withResolvers<void>();
-    const common = { insecure: true, timeoutMs };
-    const [one, two] = [`127.0.0.1:${basePort}`, `127.0.0.1:${basePort + 1}`];
-    const alone = await open({ data: at("one"), timeoutMs });
-    await alone.put("k", "v");
-    await alone.dispose();
+test("a second node can `join` a single node, which transfers leadership when it is disposed [slow]", async () => {
+  const lines: string[] = [];
+  const log = ({ message }: LogEntry): void => void lines.push(message);
+  const promoted = Promise.withResolvers<void>();
+  const common = { insecure: true, timeoutMs };
+  const [one, two] = [`127.0.0.1:${basePort}`, `127.0.0.1:${basePort + 1}`];
+  const alone = await open({ data: at("one"), timeoutMs });
+  await alone.put("k", "v");
+  await alone.dispose();
 
-    await using first = await open({ ...common, data: at("one"), listen: one, log });
-    await using second = await open({
-      ...{ ...common, data: at("two"), id: 2, listen: two, join: one },
-      log: ({ message }) => message.includes("is a voter") && promoted.resolve(),
-    });
-    await promoted.promise;
-    expect((await second.get("k"))?.text()).toBe("v");
-    await first.dispose();
-    expect(lines).toContain("n1 transfers leadership to n2");
-    await expect(open({ data: at("one") })).rejects.toMatchObject({
-      code: "listen-required",
-      message:
-        "node 1 cannot run without a port: it is not the only member: its cluster has members 1, 2\n  - pass its address as `listen`, and the secret as `secretFile`",
-    });
-    expect(lines.join()).not.toContain("will not join");
-  },
-);
+  await using first = await open({ ...common, data: at("one"), listen: one, log });
+  await using second = await open({
+    ...{ ...common, data: at("two"), id: 2, listen: two, join: one },
+    log: ({ message }) => message.includes("is a voter") && promoted.resolve(),
+  });
+  await promoted.promise;
+  expect((await second.get("k"))?.text()).toBe("v");
+  await first.dispose();
+  expect(lines).toContain("n1 transfers leadership to n2");
+  await expect(open({ data: at("one") })).rejects.toMatchObject({
+    code: "listen-required",
+    message:
+      "node 1 cannot run without a port: it is not the only member: its cluster has members 1, 2\n  - pass its address as `listen`, and the secret as `secretFile`",
+  });
+  expect(lines.join()).not.toContain("will not join");
+});
 
-sweepTest(
-  "a node that already has data ignores `join` and logs that, and its client ignores the other cluster",
-  async () => {
-    const [own, other] = [`127.0.0.1:${basePort + 2}`, `127.0.0.1:${basePort + 3}`];
-    const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
-    await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
-    await (await open(common)).dispose();
-    const lines: string[] = [];
-    const log = ({ message }: LogEntry): void => void lines.push(message);
-    await using boat = await open({ ...common, id: 1, join: other, log });
-    expect(lines).toContainEqual(expect.stringContaining("will not join"));
-    expect((await boat.status()).nodes.filter(({ role }) => role !== null)).toMatchObject([
-      { id: 1 },
-    ]);
-  },
-);
+test("a node that already has data ignores `join` and logs that, and its client ignores the other cluster [slow]", async () => {
+  const [own, other] = [`127.0.0.1:${basePort + 2}`, `127.0.0.1:${basePort + 3}`];
+  const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
+  await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
+  await (await open(common)).dispose();
+  const lines: string[] = [];
+  const log = ({ message }: LogEntry): void => void lines.push(message);
+  await using boat = await open({ ...common, id: 1, join: other, log });
+  expect(lines).toContainEqual(expect.stringContaining("will not join"));
+  expect((await boat.status()).nodes.filter(({ role }) => role !== null)).toMatchObject([
+    { id: 1 },
+  ]);
+});
 
-test("if the node fails, its calls, watches and locks fail too, and the folder is released", async () => {
+test("if the node fails, its calls, watches and locks fail too, and the folder is released [slow]", async () => {
   const data = at("failing");
   const failures: BoatError[] = [];
   const reported = Promise.withResolvers<void>();
@@ -183,7 +173,7 @@ test("if the node fails, its calls, watches and locks fail too, and the folder i
   expect((await again.get("k"))?.bytes.length).toBe(1 << 20);
 });
 
-test("an ordinary disk that shares the thread pool reports each sync before the call returns", () => {
+test("an ordinary disk that shares the thread pool reports each sync before the call returns [slow]", () => {
   const synced: number[] = [];
   const policy = new FsyncPolicy({ sharesPool: true });
   const disk = new FileDisk(at("disk"), ({ operationId }) => synced.push(operationId), policy);
@@ -195,7 +185,7 @@ test("an ordinary disk that shares the thread pool reports each sync before the 
   expect(synced).toEqual([1, 2]);
 });
 
-test("the worker thread's bundle uses no APIs that are missing in Node.js 20", async () => {
+test("the worker thread's bundle uses no APIs that are missing in Node.js 20 [slow]", async () => {
   const { outputs } = await Bun.build({
     entrypoints: [join(import.meta.dir, "../../../src/embedded/worker.ts")],
     ...{ target: "bun", minify: { whitespace: true } },

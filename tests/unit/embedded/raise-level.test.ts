@@ -15,7 +15,8 @@ import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { type Recording, recordings } from "../../support/harness/application-data.ts";
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
-import { posixSweepTest, sweep } from "../../support/harness/sweep.ts";
+import { posixTest } from "../../support/harness/skip.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
@@ -48,8 +49,8 @@ test.each(sweep({ sample: older.slice(0, 1), whole: older }))(
   },
 );
 
-posixSweepTest(
-  "the level is not raised while a client from an earlier release is connected",
+posixTest(
+  "the level is not raised while a client from an earlier release is connected [slow]",
   async () => {
     const { options, warnings, raised } = await oldFolder("beside", recordings[0]!);
     const opening = open(options);

@@ -22,7 +22,7 @@ import { Boat, connect } from "../../../src/index.ts";
 import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
-import { posixSweepTest, sweepTest } from "../../support/harness/sweep.ts";
+import { posixTest } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
@@ -30,7 +30,7 @@ afterAll(() => rmSync(folder, { recursive: true }));
 const at = (name: string): string => join(folder, name);
 const common = { shared: true, timeoutMs: 60_000, log: () => {} };
 
-test("across two takeovers, each write is applied once, a lock stays held, and a watch misses no changes", async () => {
+test("across two takeovers, each write is applied once, a lock stays held, and a watch misses no changes [slow]", async () => {
   const lines: string[] = [];
   const log = ({ message }: LogEntry): void => void lines.push(message);
   // This path is too long to be a socket address.
@@ -62,7 +62,7 @@ test("across two takeovers, each write is applied once, a lock stays held, and a
   expect(readdirSync(options.data).filter((name) => name.startsWith("."))).toEqual([]);
 });
 
-sweepTest("only one of four clients starts a thread to take over the node", async () => {
+test("only one of four clients starts a thread to take over the node [slow]", async () => {
   const options = { ...common, data: at("turn") };
   const holder = await open(options);
   const guests = await Promise.all([1, 2, 3, 4].map(() => open(options)));
@@ -75,8 +75,8 @@ sweepTest("only one of four clients starts a thread to take over the node", asyn
   expect([threads, sums.toSorted()]).toEqual([1, [1, 2, 3, 4]]);
 });
 
-posixSweepTest(
-  "an owner without `shared` still serves clients and the CLI, and a second unshared `open` suggests the option",
+posixTest(
+  "an owner without `shared` still serves clients and the CLI, and a second unshared `open` suggests the option [slow]",
   async () => {
     const data = at("plain");
     const holder = await open({ ...common, data, shared: false });
@@ -121,7 +121,7 @@ posixSweepTest(
   },
 );
 
-sweepTest("a client without network options keeps the node's port when it takes over", async () => {
+test("a client without network options keeps the node's port when it takes over [slow]", async () => {
   const data = at("port");
   const holder = await open({
     ...common,
@@ -146,29 +146,26 @@ const mib = 2 ** 20;
 const capacityOf = async (boat: Boat): Promise<number> =>
   Number(/^rusty_boat_capacity_bytes\S* (\d+)$/m.exec(await boat.metrics())![1]);
 
-sweepTest(
-  "one caller's `memoryBytes` applies even if another caller opened the folder first, and stays in effect after it closes",
-  async () => {
-    const options = { ...common, data: at("memory") };
-    await using first = await open(options);
-    await using second = await open(options);
-    const lock = await first.lock("job", { ttlMs: 600_000 });
-    const watch = first.watch({ key: "count" });
-    expect(await first.increment("count")).toBe(1);
-    const small = { ...options, memoryBytes: 128 * mib };
-    await using alone = await open({ ...small, data: at("memory alone") });
-    expect(await capacityOf(first)).toBeGreaterThan(await capacityOf(alone));
-    const application = await open(small);
-    expect(await capacityOf(application)).toBe(await capacityOf(alone));
-    expect(await second.increment("count")).toBe(2);
-    for (const sum of ["1", "2"]) expect((await watch.next()).value.text()).toBe(sum);
-    expect(lock.signal.aborted).toBe(false);
-    await application.dispose();
-    await first.dispose();
-    expect(await second.increment("count")).toBe(3);
-    expect(await capacityOf(second)).toBe(await capacityOf(alone));
-  },
-);
+test("one caller's `memoryBytes` applies even if another caller opened the folder first, and stays in effect after it closes [slow]", async () => {
+  const options = { ...common, data: at("memory") };
+  await using first = await open(options);
+  await using second = await open(options);
+  const lock = await first.lock("job", { ttlMs: 600_000 });
+  const watch = first.watch({ key: "count" });
+  expect(await first.increment("count")).toBe(1);
+  const small = { ...options, memoryBytes: 128 * mib };
+  await using alone = await open({ ...small, data: at("memory alone") });
+  expect(await capacityOf(first)).toBeGreaterThan(await capacityOf(alone));
+  const application = await open(small);
+  expect(await capacityOf(application)).toBe(await capacityOf(alone));
+  expect(await second.increment("count")).toBe(2);
+  for (const sum of ["1", "2"]) expect((await watch.next()).value.text()).toBe(sum);
+  expect(lock.signal.aborted).toBe(false);
+  await application.dispose();
+  await first.dispose();
+  expect(await second.increment("count")).toBe(3);
+  expect(await capacityOf(second)).toBe(await capacityOf(alone));
+});
 
 test("merging options picks the larger memory limit and the slower timing, and keeps heartbeatMs and electionMs together", () => {
   const one = { memoryBytes: 200, heartbeatMs: 20, electionMs: 300 };
@@ -183,33 +180,30 @@ test("merging options picks the larger memory limit and the slower timing, and k
   expect(inheritTuning({ memoryBytes: 100 }, { last: one })).toEqual({ ...one, memoryBytes: 100 });
 });
 
-sweepTest(
-  "a node that a script started adopts the port and secret of an application that opens the folder later",
-  async () => {
-    const data = at("later port");
-    const secretFile = at("secret");
-    writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
-    const withPort = { ...common, data, listen: `127.0.0.1:${basePort + 2}`, secretFile };
-    await using script = await open({ ...common, data });
-    const otherOptions = {
-      code: "folder-locked",
-      message: expect.stringContaining("different options"),
-    };
-    // The options are rejected while a second client is connected without a port, because that client
-    // would lose access to the node.
-    const guest = await open({ ...common, data });
-    await expect(open(withPort)).rejects.toMatchObject(otherOptions);
-    await guest.dispose();
-    const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: basePort + 2 });
-    await expect(open(withPort)).rejects.toMatchObject(otherOptions);
-    taken.close();
-    expect(await script.increment("calls")).toBe(1);
-    await using application = await open(withPort);
-    await using remote = await connect({ nodes: withPort.listen, secretFile, timeoutMs: 60_000 });
-    for (const [index, boat] of [script, application, remote].entries())
-      expect(await boat.increment("calls")).toBe(index + 2);
-  },
-);
+test("a node that a script started adopts the port and secret of an application that opens the folder later [slow]", async () => {
+  const data = at("later port");
+  const secretFile = at("secret");
+  writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
+  const withPort = { ...common, data, listen: `127.0.0.1:${basePort + 2}`, secretFile };
+  await using script = await open({ ...common, data });
+  const otherOptions = {
+    code: "folder-locked",
+    message: expect.stringContaining("different options"),
+  };
+  // The options are rejected while a second client is connected without a port, because that client
+  // would lose access to the node.
+  const guest = await open({ ...common, data });
+  await expect(open(withPort)).rejects.toMatchObject(otherOptions);
+  await guest.dispose();
+  const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: basePort + 2 });
+  await expect(open(withPort)).rejects.toMatchObject(otherOptions);
+  taken.close();
+  expect(await script.increment("calls")).toBe(1);
+  await using application = await open(withPort);
+  await using remote = await connect({ nodes: withPort.listen, secretFile, timeoutMs: 60_000 });
+  for (const [index, boat] of [script, application, remote].entries())
+    expect(await boat.increment("calls")).toBe(index + 2);
+});
 
 /**
  * Creates a folder and locks it, with `serve` handling connections to the lock. Returns the
@@ -256,8 +250,8 @@ test.each([
   },
 );
 
-posixSweepTest(
-  "a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store",
+posixTest(
+  "a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store [slow]",
   async () => {
     const data = at(".next/state");
     const warnings: string[] = [];
@@ -276,27 +270,24 @@ posixSweepTest(
   },
 );
 
-sweepTest(
-  "each backup target is handled by one process: the owner, or one client if the owner has a different target",
-  async () => {
-    const settings = { data: at("backup") };
-    const start = async (backup: string | null) => {
-      const node = new SharedNode({ settings, backup }, common, {
-        network: new ClientNetwork(),
-        direct: new DirectClients(),
-      });
-      await node.start();
-      return node;
-    };
-    const holder = await start("target");
-    const maker = await start("other target");
-    const guests = await Promise.all([start("target"), start("other target")]);
-    const makers = (): boolean[] => [holder, ...guests].map((node) => node.makesBackup());
-    expect([maker.makesBackup(), ...makers()]).toEqual([true, true, false, false]);
-    await maker.stop();
-    await eventually("another guest makes it", () => guests[1].makesBackup() || null);
-    expect(makers()).toEqual([true, false, true]);
-    await Promise.all(guests.map((node) => node.stop()));
-    await holder.stop();
-  },
-);
+test("each backup target is handled by one process: the owner, or one client if the owner has a different target [slow]", async () => {
+  const settings = { data: at("backup") };
+  const start = async (backup: string | null) => {
+    const node = new SharedNode({ settings, backup }, common, {
+      network: new ClientNetwork(),
+      direct: new DirectClients(),
+    });
+    await node.start();
+    return node;
+  };
+  const holder = await start("target");
+  const maker = await start("other target");
+  const guests = await Promise.all([start("target"), start("other target")]);
+  const makers = (): boolean[] => [holder, ...guests].map((node) => node.makesBackup());
+  expect([maker.makesBackup(), ...makers()]).toEqual([true, true, false, false]);
+  await maker.stop();
+  await eventually("another guest makes it", () => guests[1].makesBackup() || null);
+  expect(makers()).toEqual([true, false, true]);
+  await Promise.all(guests.map((node) => node.stop()));
+  await holder.stop();
+});

@@ -29,7 +29,6 @@ import { getOperation, putOperation } from "../../../src/store/operations/comman
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 import { until } from "./served-etcd.ts";
 
 useFastMachine();
@@ -209,14 +208,14 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     expect(warnings).toBe(hasSecret ? 0 : 1);
   });
 
-  sweepTest("a gateway without a key asks the nodes whether it may serve a proxy", async () => {
+  test("a gateway without a key asks the nodes whether it may serve a proxy [slow]", async () => {
     using http = startGateway(false, { hasSecret: false, keys: wellKnownKeys });
     const ask = () => fetch(`http://${http.host}/client`, { headers: paths["public name"] });
     const expected = hasSecret ? 426 : 403;
     await eventually(`status ${expected}`, async () => (await ask()).status === expected || null);
   });
 
-  sweepTest("a WebSocket client has only the rights of its key", async () => {
+  test("a WebSocket client has only the rights of its key [slow]", async () => {
     using http = startGateway(false);
     const check = async (path: string, role: string | null, operation) => {
       const open = (url: string) => new WebSocket(url, { headers: paths[path] });
@@ -290,7 +289,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     expect(unlisted.warnings).toEqual([]);
   });
 
-  sweepTest("etcd routes are open until authentication is enabled", async () => {
+  test("etcd routes are open until authentication is enabled [slow]", async () => {
     using etcd = await startEtcd(["boat.example"]);
     const jsonPaths = new Map([...methodsByJsonPath].map(([path, method]) => [method, path]));
     const must = async (path: string, request: object) => {

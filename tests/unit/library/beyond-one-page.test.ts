@@ -31,7 +31,7 @@ async function failJobs(count: number) {
   return queue;
 }
 
-test("retrying all failed jobs reports its progress if the cluster stops responding, and can be called again", async () => {
+test("retrying all failed jobs reports its progress if the cluster stops responding, and can be called again [slow]", async () => {
   const queue = await failJobs(520);
   const counts = [];
   const onProgress = (count: number) => counts.push(count) === 1 && t.cluster.pause(1);

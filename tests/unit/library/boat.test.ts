@@ -49,7 +49,7 @@ describe("a watch", () => {
     expect(await watching).toEqual([...written, "deleted"]);
   });
 
-  test("reports writes that the same client sends right after starting the watch", async () => {
+  test("reports writes that the same client sends right after starting the watch [slow]", async () => {
     for (let seed = 1; seed <= 8; seed++) {
       await using other = await testCluster({ seed });
       const client = await other.connect();
@@ -73,7 +73,7 @@ describe("a watch", () => {
 });
 
 describe("a lock", () => {
-  test("request ends within the timeout if the connection fails partway through", async () => {
+  test("request ends within the timeout if the connection fails partway through [slow]", async () => {
     await boat.put("k", "");
     for (let ms = 6; ms <= 14; ms += 2) {
       const began = cluster.now;
@@ -140,7 +140,7 @@ describe("a lock", () => {
 });
 
 describe("a semaphore", () => {
-  test("admits at most `limit` holders, in order, even when a client and the leader fail", async () => {
+  test("admits at most `limit` holders, in order, even when a client and the leader fail [slow]", async () => {
     for (let seed = 1; seed <= 10; seed++) {
       await using other = await testCluster({ seed });
       const clients = await Promise.all(Array.from({ length: 9 }, () => other.connect()));
@@ -170,7 +170,7 @@ describe("a semaphore", () => {
 });
 
 describe("a lease", () => {
-  test("keeps its keys while its process is alive, even across a leader failure", async () => {
+  test("keeps its keys while its process is alive, even across a leader failure [slow]", async () => {
     const lease = await boat.lease({ ttlMs: 10_000 });
     await boat.put("worker", "1", { lease });
     await cluster.killLeader();

@@ -134,23 +134,28 @@ describe("dispose()", () => {
 
 const work = (): void => undefined;
 
-test.each<[call: string, field: string, args: unknown[]]>([
-  ["lock", "name", [7]],
-  ["lock", "name", [""]],
-  ["lock", "name", ["n".repeat(3 << 19)]],
-  ["lock", "work", ["a", work, work]],
-  ["lock", "work", ["a", {}, "work"]],
-  ["lock", "work", ["a", Promise.resolve()]],
-  ["lock", "wait", ["a", work, { wait: 0 }]],
-  ["lock", "waitMs", ["a", work, { waitMs: "1s" }]],
-  ["lock", "ttlMs", ["a", { ttlMs: "10s" }]],
-  ["lock", "signal", ["a", { signal: {} }]],
-  ["semaphore", "limit", ["a", work]],
-  ["elect", "candidate", ["a", work]],
-  ["lease", "ttlMs", [{}]],
-  ["leader", "name", [undefined]],
-  ["observe", "after", ["a", { after: 1 }]],
-])(
+test.each<[call: string, field: string, args: unknown[]]>(
+  sampled(
+    [
+      ["lock", "name", [7]],
+      ["lock", "name", [""]],
+      ["lock", "name", ["n".repeat(3 << 19)]],
+      ["lock", "work", ["a", work, work]],
+      ["lock", "work", ["a", {}, "work"]],
+      ["lock", "work", ["a", Promise.resolve()]],
+      ["lock", "wait", ["a", work, { wait: 0 }]],
+      ["lock", "waitMs", ["a", work, { waitMs: "1s" }]],
+      ["lock", "ttlMs", ["a", { ttlMs: "10s" }]],
+      ["lock", "signal", ["a", { signal: {} }]],
+      ["semaphore", "limit", ["a", work]],
+      ["elect", "candidate", ["a", work]],
+      ["lease", "ttlMs", [{}]],
+      ["leader", "name", [undefined]],
+      ["observe", "after", ["a", { after: 1 }]],
+    ],
+    5,
+  ),
+)(
   "%s names the invalid argument `%s` in its error and sends nothing",
   async (call, field, args) => {
     const { cluster, boat } = await start();
@@ -206,7 +211,7 @@ describe("observe", () => {
     },
   );
 
-  test.each(["a", "z", null])(
+  test.each(sampled(["a", "z", null], 3))(
     "yields the new store's leader (%p) when the store is replaced",
     async (name) => {
       const { cluster, boat, other } = await start();
@@ -273,7 +278,7 @@ describe("a contended lock", () => {
       ],
       2,
     ),
-  )("with %d clients and %d slots is handed over without delay", async (count, limit) => {
+  )("with %d clients and %d slots is handed over without delay [slow]", async (count, limit) => {
     const cluster = await testCluster();
     const clients = await Promise.all(Array.from({ length: count }, () => cluster.connect()));
     let [holders, holdersMax] = [0, 0];

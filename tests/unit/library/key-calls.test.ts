@@ -33,7 +33,7 @@ const errorOf = (call: Promise<unknown>) =>
 /** With keys this long, a few hundred are too many to delete in one request. */
 const long = "x".repeat(1000);
 
-test("a range too large for one request is deleted only if the caller passes inParts", async () => {
+test("a range too large for one request is deleted only if the caller passes inParts [slow]", async () => {
   const keys = await fill(long, 1200);
   const range = { prefix: long, from: keys[1]!, to: keys[1199]! };
   expect(await errorOf(boat.delete(range))).toMatchObject({ code: "range-too-large" });
@@ -47,7 +47,7 @@ test("the parts of a delete are small enough even with the prefix of a namespace
   expect(await boat.namespace(prefix).delete({ prefix: "" }, { inParts: true })).toBe(600);
 });
 
-test("a delete that is aborted after some parts does not claim that it had no effect", async () => {
+test("a delete that is aborted after some parts does not claim that it had no effect [slow]", async () => {
   await fill(long, 2000);
   const stop = new AbortController();
   const deletion = errorOf(boat.delete({ prefix: long }, { inParts: true, signal: stop.signal }));

@@ -3,6 +3,7 @@
  * the option. The list of options comes from the error for an unknown option.
  */
 import { expect, test } from "bun:test";
+import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, useBench } from "./recipe-support.ts";
 
 const t = useBench();
@@ -49,7 +50,7 @@ const codes = {
   ...{ ttlMs: "ttl-out-of-range", windowMs: "ttl-out-of-range", keepFailedMs: "ttl-out-of-range" },
 };
 
-test.each(Object.entries(calls))(
+test.each(sampled(Object.entries(calls), 5))(
   "%s rejects a value of the wrong type for each option, and names the option",
   async (name, call) => {
     const own = name.replace(/^queue\.|^tx\.(?=add)/, "");

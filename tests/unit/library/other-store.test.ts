@@ -31,7 +31,7 @@ async function reinstall(cluster) {
   return young;
 }
 
-test("when the store is replaced, no acknowledged write is missing from the new one, and clients keep working", async () => {
+test("when the store is replaced, no acknowledged write is missing from the new one, and clients keep working [slow]", async () => {
   await using cluster = await testCluster();
   const old = await Promise.all([1, 2, 3].map(() => cluster.connect()));
   await Promise.all(old.map((boat, at) => boat.put(`first/${at}`, "1")));
@@ -196,7 +196,7 @@ describe("fencing tokens never decrease", () => {
     },
   );
 
-  test("a lock waiter keeps waiting, and acquires the lock after the restore", async () => {
+  test("a lock waiter keeps waiting, and acquires the lock after the restore [slow]", async () => {
     await using world = await start();
     const { cluster, boat } = world;
     const leader = await (await cluster.connect()).lock("l");

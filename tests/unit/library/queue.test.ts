@@ -21,7 +21,7 @@ test("jobs run in arrival order, and five minutes later only the queue's clock a
   ]);
 });
 
-test("short jobs share requests, run in order, and see the writes of earlier jobs", async () => {
+test("short jobs share requests, run in order, and see the writes of earlier jobs [slow]", async () => {
   const queue = t.boat.queue<number>("q");
   await t.boat.transact((tx) => times(400, (at) => tx.add(queue, at)));
   const seen: unknown[] = [];
@@ -40,7 +40,7 @@ test("short jobs share requests, run in order, and see the writes of earlier job
 });
 
 test.each([100, 0])(
-  "prefetched jobs are not held behind a long job, and keep their order (prefetch %d)",
+  "prefetched jobs are not held behind a long job, and keep their order (prefetch %d) [slow]",
   async (prefetch) => {
     const queue = t.boat.queue<number>("q");
     await t.boat.transact((tx) => times(200, (at) => tx.add(queue, at)));
@@ -75,7 +75,7 @@ test("a job that its worker has lost is not completed as part of a batch", async
   ]);
 });
 
-test("an idle worker sends one read a minute and is woken by a new job, even after a long backlog", async () => {
+test("an idle worker sends one read a minute and is woken by a new job, even after a long backlog [slow]", async () => {
   const seen = await collect(t.boat.queue("q"), { concurrency: 50 });
   await t.other.transact((tx) => times(300, (at) => tx.add(t.other.queue("q"), at)));
   await t.cluster.advance("11s");

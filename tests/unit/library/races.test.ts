@@ -5,7 +5,6 @@
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import type { Boat } from "../../../src/index.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 import { useWarnings } from "./jobs/support.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
@@ -94,7 +93,7 @@ test.each([
   },
 );
 
-sweepTest("a reservation lasts long enough for a very slow client's attempt", async () => {
+test("a reservation lasts long enough for a very slow client's attempt [slow]", async () => {
   const { distant, queue } = await busySchedule();
   const operations = await slowDown(distant, 1500);
   expect((await queue.repeat("beat", "new", { everyMs: 100 })).changed).toBe(true);
@@ -158,7 +157,7 @@ async function busyJob() {
   return { queue, operations: await slowDown(t.boat, 60) };
 }
 
-test("`cancel` starts no new attempt after its `timeoutMs`", async () => {
+test("`cancel` starts no new attempt after its `timeoutMs` [slow]", async () => {
   const { queue } = await busyJob();
   const startedAt = t.cluster.timeOfDay;
   expect((await errorOf(queue.cancel("poll", { timeoutMs: 1000 }))).code).toBe("conflict");
@@ -200,7 +199,7 @@ test.each([
 test.each([
   ["`put` wins", () => t.other.put("hot", "")],
   ["its revision is compacted", async () => t.other.compact((await t.other.put("b", "")).revision)],
-])("`transact` survives 110 runs in which %s, and warns repeatedly", async (_, disturb) => {
+])("`transact` survives 110 runs in which %s, and warns repeatedly [slow]", async (_, disturb) => {
   let runs = 0;
   await t.boat.transact(async (tx) => {
     await tx.get("hot");
@@ -213,20 +212,17 @@ test.each([
   expect(warnings.map(({ code }) => code)).toEqual(times(2, () => "transact-conflicts"));
 });
 
-sweepTest(
-  "`cancel` fails with advice if a job reruns faster than a round trip, and the advice works",
-  async () => {
-    const { queue, operations } = await busyJob();
-    expect(await errorOf(queue.cancel("poll"))).toMatchObject({
-      ...{ code: "conflict", applied: "no" },
-      message:
-        'cancel: job "poll" starts or ends a run between each read and the change (attempts: 20): pause the queue first',
-    });
-    expect(operations.filter(({ kind }) => kind === "txn").length).toBe(20);
-    await queue.pause();
-    expect(await queue.cancel("poll")).toBe(true);
-  },
-);
+test("`cancel` fails with advice if a job reruns faster than a round trip, and the advice works [slow]", async () => {
+  const { queue, operations } = await busyJob();
+  expect(await errorOf(queue.cancel("poll"))).toMatchObject({
+    ...{ code: "conflict", applied: "no" },
+    message:
+      'cancel: job "poll" starts or ends a run between each read and the change (attempts: 20): pause the queue first',
+  });
+  expect(operations.filter(({ kind }) => kind === "txn").length).toBe(20);
+  await queue.pause();
+  expect(await queue.cancel("poll")).toBe(true);
+});
 
 /**
  * Starts two jobs that hang while their leases are renewed three times per second. Returns their
@@ -255,7 +251,7 @@ test("`cancel` catches a running job whose lease is renewed faster than a full l
   ]);
 });
 
-test("`cancel` blames lease renewals if they are more frequent than one round trip", async () => {
+test("`cancel` blames lease renewals if they are more frequent than one round trip [slow]", async () => {
   await hangingJobs();
   await slowDown(t.boat, 400);
   expect((await errorOf(t.boat.queue("q").cancel("long"))).message).toBe(

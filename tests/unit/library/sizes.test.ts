@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { previewJson, toJson } from "../../../src/library/json-value.ts";
 import { describeThrown } from "../../../src/library/queue/job-errors.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
@@ -38,62 +39,90 @@ const job = "at most 1000000 bytes of JSON";
 const keyOrValue = "at most 1572864 bytes";
 const txnLimits = "10000 operations, 10000 comparisons";
 
-test.each([
-  ["a Buffer in a job", () => queue().add({ file: hugeBuffer }), job],
-  ["a string as a job", () => queue().add(huge), job],
-  ["a job with multibyte characters", () => queue().add("€".repeat(900_000)), job],
-  ["arrays that share their children", () => queue().add(sharing()), job],
-  ["objects that share their children", () => queue().add(sharing((a) => ({ a, b: a }))), job],
-  ["a sparse array", () => queue().add(new Array(2 ** 32 - 1)), job],
-  ["a field name", () => queue().add({ [huge]: 1 }), job],
-  ["the data of a schedule", () => queue().repeat("s", sharing(), { everyMs: 100 }), job],
-  ["a JSON value", () => t.boat.put("k", sharing()), keyOrValue],
-  ["a string value", () => t.boat.put("k", huge), keyOrValue],
-  ["a binary value", () => t.boat.put("k", hugeBuffer), keyOrValue],
-  ["a key", () => t.boat.get(huge), keyOrValue],
-  ["a key with multibyte characters", () => t.boat.get("€".repeat(600_000)), keyOrValue],
-  ["a watched prefix", () => t.boat.watch({ prefix: huge }), keyOrValue],
-  ["the name of a rate limit", () => t.boat.rateLimit(huge, {}), keyOrValue],
-  ["the name of a lock", () => t.boat.lock(huge), "at most 1572846 bytes"],
-  ["the name of an election", () => t.boat.leader(huge), "at most 1572845 bytes"],
-  ["an observed name", () => t.boat.observe(huge), "at most 1572845 bytes"],
-  ["the name of a queue", () => t.boat.queue(huge), "at most 976 bytes"],
-  ["a job ID", () => queue().result(huge), "at most 1008 bytes"],
-  ["a cron expression", () => queue().repeat("s", 0, { cron: huge }), "at most 1572864 characters"],
-  [
-    "an invalid cron expression",
-    () => queue().repeat("s", 0, { cron: huge.slice(0, 9000) }),
-    "is invalid",
-  ],
-  [
-    "a time zone",
-    () => queue().repeat("s", 0, { cron: "0 7 * * *", timeZone: huge }),
-    "at most 100 characters",
-  ],
-  ["a position", () => queue().list({ state: "failed", after: huge }), "must be the `next` value"],
-  ["prefixes", () => t.boat.createKey("a", { read: guarded(65, 0, "") }), "at most 64 prefixes"],
-  ["an unknown option", () => t.boat.get("k", { [huge]: 1 }), "…` is unknown"],
-  ["a Buffer as options", () => queue().add("file", hugeBuffer), "the options must be an object"],
-  ["a path", () => t.boat.put("k", { [huge.slice(0, 9000)]: new Map() }), "…` is a Map"],
-  [
-    "a key whose condition fails",
-    () => t.boat.put(huge.slice(0, 9000), "", { ifRevision: 5 }),
-    '…" does not exist',
-  ],
-  [
-    "large steps",
-    () => t.boat.txn({ do: guarded(10_000, 4, { put: "k", value: megabyte }) }),
-    txnLimits,
-  ],
-  [
-    "large conditions",
-    () =>
-      t.boat.txn({ if: guarded(9000, 3, { key: huge.slice(0, 1.2e6), exists: false }), do: [] }),
-    txnLimits,
-  ],
-  ["many steps", () => t.boat.txn({ do: [{ get: "k" }], else: guarded(10_000, 0, 0) }), txnLimits],
-  ["many conditions", () => t.boat.txn({ if: guarded(10_001, 0, 0), do: [] }), txnLimits],
-])("oversized input causes a short, specific error: %s", async (_, call, limit) => {
+test.each(
+  sampled(
+    [
+      ["a Buffer in a job", () => queue().add({ file: hugeBuffer }), job],
+      ["a string as a job", () => queue().add(huge), job],
+      ["a job with multibyte characters", () => queue().add("€".repeat(900_000)), job],
+      ["arrays that share their children", () => queue().add(sharing()), job],
+      ["objects that share their children", () => queue().add(sharing((a) => ({ a, b: a }))), job],
+      ["a sparse array", () => queue().add(new Array(2 ** 32 - 1)), job],
+      ["a field name", () => queue().add({ [huge]: 1 }), job],
+      ["the data of a schedule", () => queue().repeat("s", sharing(), { everyMs: 100 }), job],
+      ["a JSON value", () => t.boat.put("k", sharing()), keyOrValue],
+      ["a string value", () => t.boat.put("k", huge), keyOrValue],
+      ["a binary value", () => t.boat.put("k", hugeBuffer), keyOrValue],
+      ["a key", () => t.boat.get(huge), keyOrValue],
+      ["a key with multibyte characters", () => t.boat.get("€".repeat(600_000)), keyOrValue],
+      ["a watched prefix", () => t.boat.watch({ prefix: huge }), keyOrValue],
+      ["the name of a rate limit", () => t.boat.rateLimit(huge, {}), keyOrValue],
+      ["the name of a lock", () => t.boat.lock(huge), "at most 1572846 bytes"],
+      ["the name of an election", () => t.boat.leader(huge), "at most 1572845 bytes"],
+      ["an observed name", () => t.boat.observe(huge), "at most 1572845 bytes"],
+      ["the name of a queue", () => t.boat.queue(huge), "at most 976 bytes"],
+      ["a job ID", () => queue().result(huge), "at most 1008 bytes"],
+      [
+        "a cron expression",
+        () => queue().repeat("s", 0, { cron: huge }),
+        "at most 1572864 characters",
+      ],
+      [
+        "an invalid cron expression",
+        () => queue().repeat("s", 0, { cron: huge.slice(0, 9000) }),
+        "is invalid",
+      ],
+      [
+        "a time zone",
+        () => queue().repeat("s", 0, { cron: "0 7 * * *", timeZone: huge }),
+        "at most 100 characters",
+      ],
+      [
+        "a position",
+        () => queue().list({ state: "failed", after: huge }),
+        "must be the `next` value",
+      ],
+      [
+        "prefixes",
+        () => t.boat.createKey("a", { read: guarded(65, 0, "") }),
+        "at most 64 prefixes",
+      ],
+      ["an unknown option", () => t.boat.get("k", { [huge]: 1 }), "…` is unknown"],
+      [
+        "a Buffer as options",
+        () => queue().add("file", hugeBuffer),
+        "the options must be an object",
+      ],
+      ["a path", () => t.boat.put("k", { [huge.slice(0, 9000)]: new Map() }), "…` is a Map"],
+      [
+        "a key whose condition fails",
+        () => t.boat.put(huge.slice(0, 9000), "", { ifRevision: 5 }),
+        '…" does not exist',
+      ],
+      [
+        "large steps",
+        () => t.boat.txn({ do: guarded(10_000, 4, { put: "k", value: megabyte }) }),
+        txnLimits,
+      ],
+      [
+        "large conditions",
+        () =>
+          t.boat.txn({
+            if: guarded(9000, 3, { key: huge.slice(0, 1.2e6), exists: false }),
+            do: [],
+          }),
+        txnLimits,
+      ],
+      [
+        "many steps",
+        () => t.boat.txn({ do: [{ get: "k" }], else: guarded(10_000, 0, 0) }),
+        txnLimits,
+      ],
+      ["many conditions", () => t.boat.txn({ if: guarded(10_001, 0, 0), do: [] }), txnLimits],
+    ],
+    2,
+  ),
+)("oversized input causes a short, specific error: %s", async (_, call, limit) => {
   const { message, applied } = await errorOf(call);
   expect(message).toContain(limit);
   expect([message.length < 400, applied]).toEqual([true, "no"]);
@@ -101,7 +130,7 @@ test.each([
 
 const argument = { call: "put", name: "value" };
 
-test("fields that JSON omits do not count toward the limit", () => {
+test("fields that JSON omits do not count toward the limit [slow]", () => {
   const empty = Object.fromEntries(times(1000, (at) => [`f${at}`, undefined]));
   const json = toJson(new Array(5001).fill(empty), argument, { lengthMax: 1e6, rule: "" });
   expect(json).toHaveLength(3 * 5001 + 1);
@@ -162,10 +191,15 @@ test("a secret is redacted before a message is truncated", async () => {
   expect((await errorOf(t.boat.put(key, "", { ifRevision: 5 }))).message).not.toContain("abab");
 });
 
-test.each([
-  ["reads", 500_001, (tx) => tx.get("k"), "500000 pending reads"],
-  ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 pending `cancel` calls"],
-])(
+test.each(
+  sampled(
+    [
+      ["reads", 500_001, (tx) => tx.get("k"), "500000 pending reads"],
+      ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 pending `cancel` calls"],
+    ],
+    2,
+  ),
+)(
   "too many concurrent %s fail a transaction before any of them is sent",
   async (_, count, read, limit) => {
     const jobs = queue();
@@ -182,7 +216,7 @@ test.each([
   },
 );
 
-test("a transaction may read its own writes any number of times", async () => {
+test("a transaction may read its own writes any number of times [slow]", async () => {
   await t.boat.transact(async (tx) => {
     tx.put("total", 0);
     for (let row = 0; row < 120_000; row++) tx.put("total", (await tx.get("total")).json() + 1);

@@ -4,6 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { times } from "./recipe-support.ts";
 
 const others = (id: number): number[] => [1, 2, 3].filter((other) => other !== id);
@@ -24,7 +25,7 @@ const faults: Record<string, (cluster: TestCluster, leader: number) => void> = {
 };
 
 describe.each(Object.entries(faults))("with the injected fault: %s", (_, fault) => {
-  test.each([1, 2])(
+  test.each(sampled([1, 2], 2))(
     "each skip runs the nightly job and delivers that day's key expiry (seed %d)",
     async (seed) => {
       await using cluster = await testCluster({ seed });
@@ -80,7 +81,7 @@ test("a skip does not wait for clients or nodes that cannot respond", async () =
   expect(await msOfSkip(cluster)).toBeGreaterThan(100);
 });
 
-test("a skip returns even if a client is never idle", async () => {
+test("a skip returns even if a client is never idle [slow]", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const poll = (): unknown => boat.get("k").then(poll, () => undefined);

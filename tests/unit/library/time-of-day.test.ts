@@ -10,6 +10,7 @@ import { explainClockJump, latestClockJump } from "../../../src/client/status/cl
 import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, requestsOf, useBench } from "./recipe-support.ts";
 
 const bench = useBench();
@@ -122,7 +123,7 @@ describe.each([1, 3])("with %d nodes", (nodes) => {
 describe.each([yearMs, -yearMs, 5000, -5000])(
   "when one of three clocks is off by %d ms",
   (skewMs) => {
-    test.each([1, 2, 3])(
+    test.each(sampled([1, 2, 3], 3))(
       "the time and delays are correct if node %d is off from the start",
       async (id) => {
         await start(3, { [id]: skewMs });

@@ -5,7 +5,7 @@
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import type { Boat, Watch, WatchedChange } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 let cluster: TestCluster;
 let boat: Boat;
@@ -41,7 +41,7 @@ test("after `ready`, a watch misses no write from another client, even if its fi
   }
 });
 
-test("while no node responds, `ready` rejects but the watch keeps waiting and reports `connected`", async () => {
+test("while no node responds, `ready` rejects but the watch keeps waiting and reports `connected` [slow]", async () => {
   const { revision: after } = await putAll("x");
   cluster.partition([boat], [1, 2, 3]);
   const watch = boat.watch({ after });
@@ -63,7 +63,7 @@ test("while no node responds, `ready` rejects but the watch keeps waiting and re
   expect(watch.connected).toBe(false);
 });
 
-test("a client warns once if no node has served its watches for 30 s, and they resume afterwards", async () => {
+test("a client warns once if no node has served its watches for 30 s, and they resume afterwards [slow]", async () => {
   using warning = spyOn(process, "emitWarning").mockImplementation(() => {});
   const watches = [boat.watch({ key: "a" }), boat.watch({ key: "b" })];
   await Promise.all(watches.map(({ ready }) => ready));
@@ -97,7 +97,7 @@ test.each([
   expect(cluster.now).toBe(began);
 });
 
-test("an up-to-date watch survives the compaction of changes that have not been sent to it yet", async () => {
+test("an up-to-date watch survives the compaction of changes that have not been sent to it yet [slow]", async () => {
   const [mine, unrelated] = [boat.watch({ prefix: "big/" }), boat.watch({ prefix: "other/" })];
   await Promise.all([mine.ready, unrelated.ready]);
   const values = Array.from({ length: 4 }, (_, at) => new Uint8Array(900_000).fill(at));
@@ -135,30 +135,32 @@ test("when watches start together, only those with a compacted or future revisio
   expect(await Promise.all(firsts)).toEqual(["compacted", "c", "replaced"]);
 });
 
-sweepTest(
-  "each of 3,000 watches receives its change while every node restarts in turn",
-  async () => {
-    const keys = Array.from({ length: 3000 }, (_, at) => `w/${at}`);
-    const watches = keys.map((key) => boat.watch({ key }));
-    await Promise.all(watches.map(({ ready }) => ready));
-    for (const node of [1, 2, 3]) {
-      cluster.restart(node);
-      for (let at = (node - 1) * 1000; at < node * 1000; at += 500)
-        await putAll(...keys.slice(at, at + 500));
-    }
-    const firsts = await Promise.all(watches.map((watch) => take(watch, 1)));
-    expect(keysOf(firsts.flat())).toEqual(keys);
-  },
-);
+test("each of 3,000 watches receives its change while every node restarts in turn [slow]", async () => {
+  const keys = Array.from({ length: 3000 }, (_, at) => `w/${at}`);
+  const watches = keys.map((key) => boat.watch({ key }));
+  await Promise.all(watches.map(({ ready }) => ready));
+  for (const node of [1, 2, 3]) {
+    cluster.restart(node);
+    for (let at = (node - 1) * 1000; at < node * 1000; at += 500)
+      await putAll(...keys.slice(at, at + 500));
+  }
+  const firsts = await Promise.all(watches.map((watch) => take(watch, 1)));
+  expect(keysOf(firsts.flat())).toEqual(keys);
+});
 
-test.each([
-  [{ prefix: "a", key: "b" }, "`prefix` and `key`"],
-  [{ key: 5 }, "`key`"],
-  [{ prefix: null }, "`prefix`"],
-  [{ after: "7.x" }, "`after`"],
-  [{ after: null }, "`after`"],
-  [{ previous: "yes" }, "`previous`"],
-  [{ from: 1 }, "`from`"],
-])("watch(%j) throws immediately", (options, field) => {
+test.each(
+  sampled(
+    [
+      [{ prefix: "a", key: "b" }, "`prefix` and `key`"],
+      [{ key: 5 }, "`key`"],
+      [{ prefix: null }, "`prefix`"],
+      [{ after: "7.x" }, "`after`"],
+      [{ after: null }, "`after`"],
+      [{ previous: "yes" }, "`previous`"],
+      [{ from: 1 }, "`from`"],
+    ],
+    5,
+  ),
+)("watch(%j) throws immediately", (options, field) => {
   expect(() => boat.watch(options as never)).toThrow(`watch: ${field}`);
 });

@@ -114,7 +114,7 @@ test("a wildcard address matches the machine's own addresses, and 0.0.0.0 matche
   expect(hosts.map((host) => receivesAt("::", host, own))).toEqual([true, false, true]);
 });
 
-test("an embedded node with the wrong ID is rejected before it creates a journal", async () => {
+test("an embedded node with the wrong ID is rejected before it creates a journal [slow]", async () => {
   const data = join(folder, "embedded");
   const peers = "1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3";
   const error = await open({ data, id: 2, peers, listen: "127.0.0.1:3", insecure: true }).catch(

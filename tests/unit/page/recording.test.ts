@@ -47,7 +47,7 @@ describe("an election after the leader is killed", () => {
   });
 });
 
-test("a node is shown as unrecorded before its restart if its recording starts at the restart", () => {
+test("a node is shown as unrecorded before its restart if its recording starts at the restart [slow]", () => {
   const { recording } = run(
     4000,
     [1000, { kind: "kill", node: firstLeader }],
@@ -63,7 +63,7 @@ test("a node is shown as unrecorded before its restart if its recording starts a
   expect([isRecordedAt(900), isRecordedAt(3500)]).toEqual([false, true]);
 });
 
-test("a leader that is stopped gracefully transfers leadership before its process exits", () => {
+test("a leader that is stopped gracefully transfers leadership before its process exits [slow]", () => {
   const { recording } = run(4000, [2000, { kind: "stop", node: firstLeader }]);
   const [first, second] = leaderships(recording);
   expect(second!.from).toBeLessThanOrEqual(first!.to!);
@@ -91,7 +91,7 @@ test("a write is committed once it is on a majority of disks, and is answered on
   }
 });
 
-test("an overwritten log entry is shown with its old term until the time it was overwritten", () => {
+test("an overwritten log entry is shown with its old term until the time it was overwritten [slow]", () => {
   const others = [1, 2, 3, 4, 5].filter((id) => id !== firstLeader);
   const { recording, now } = run(
     8000,
@@ -109,7 +109,7 @@ test("an overwritten log entry is shown with its old term until the time it was 
   expect(cellAt(now())).toEqual({ stage: "applied", term: 2, removedTerm: 1 });
 });
 
-test("the link to a point in time reproduces the simulation run", () => {
+test("the link to a point in time reproduces the simulation run [slow]", () => {
   const original = run(1500);
   original.perform({ kind: "kill", node: firstLeader });
   original.perform({ kind: "put", key: "a key", value: "1 + 1" });

@@ -3,7 +3,6 @@ import { expect, mock, test } from "bun:test";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 import { call, hourMs, lasting } from "../adapters/session-support.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, openTemporary, restartWithQuota } from "./support.ts";
@@ -41,7 +40,7 @@ test("an embedded cache serves hits", async () => {
   for (const value of [1, 2]) expect(await cached("k", hourMs, () => value)).toBe(1);
 });
 
-sweepTest("an embedded cache fills only its own store", async () => {
+test("an embedded cache fills only its own store [slow]", async () => {
   const boat = await openTemporary({ memoryBytes: 128 << 20 });
   await overfill(await loadRecipe("cache", { open: openTemporary }, [1, 2]), 1 << 20);
   expect(await boat.queue("mail").add("ann")).toMatchObject({ added: true });

@@ -56,7 +56,7 @@ const foreignIn = (folder: string): string[] =>
   namesIn(folder).filter((name) => ownerOf(join(folder, name)) !== userName);
 
 describe.skipIf(lacks("root", canChangeOwners()))("when running as root", () => {
-  test("an embedded node's folders, files, socket and backup belong to the folder's owner", async () => {
+  test("an embedded node's folders, files, socket and backup belong to the folder's owner [slow]", async () => {
     const folder = createFolder();
     const data = join(folder, "var", "state");
     const options = { data, shared: true, timeoutMs: 60_000, log: () => {} };

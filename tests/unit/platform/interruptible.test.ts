@@ -18,7 +18,7 @@ test("an interruption ends the current wait and all later waits", async () => {
   expect(await wait(Promise.resolve(1))).toBe("stop");
 });
 
-test("the results of completed waits can be garbage collected while the interruption is still pending", async () => {
+test("the results of completed waits can be garbage collected while the interruption is still pending [slow]", async () => {
   const wait = interruptibleBy(never);
   const results: WeakRef<object>[] = [];
   while (results.length < 100) results.push(new WeakRef(await wait(Promise.resolve({}))));

@@ -58,7 +58,7 @@ test("60,000 nested arrays are rejected without a stack overflow", () => {
   expect(unpackValue(new Uint8Array(60_000).fill(0x91))).toBeUndefined();
 });
 
-test("decoding random bytes never throws", () => {
+test("decoding random bytes never throws [slow]", () => {
   let accepted = 0;
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 12 }), (tail) => {

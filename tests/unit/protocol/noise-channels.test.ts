@@ -95,7 +95,7 @@ describe("two processes that support Noise never use the legacy handshake", () =
   const usesLegacy = (sent) =>
     withCode(sent, codes.open).some(({ bytes }) => bytes.length === openBytes);
 
-  test("if any one bit of the hello or of the challenge is flipped", () => {
+  test("if any one bit of the hello or of the challenge is flipped [slow]", () => {
     for (const code of [codes.hello, codes.challengeWithStream]) {
       const { wire, one, two } = twoServers();
       one.send(addressOf(2), 2, "heartbeat");

@@ -101,7 +101,7 @@ class RandomRun {
 
 const hostOf = (process: Process): number => Number(process.address.host.split(".").at(-1));
 
-test("each datagram is delivered at most once, to the intended receiver, with the correct sender identity", () => {
+test("each datagram is delivered at most once, to the intended receiver, with the correct sender identity [slow]", () => {
   for (let seed = 1; seed <= runs; seed++) {
     const run = new RandomRun(seed);
     for (let step = 0; step < stepsPerRun; step++) run.step();
@@ -124,7 +124,7 @@ test("each datagram is delivered at most once, to the intended receiver, with th
   }
 });
 
-test("once the network recovers, every message and its response arrive within a few attempts", () => {
+test("once the network recovers, every message and its response arrive within a few attempts [slow]", () => {
   for (let seed = 1; seed <= runs; seed++) {
     const run = new RandomRun(1000 + seed);
     for (let step = 0; step < stepsPerRun; step++) run.step();

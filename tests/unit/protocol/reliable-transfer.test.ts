@@ -45,7 +45,7 @@ test("a 1 MiB message is delivered despite 30% loss, duplication and reordering"
   expect(link.endpoints.left.pendingTo("right")).toBe(0);
 });
 
-test("with up to 33% loss, every message is delivered exactly once and intact", () => {
+test("with up to 33% loss, every message is delivered exactly once and intact [slow]", () => {
   const conditions = fc.record({
     seed: fc.nat(),
     // At 33% loss, about one run in 200,000 loses all 20 retries of the last chunk, so that the
@@ -241,7 +241,7 @@ test("chunks are sent to the destinations in round-robin order", () => {
   expect(sender.drainDatagrams(at(0)).length).toBe(senderLimits.burstChunks);
 });
 
-test("a burst that is not full includes every chunk that is due, no matter which destinations respond", () => {
+test("a burst that is not full includes every chunk that is due, no matter which destinations respond [slow]", () => {
   for (let seed = 1; seed <= 8; seed++) {
     const { below } = seededRandom(seed);
     const sender = endpoint();
@@ -433,7 +433,7 @@ const firstChunk = (transfer: number): Uint8Array =>
     bytes: new Uint8Array(1000),
   });
 
-test("a sender that starts too many transfers does not displace the transfers of other senders", () => {
+test("a sender that starts too many transfers does not displace the transfers of other senders [slow]", () => {
   const receiver = endpoint();
   const honest = concat([randomBytes(150), randomBytes(150)]);
   const sender = endpoint(161);

@@ -7,6 +7,7 @@ import { noDeadline } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { streamLimits } from "../../../src/protocol/stream/packets.ts";
 import { streamBudgets } from "../../../src/protocol/stream/streams.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { bodyOf, type End, Path, wideLink } from "./stream-path.ts";
 
 const mebibyte = 1 << 20;
@@ -25,7 +26,7 @@ function start(options = {}) {
 }
 
 describe("message delivery", () => {
-  test.each([1, 2, 3, 4, 5, 6])(
+  test.each(sampled([1, 2, 3, 4, 5, 6], 5))(
     "messages arrive once, in order and intact in both directions, despite loss, duplication and reordering (seed %d)",
     (seed) => {
       const random = seededRandom(seed);

@@ -16,6 +16,7 @@ import {
   putOperation,
   storeLimits,
 } from "../../../src/store/operations/command.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 const roomBytes = 1 << 19;
 const keyCount = 60;
@@ -136,7 +137,7 @@ class Trio {
 
 const smallSlices = { sliceBytes: 10_000 };
 
-test("writes are throttled while the leader writes a slow snapshot, but locks are not", () => {
+test("writes are throttled while the leader writes a slow snapshot, but locks are not [slow]", () => {
   const trio = new Trio(smallSlices);
   const seen = trio.flood(trio.startSlowSnapshot(trio.leader));
   expect(seen.peakBytes).toBeLessThan(1.15 * roomBytes);
@@ -146,7 +147,7 @@ test("writes are throttled while the leader writes a slow snapshot, but locks ar
   expect(replicaOf(trio.leader).describe()).not.toContain("slows-writes");
 });
 
-test("a follower's slow snapshot throttles nothing while the other follower keeps up", () => {
+test("a follower's slow snapshot throttles nothing while the other follower keeps up [slow]", () => {
   const trio = new Trio(smallSlices);
   const { counters } = replicaOf(trio.follower);
   trio.startSlowSnapshot(trio.follower);
@@ -157,7 +158,7 @@ test("a follower's slow snapshot throttles nothing while the other follower keep
   trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
 });
 
-test.each(["is dead", "writes one too"])(
+test.each(sampled(["is dead", "writes one too"], 2))(
   "a follower's slow snapshot throttles writes if the other follower %s",
   (condition) => {
     const trio = new Trio(smallSlices);
@@ -191,7 +192,7 @@ test("a throttled write that times out reports the reason", () => {
   });
 });
 
-test("a follower with a stuck snapshot stops accepting entries until the snapshot is complete", () => {
+test("a follower with a stuck snapshot stops accepting entries until the snapshot is complete [slow]", () => {
   const trio = new Trio(smallSlices);
   const { snapshots, applied, counters } = replicaOf(trio.follower);
   const onSynced = spyOn(snapshots, "onSynced").mockReturnValue();
@@ -206,7 +207,7 @@ test("a follower with a stuck snapshot stops accepting entries until the snapsho
   trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
 });
 
-test("the backlog stays within its limit while a follower receives a snapshot and the writes after it", () => {
+test("the backlog stays within its limit while a follower receives a snapshot and the writes after it [slow]", () => {
   const trio = new Trio({ chunkBytes: 1000 });
   const { leader, follower } = trio;
   follower.kill();
@@ -220,7 +221,7 @@ test("the backlog stays within its limit while a follower receives a snapshot an
   expect(counters.get("snapshot-sends")).toBe(1);
 });
 
-test("writes are not throttled if the backlog fits in space that the store has freed or is not using", () => {
+test("writes are not throttled if the backlog fits in space that the store has freed or is not using [slow]", () => {
   const trio = new Trio({ sliceBytes: 1000, stateBytesMax: 1.02 * keyCount * value.length });
   trio.startSlowSnapshot(trio.leader);
   trio.cluster.clock.advance(200);
@@ -232,7 +233,7 @@ test("writes are not throttled if the backlog fits in space that the store has f
   trio.until(() => keys.heldBytes === 0);
 });
 
-test("the memory that watches use is taken from the backlog, which keeps a third of its capacity", () => {
+test("the memory that watches use is taken from the backlog, which keeps a third of its capacity [slow]", () => {
   const trio = new Trio({ backlogBytesMax: 12 << 20 });
   const replica = replicaOf(trio.leader);
   const capacityWith = (serviceMib: number) => {
@@ -243,12 +244,17 @@ test("the memory that watches use is taken from the backlog, which keeps a third
   expect([0, 1, 5, 100].map(capacityWith)).toEqual([12, 12, 8, 4]);
 });
 
-test.each([
-  [8, 14],
-  [4, 13],
-  [2, 10.5],
-  [0, 8],
-])(
+test.each(
+  sampled(
+    [
+      [8, 14],
+      [4, 13],
+      [2, 10.5],
+      [0, 8],
+    ],
+    4,
+  ),
+)(
   "if the last 4 MiB of the state are borrowed and %d MiB are free, the backlog has %d MiB",
   (freeMib, expectedMib) => {
     const [stateBytesMax, borrowedStateBytes] = [64 << 20, 4 << 20];

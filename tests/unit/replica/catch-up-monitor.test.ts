@@ -8,13 +8,14 @@ import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const { heartbeatMs, electionMsMin, electionMsMax } = defaultRaftTiming;
 
 /**
  * Restarts a follower after it has missed 30 writes. Small chunks make its snapshot transfer slow.
  */
-function restartFollower({ needsSnapshot = true, servers = 3 } = {}) {
+function restartFollower({ needsSnapshot = true, servers = 3, valueBytes = 20_000 } = {}) {
   const snapshots = needsSnapshot ? { everyEntries: 10, keptEntriesMax: 0, chunkBytes: 16 } : {};
   const cluster = new SimCluster({
     seed: 4,
@@ -24,7 +25,7 @@ function restartFollower({ needsSnapshot = true, servers = 3 } = {}) {
   cluster.start();
   const client = cluster.client();
   const submit = (key = "k") =>
-    client.submit(putOperation(key, new Uint8Array(20_000)), { timeoutMs: 60_000 });
+    client.submit(putOperation(key, new Uint8Array(valueBytes)), { timeoutMs: 60_000 });
   const write = (key) => {
     const request = submit(key);
     expect(cluster.runUntil(() => request.result?.kind === "committed", 10_000)).toBe(true);
@@ -47,7 +48,8 @@ const problemOf = ({ replica }, checks = ["leader", "applied"]) =>
 test.each([false, true])(
   "a restarted node is not ready until it has caught up (needs a snapshot: %p)",
   (needsSnapshot) => {
-    const { cluster, leader, restarted, other } = restartFollower({ needsSnapshot });
+    const valueBytes = needsSnapshot ? sweep({ sample: 1000, whole: 20_000 }) : 20_000;
+    const { cluster, leader, restarted, other } = restartFollower({ needsSnapshot, valueBytes });
     expect([problemOf(restarted), problemOf(restarted, ["applied"])]).toEqual([
       "no leader is known",
       null,
@@ -91,7 +93,7 @@ test("a leader warns once if writes are blocked until a follower has received a 
   ]);
 });
 
-test("a leader does not blame a snapshot transfer if it has a majority without that follower, or if the follower is down", () => {
+test("a leader does not blame a snapshot transfer if it has a majority without that follower, or if the follower is down [slow]", () => {
   for (const servers of [5, 3]) {
     const { cluster, restarted, other, submit, warnings } = restartFollower({ servers });
     cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);

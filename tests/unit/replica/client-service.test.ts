@@ -217,7 +217,7 @@ describe("writes", () => {
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(2));
   });
 
-  test("are rejected as busy while too many are pending", () => {
+  test("are rejected as busy while too many are pending [slow]", () => {
     const replica = leaderWithSession();
     const batch = 512;
     const outcomeKinds: string[] = [];
@@ -518,7 +518,7 @@ describe("reads", () => {
     expect(outcomes(replica.request(within(2, 0)))).toEqual([[2, "not-leader"]]);
   });
 
-  test("are counted as pending until they are answered, even across leader changes", () => {
+  test("are counted as pending until they are answered, even across leader changes [slow]", () => {
     const answers = new Map<string, number>();
     for (let seed = 1; seed <= 20; seed++) {
       const random = seededRandom(seed);

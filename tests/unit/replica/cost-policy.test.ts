@@ -19,7 +19,7 @@ import {
   type Operation,
   putOperation,
 } from "../../../src/store/operations/command.ts";
-import { sampled } from "../../support/harness/sweep.ts";
+import { sampled, sweep } from "../../support/harness/sweep.ts";
 
 const replicaOf = ({ replica }: SimServer) => must(replica, "the server runs");
 const snapshotIndexOf = (server: SimServer) =>
@@ -81,7 +81,7 @@ test.each([
   ["at once cause a single snapshot at their end", 30, 1],
   ["in sequence cause a snapshot for every 100 ms of replay", 1, 3],
 ])("large writes %s", (_, width, snapshots) => {
-  const world = new World(3);
+  const world = new World(sweep({ sample: 1, whole: 3 }));
   const success = Array.from({ length: 1000 }, (_, at) =>
     putOperation(`k${at}`, new Uint8Array(1)),
   );
@@ -101,7 +101,7 @@ test.each([
 test.each([
   [60, 1, 1],
   [4, 3, 6],
-])("a single node with %d busy callers takes %d to %d snapshots", (callers, least, most) => {
+])("a single node with %d busy callers takes %d to %d snapshots [slow]", (callers, least, most) => {
   const world = new World(1);
   const success = Array.from({ length: 1000 }, (_, at) =>
     putOperation(`k${at}`, new Uint8Array(1)),
@@ -129,7 +129,7 @@ test.each([
     (world) => world.client.submit(putOperation("large", new Uint8Array(700_000))),
     1,
   ],
-])("a burst of deletes during a snapshot %s", (_, interfere, takenEarly) => {
+])("a burst of deletes during a snapshot %s [slow]", (_, interfere, takenEarly) => {
   const costRule = { ...defaultCostRule, replayUsMin: 200_000 };
   const world = new World(1, { costRule, everyBytes: 4 << 20, sliceBytes: 8192, blockBytes: 8192 });
   const { leader, client, cluster } = world;
@@ -153,7 +153,7 @@ test.each([
   expect(countOf(leader, "snapshots-taken")).toBe(2);
 });
 
-test("a small store takes a snapshot long before its log is large, and resets the replay cost after each one", () => {
+test("a small store takes a snapshot long before its log is large, and resets the replay cost after each one [slow]", () => {
   const world = new World(1);
   world.work(95);
   expect(countOf(world.leader, "snapshots-taken")).toBe(0);
@@ -165,7 +165,7 @@ test("a small store takes a snapshot long before its log is large, and resets th
   expect(countOf(world.leader, "snapshots-taken")).toBe(2);
 });
 
-test("a larger store waits until replaying the log would cost twice as much as writing a snapshot", () => {
+test("a larger store waits until replaying the log would cost twice as much as writing a snapshot [slow]", () => {
   const world = new World(1, { costRule: { ...defaultCostRule, replayUsMin: 1 } });
   // For 5 MB, writing a snapshot takes about 22 ms and replaying the log takes about 10 ms.
   for (let at = 0; at < 10; at++) world.run(putOperation(`large${at}`, new Uint8Array(500_000)));
@@ -182,7 +182,7 @@ test("a growing store is rewritten each time it has doubled, and no more often",
   expect(countOf(world.leader, "snapshots-taken")).toBe(4);
 });
 
-test("entries that are replayed after a restart count toward the next snapshot", () => {
+test("entries that are replayed after a restart count toward the next snapshot [slow]", () => {
   const world = new World(1);
   const server = world.leader;
   world.work(60);
@@ -192,7 +192,7 @@ test("entries that are replayed after a restart count toward the next snapshot",
   expect(snapshotIndexOf(server)).toBeGreaterThan(0);
 });
 
-test("a custom snapshot interval disables cost-based snapshots, including the one at shutdown", () => {
+test("a custom snapshot interval disables cost-based snapshots, including the one at shutdown [slow]", () => {
   expect(completeSnapshotSettings({}).costRule).toBe(defaultCostRule);
   const world = new World(1, { everyEntries: 1000 });
   const server = world.leader;
@@ -221,32 +221,35 @@ test.each([
 test.each([
   ["a burst", 0],
   ["steady load", 1000],
-])("a single node that stops during %s waits only for the writes that it has", (_, laterWrites) => {
-  const world = new World(1, {}, { syncMs: 10 });
-  const { leader, client, cluster } = world;
-  const success = Array.from({ length: 1000 }, (_, at) =>
-    putOperation(`k${at}`, new Uint8Array(1)),
-  );
-  const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
-  const requests = Array.from({ length: 60 }, () => client.submit(txn));
-  const replica = replicaOf(leader);
-  const { admission } = replica.clientService;
-  world.until(() => admission.writeCount > 40);
-  const lastAccepted = replica.applied + admission.writeCount;
-  const stoppedAt = cluster.clock.now();
-  leader.shutDown();
-  world.until(() => {
-    while (requests.length < Math.min(laterWrites, replica.applied + 40))
-      requests.push(client.submit(txn));
-    return replica.counters.get("snapshots-at-stop") > 0 || leader.replica === null;
-  });
-  // The entries that are still being synced do not count as a backlog.
-  expect(replica.applied).toBeWithin(lastAccepted - 10, lastAccepted + 20);
-  expect(cluster.clock.now() - stoppedAt).toBeLessThan(1000);
-  world.until(() => leader.replica === null);
-  world.start(leader);
-  expect(snapshotIndexOf(leader)).toBeGreaterThanOrEqual(lastAccepted - 10);
-});
+])(
+  "a single node that stops during %s waits only for the writes that it has [slow]",
+  (_, laterWrites) => {
+    const world = new World(1, {}, { syncMs: 10 });
+    const { leader, client, cluster } = world;
+    const success = Array.from({ length: 1000 }, (_, at) =>
+      putOperation(`k${at}`, new Uint8Array(1)),
+    );
+    const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+    const requests = Array.from({ length: 60 }, () => client.submit(txn));
+    const replica = replicaOf(leader);
+    const { admission } = replica.clientService;
+    world.until(() => admission.writeCount > 40);
+    const lastAccepted = replica.applied + admission.writeCount;
+    const stoppedAt = cluster.clock.now();
+    leader.shutDown();
+    world.until(() => {
+      while (requests.length < Math.min(laterWrites, replica.applied + 40))
+        requests.push(client.submit(txn));
+      return replica.counters.get("snapshots-at-stop") > 0 || leader.replica === null;
+    });
+    // The entries that are still being synced do not count as a backlog.
+    expect(replica.applied).toBeWithin(lastAccepted - 10, lastAccepted + 20);
+    expect(cluster.clock.now() - stoppedAt).toBeLessThan(1000);
+    world.until(() => leader.replica === null);
+    world.start(leader);
+    expect(snapshotIndexOf(leader)).toBeGreaterThanOrEqual(lastAccepted - 10);
+  },
+);
 
 test("earlier revisions can still be read and watched after a shutdown snapshot", () => {
   const world = new World(1);
@@ -352,7 +355,7 @@ test("a single node reads its whole log if the journal does not refer to the sna
   expect(world.run(getOperation("k0"))).toMatchObject({ value: new Uint8Array([19]) });
 });
 
-test("a member of a larger cluster reads the log that it keeps for its followers", () => {
+test("a member of a larger cluster reads the log that it keeps for its followers [slow]", () => {
   const world = new World(3, { costRule: eager }, { segmentBytesMax: 4096 });
   const server = world.leader;
   world.work(30);
@@ -371,7 +374,7 @@ test.each(
     2,
   ),
 )(
-  "a returning follower catches up without a snapshot if the log that it missed %s",
+  "a returning follower catches up without a snapshot if the log that it missed %s [slow]",
   (_, limits, rounds, storeBytes) => {
     const world = new World(3, { costRule: { ...eager, replayFactor: 0.1 }, ...limits });
     for (let at = 0; at < 10; at++)

@@ -84,7 +84,7 @@ describe.each(sampled(clusters, 2))("in $name", ({ rounds, seed }) => {
     firstWrite = steady.costOf(() => steady.request(put(10)));
   });
 
-  test("idle servers send only heartbeats, link probes, store hashes and clock readings", () => {
+  test("idle servers send only heartbeats, link probes, store hashes and clock readings [slow]", () => {
     const seconds = 12;
     const { "level-exchange": clocks, ...others } = steady.sentIn(seconds * 1000);
     // Every 900 ms, the leader queries the two followers, and both respond.
@@ -159,7 +159,7 @@ describe.each(sampled(clusters, 2))("in $name", ({ rounds, seed }) => {
     watcher.close();
   });
 
-  test("a snapshot transfer takes one round trip per window of chunks, plus a sync", () => {
+  test("a snapshot transfer takes one round trip per window of chunks, plus a sync [slow]", () => {
     const { follower } = steady;
     steady.cutOff(follower);
     steady.write(20, 1000);

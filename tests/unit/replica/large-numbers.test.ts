@@ -22,7 +22,7 @@ for (const [name, start] of [
   ["2^32", 2 ** 32 - 3],
   ["2^40", 2 ** 40],
 ] as const) {
-  test(`writes, leases, snapshots and restarts work when indexes, terms and times pass ${name}`, () => {
+  test(`writes, leases, snapshots and restarts work when indexes, terms and times pass ${name} [slow]`, () => {
     const cluster = new SimCluster({
       ...{ seed: 5, servers: 3 },
       start: { index: logIndex(start), term: term(start), time: millis(start) },

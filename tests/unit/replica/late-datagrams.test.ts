@@ -8,6 +8,7 @@ import type { SimRequest } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { deliverReliably } from "../../../src/simulator/network.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 function startCluster(seed: number) {
   const cluster = new SimCluster({ seed, servers: 3 });
@@ -30,7 +31,7 @@ function startCluster(seed: number) {
   return { cluster, client, increment, valuesOf, storedValues };
 }
 
-test.each([1, 2, 3])(
+test.each(sampled([1, 2, 3], 3))(
   "replies that arrive after a retry are matched to the right requests (seed %d)",
   (seed) => {
     const { cluster, client, increment, valuesOf, storedValues } = startCluster(seed);
@@ -52,7 +53,7 @@ test.each([1, 2, 3])(
   },
 );
 
-test.each([1, 2, 3])(
+test.each(sampled([1, 2, 3], 3))(
   "duplicates of datagrams that were sent before a restart have no effect afterward (seed %d)",
   (seed) => {
     const { cluster, increment, valuesOf, storedValues } = startCluster(seed);

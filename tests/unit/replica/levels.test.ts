@@ -105,7 +105,7 @@ describe("a new cluster", () => {
     expect(levelsOf([3]).levels()).toEqual([1, 1, 1]);
   });
 
-  test("stays at its level after its last old member is upgraded, no matter which server is the leader", () => {
+  test("stays at its level after its last old member is upgraded, no matter which server is the leader [slow]", () => {
     const { simulated, levels } = levelsOf([3]);
     simulated.server(3).kill();
     simulated.server(3).changeRelease(featureLevel(2));

@@ -5,7 +5,6 @@ import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
 
 const mebibyte = 1 << 20;
@@ -44,7 +43,7 @@ function start({ roundTripMs = 20, bytesPerMs = 125_000, snapshots = {}, oldNode
   return { cluster, link, run, connect };
 }
 
-test("at 20 ms RTT, a 1 MiB put crosses the network only three times and delays small writes by at most two round trips", () => {
+test("at 20 ms RTT, a 1 MiB put crosses the network only three times and delays small writes by at most two round trips [slow]", () => {
   const { cluster, link, run, connect } = start();
   const [client, other] = [connect(), connect()];
   const usualMs = run(other, putOperation("small", small));
@@ -89,7 +88,7 @@ test("appends are not resent just because the followers' disks are slow", () => 
   expect(link.bytes / mebibyte).toBeLessThan(3.3);
 });
 
-test("a follower that is not needed for the quorum receives fewer appends, but steps in if the other follower stalls", () => {
+test("a follower that is not needed for the quorum receives fewer appends, but steps in if the other follower stalls [slow]", () => {
   const { cluster, run, connect } = start({ roundTripMs: 0 });
   const client = connect();
   const [leader] = cluster.leaders();
@@ -182,28 +181,25 @@ test("watch events are not resent while they are still in transit on a slow link
   expect(client.watchCounters.duplicates).toBe(0);
 });
 
-sweepTest(
-  "a snapshot transfer uses most of a 100 Mbit/s link at 40 ms RTT without triggering an election",
-  () => {
-    const snapshots = { everyEntries: 10, keptEntriesMax: 0 };
-    const { cluster, link, run, connect } = start({ bytesPerMs: 12_500, snapshots });
-    const client = connect();
-    const [leader] = cluster.leaders();
-    const follower = [...cluster.servers.values()].find((server) => server !== leader);
-    follower.kill();
-    for (let at = 0; at < 30; at++) run(client, putOperation(`${at}`, large.subarray(0, 300_000)));
-    cluster.clock.advance(2000);
-    const { term } = leader.replica.state;
-    link.roundTripMs = 40;
-    follower.start();
-    cluster.runUntil(() => follower.replica.snapshots.inProgress.receiving !== null, 5000);
-    const { bytes } = follower.replica.snapshots.inProgress.receiving.id;
-    const startedAt = cluster.clock.now();
-    cluster.runUntil(() => follower.replica.snapshots.current !== null, 20_000);
-    expect(bytes / (cluster.clock.now() - startedAt)).toBeGreaterThan(0.7 * 12_500);
-    expect(leader.replica.state).toMatchObject({ term, role: { kind: "leader" } });
-  },
-);
+test("a snapshot transfer uses most of a 100 Mbit/s link at 40 ms RTT without triggering an election [slow]", () => {
+  const snapshots = { everyEntries: 10, keptEntriesMax: 0 };
+  const { cluster, link, run, connect } = start({ bytesPerMs: 12_500, snapshots });
+  const client = connect();
+  const [leader] = cluster.leaders();
+  const follower = [...cluster.servers.values()].find((server) => server !== leader);
+  follower.kill();
+  for (let at = 0; at < 30; at++) run(client, putOperation(`${at}`, large.subarray(0, 300_000)));
+  cluster.clock.advance(2000);
+  const { term } = leader.replica.state;
+  link.roundTripMs = 40;
+  follower.start();
+  cluster.runUntil(() => follower.replica.snapshots.inProgress.receiving !== null, 5000);
+  const { bytes } = follower.replica.snapshots.inProgress.receiving.id;
+  const startedAt = cluster.clock.now();
+  cluster.runUntil(() => follower.replica.snapshots.current !== null, 20_000);
+  expect(bytes / (cluster.clock.now() - startedAt)).toBeGreaterThan(0.7 * 12_500);
+  expect(leader.replica.state).toMatchObject({ term, role: { kind: "leader" } });
+});
 
 test.each([[[1]], [[1, 2]], [[1, 2, 3]]])(
   "large values can be written and read when nodes %j run a release without streams",

@@ -34,7 +34,7 @@ function snapshotWith(keys: number) {
   return { ...encodeSnapshot({ ...metadata, cluster }, storeSections(store)), metadata };
 }
 
-test("a snapshot arrives intact despite message loss, duplication, delays and follower restarts", () => {
+test("a snapshot arrives intact despite message loss, duplication, delays and follower restarts [slow]", () => {
   for (let seed = 1; seed <= 80; seed++) {
     const random = seededRandom(seed);
     const { id, bytes, metadata } = snapshotWith(20 + random.below(200));

@@ -112,7 +112,7 @@ class Stage {
 const frequentSnapshots = { everyEntries: 8, keptEntriesMax: 2, chunkBytes: 100 };
 
 describe("a repairing server fetches", () => {
-  test("missing entries and keeps its term and vote", () => {
+  test("missing entries and keeps its term and vote [slow]", () => {
     const stage = new Stage();
     for (let at = 0; at < 5; at++) stage.put(at);
     const before = must(stage.server(2).replica, "the server runs").state;
@@ -140,7 +140,7 @@ describe("a repairing server fetches", () => {
     stage.get(0, large);
   });
 
-  test("a snapshot if its own is damaged or missing", () => {
+  test("a snapshot if its own is damaged or missing [slow]", () => {
     for (const [how, chunkBytes] of [
       ["damaged", 100],
       ["gone", 1 << 18],
@@ -161,7 +161,7 @@ describe("a repairing server fetches", () => {
     }
   });
 
-  test("a snapshot if the other servers have compacted the missing entries", () => {
+  test("a snapshot if the other servers have compacted the missing entries [slow]", () => {
     const stage = new Stage({ snapshots: frequentSnapshots });
     for (let at = 0; at < 4; at++) stage.put(at);
     stage.stop(2);
@@ -214,7 +214,7 @@ describe("during a repair", () => {
     return stage;
   }
 
-  test("the server sends only repair messages, waits for unresponsive peers and logs their names", () => {
+  test("the server sends only repair messages, waits for unresponsive peers and logs their names [slow]", () => {
     const stage = waiting();
     const sentKinds = new Set<string>();
     for (const id of [1, 2]) {
@@ -332,7 +332,7 @@ test("a repaired server can form a majority without a peer that was down during 
   stage.put(3);
 });
 
-test("if the record of a dead peer is damaged, the server waits for that peer until the membership changes", () => {
+test("if the record of a dead peer is damaged, the server waits for that peer until the membership changes [slow]", () => {
   const stage = new Stage({}, 5);
   for (let at = 0; at < 3; at++) stage.put(at);
   stage.stop(5);

@@ -5,22 +5,25 @@
 import { expect, test } from "bun:test";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { LaggingCluster, storeBytes } from "../../support/harness/lagging-cluster.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
-test.each([
-  ["from the journal", {}, true],
-  ["from memory if that is plentiful", { backlogBytesMax: 1 << 24 }, false],
-])(
-  "a follower needs one snapshot, and gets the writes after it %s",
-  (_, settings, readsJournal) => {
-    const trio = new LaggingCluster(settings).missWrites();
-    const throttled = trio.count("writes-slowed");
-    trio.catchUp();
-    expect(trio).toMatchObject({ installs: 1, failedWrites: 0, warnings: [] });
-    expect(trio.count("writes-slowed")).toBe(throttled);
-    expect(trio.count("journal-entries-sent") > 0).toBe(readsJournal);
-    expect(trio.journalBytes).toBeLessThan(2 * storeBytes);
-  },
-);
+test.each(
+  sampled(
+    [
+      ["from the journal", {}, true],
+      ["from memory if that is plentiful", { backlogBytesMax: 1 << 24 }, false],
+    ],
+    2,
+  ),
+)("a follower needs one snapshot, and gets the writes after it %s", (_, settings, readsJournal) => {
+  const trio = new LaggingCluster(settings).missWrites();
+  const throttled = trio.count("writes-slowed");
+  trio.catchUp();
+  expect(trio).toMatchObject({ installs: 1, failedWrites: 0, warnings: [] });
+  expect(trio.count("writes-slowed")).toBe(throttled);
+  expect(trio.count("journal-entries-sent") > 0).toBe(readsJournal);
+  expect(trio.journalBytes).toBeLessThan(2 * storeBytes);
+});
 
 test("a follower that has missed a small part of the store needs no snapshot", () => {
   const trio = new LaggingCluster({ everyBytes: 1 << 24 }).missWrites(6);
@@ -40,24 +43,29 @@ test("if the journal cannot be read, the leader warns and sends a snapshot", () 
   expect(trio.warnings).toEqual([expect.stringMatching(/cannot read node.*log at byte 0/)]);
 });
 
-test.each([
-  ["the follower goes silent", 13_000, ({ follower }) => follower.kill()],
-  [
-    "the disk runs low",
-    200,
-    ({ leader }) => {
-      leader.spareDiskBytes = () => 0;
-    },
-  ],
-  [
-    "the disk is suddenly full",
-    200,
-    ({ leader }) => {
-      leader.disk.faults = ({ kind }) =>
-        kind === "append" ? { kind: "refused", code: "disk-full" } : null;
-    },
-  ],
-])("the leader removes the retained segments if %s", (_, withinMs, cause) => {
+test.each(
+  sampled(
+    [
+      ["the follower goes silent", 13_000, ({ follower }) => follower.kill()],
+      [
+        "the disk runs low",
+        200,
+        ({ leader }) => {
+          leader.spareDiskBytes = () => 0;
+        },
+      ],
+      [
+        "the disk is suddenly full",
+        200,
+        ({ leader }) => {
+          leader.disk.faults = ({ kind }) =>
+            kind === "append" ? { kind: "refused", code: "disk-full" } : null;
+        },
+      ],
+    ],
+    2,
+  ),
+)("the leader removes the retained segments if %s", (_, withinMs, cause) => {
   const trio = new LaggingCluster();
   trio.writeUntil(4, () => trio.journalBytes > 3 * storeBytes);
   cause(trio);
@@ -100,7 +108,7 @@ function outrunFollower(): LaggingCluster {
   return trio;
 }
 
-test("a follower that is too slow delays no write, and its snapshots become rarer", () => {
+test("a follower that is too slow delays no write, and its snapshots become rarer [slow]", () => {
   const trio = outrunFollower();
   const sends = trio.count("snapshot-sends");
   trio.writeFor(2, 7000);
@@ -112,7 +120,7 @@ test("a follower that is too slow delays no write, and its snapshots become rare
 test.each([
   ["the load falls", 0.5, false],
   ["the other follower dies", 2, true],
-])("the pause between snapshots ends if %s", (_, share, killsOther) => {
+])("the pause between snapshots ends if %s [slow]", (_, share, killsOther) => {
   const trio = outrunFollower();
   const sends = trio.count("snapshot-sends");
   if (killsOther) trio.cluster.server(6 - trio.leader.id - trio.follower.id).kill();
@@ -124,7 +132,7 @@ test.each([
   ["the log", 0, 0],
   ["a snapshot", 20, 1],
 ])(
-  "a follower that needs %s catches up from memory without filling a small disk",
+  "a follower that needs %s catches up from memory without filling a small disk [slow]",
   (_, missed, installs) => {
     const trio = new LaggingCluster({ backlogBytesMax: 1 << 25 });
     if (missed > 0) trio.missWrites(missed);
@@ -150,7 +158,7 @@ test.each([
   trio.catchUp(0.02);
 });
 
-test("a leader that cannot find the end of a follower's log does not claim that it lacks entry 1", () => {
+test("a leader that cannot find the end of a follower's log does not claim that it lacks entry 1 [slow]", () => {
   const lagging = new LaggingCluster().missWrites(60);
   const { cluster, leader, follower } = lagging;
   leader.kill();

@@ -8,7 +8,7 @@ import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { damage, get, put, SteadyCluster } from "../../support/harness/steady-cluster.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { idleProblem } from "../../support/simulator/checkers/liveness.ts";
 
 const steady = new SteadyCluster(2);
@@ -115,7 +115,7 @@ const losses = sweep({ sample: 3, whole: 8 });
 /** The longest that a client or server waits before it first retries a message. */
 const retryMsMax = 250;
 
-test.each([...scenarios])(
+test.each(sampled([...scenarios], 5))(
   "$what completes within one retry interval if a datagram is lost",
   ({ prepare, first = 1 }) => {
     steady.until(steady.request(put(10)));

@@ -104,7 +104,7 @@ test("a follower that is only slightly behind is sent entries instead of a snaps
   expect(status?.snapshot).toBe(snapshotOf(leader));
 });
 
-test("after installing a snapshot, a follower catches up from the log even if the leader has taken newer snapshots", () => {
+test("after installing a snapshot, a follower catches up from the log even if the leader has taken newer snapshots [slow]", () => {
   const trio = new Trio(0);
   const { follower, leader } = trio;
   trio.cutOff(follower);
@@ -119,7 +119,7 @@ test("after installing a snapshot, a follower catches up from the log even if th
   trio.until(() => leader.disk.list().filter((name) => name.endsWith(".snap")).length === 1);
 });
 
-test("a follower that makes no progress does not prevent log compaction indefinitely", () => {
+test("a follower that makes no progress does not prevent log compaction indefinitely [slow]", () => {
   const trio = new Trio(0);
   const { follower, leader } = trio;
   const { electionMsMax } = must(leader.replica, "the server runs").state.settings.timing;
@@ -192,7 +192,7 @@ test("a snapshot is kept for as long as a repairing server keeps requesting it",
   expect(leader.disk.list()).not.toContain(file);
 });
 
-test("after many snapshots, only the newest snapshot and the segments after it remain on disk", () => {
+test("after many snapshots, only the newest snapshot and the segments after it remain on disk [slow]", () => {
   const trio = new Trio(0);
   trio.put(20 * every);
   trio.cluster.clock.advance(1000);
@@ -202,7 +202,7 @@ test("after many snapshots, only the newest snapshot and the segments after it r
   expect(files.length, files.join()).toBeLessThan(5);
 });
 
-test("a snapshot is taken each time the journal grows by everyBytes, and no more often", () => {
+test("a snapshot is taken each time the journal grows by everyBytes, and no more often [slow]", () => {
   const everyBytes = 5000;
   const trio = new Trio(0, { everyEntries: 1_000_000, everyBytes });
   trio.put(200);

@@ -15,7 +15,6 @@ import type { Message } from "../../../src/raft/message.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/transport.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const addresses = new Map([one, two].map((id) => [id, { host: "10.0.0.1", port: 7100 + id }]));
@@ -168,7 +167,7 @@ test("chunks from a client are acknowledged only if the server is serving client
   }
 });
 
-sweepTest("sent responses do not survive a young-generation garbage collection", () => {
+test("sent responses do not survive a young-generation garbage collection [slow]", () => {
   const transport = transportOf(one);
   const client = { host: "10.0.0.9", port: 5000 };
   const turn = (): void => {

@@ -21,7 +21,6 @@ import {
   sizeRulesAt,
 } from "../../../src/store/operations/sizes/size-rules.ts";
 import { readStore } from "../../../src/store/store.ts";
-import { sweepTest } from "../../support/harness/sweep.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
 const setQuota = (bench: SessionStore, memoryBytes: number) =>
@@ -85,31 +84,28 @@ test("raising the level recounts every size in slices, and gives the sizes of a 
   expect(raised.prefixes).toMatchObject({ items: { 2: { prefix: "web/", bytes: 395 } } });
 });
 
-sweepTest(
-  "an unbounded delete is refused if its tombstones would not fit in memory, from level 6 on",
-  () => {
-    const deleteAll = (prefix: string) =>
-      ({ kind: "delete-range", prefix, from: "", to: "", isUnbounded: true }) as const;
-    const filled = (level: number) => {
-      const bench = new SessionStore(featureLevel(level));
-      // Deleting the keys under one prefix needs 6 MB, and a small store may always use 8 MiB.
-      for (const prefix of ["a/1/", "a/2/"])
-        for (let at = 0; at < 60; at++) bench.write(put(`${prefix}${at}`.padEnd(100_000), 0));
-      setQuota(bench, usedBytes(bench.store));
-      return bench;
-    };
-    expect(filled(5).write(deleteAll("a/"))).toMatchObject({ keys: 120 });
-    const bench = filled(6);
-    const both = { ...batch(deleteAll("a/1/"), deleteAll("a/2/")), isUnbounded: true } as const;
-    for (const operation of [deleteAll("a/"), both])
-      expect(bench.write(operation)).toEqual({ kind: "range-too-large" });
-    expect(bench.store.keys.size).toBe(120);
-    expect(bench.write(deleteAll("a/1/"))).toMatchObject({ keys: 60 });
-    const roomy = filled(6);
-    setQuota(roomy, 3 * usedBytes(roomy.store));
-    expect(roomy.write(both).kind).toBe("transacted");
-  },
-);
+test("an unbounded delete is refused if its tombstones would not fit in memory, from level 6 on [slow]", () => {
+  const deleteAll = (prefix: string) =>
+    ({ kind: "delete-range", prefix, from: "", to: "", isUnbounded: true }) as const;
+  const filled = (level: number) => {
+    const bench = new SessionStore(featureLevel(level));
+    // Deleting the keys under one prefix needs 6 MB, and a small store may always use 8 MiB.
+    for (const prefix of ["a/1/", "a/2/"])
+      for (let at = 0; at < 60; at++) bench.write(put(`${prefix}${at}`.padEnd(100_000), 0));
+    setQuota(bench, usedBytes(bench.store));
+    return bench;
+  };
+  expect(filled(5).write(deleteAll("a/"))).toMatchObject({ keys: 120 });
+  const bench = filled(6);
+  const both = { ...batch(deleteAll("a/1/"), deleteAll("a/2/")), isUnbounded: true } as const;
+  for (const operation of [deleteAll("a/"), both])
+    expect(bench.write(operation)).toEqual({ kind: "range-too-large" });
+  expect(bench.store.keys.size).toBe(120);
+  expect(bench.write(deleteAll("a/1/"))).toMatchObject({ keys: 60 });
+  const roomy = filled(6);
+  setQuota(roomy, 3 * usedBytes(roomy.store));
+  expect(roomy.write(both).kind).toBe("transacted");
+});
 
 test.each([5, 100, 4000])(
   "one range delete empties a store that level 5 has filled with keys of %d bytes",
@@ -126,7 +122,7 @@ test.each([5, 100, 4000])(
   },
 );
 
-test("an unbounded delete can use the memory that its keys free in their leases", () => {
+test("an unbounded delete can use the memory that its keys free in their leases [slow]", () => {
   const bench = new SessionStore();
   bench.write({ kind: "lease-grant", lease: 77, ttlMs: 60_000 });
   for (let at = 0; at < 100; at++) bench.write(onLease(`a/${at}`.padEnd(100_000), 0));

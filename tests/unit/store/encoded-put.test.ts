@@ -29,7 +29,7 @@ const anyCommand: fc.Arbitrary<StoreCommand> = fc.record({
   operation: fc.oneof({ weight: 3, arbitrary: anyPut }, { weight: 1, arbitrary: anyOperation }),
 });
 
-test("the fast path for puts matches the ordinary path in any mix of commands", () => {
+test("the fast path for puts matches the ordinary path in any mix of commands [slow]", () => {
   fc.assert(
     fc.property(fc.array(anyCommand, { size: "max", maxLength: 50 }), (log) => {
       const limits = { historyChangesMax: 5 };

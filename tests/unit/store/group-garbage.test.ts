@@ -27,7 +27,7 @@ const program = `
   console.log(JSON.stringify({ jobs, grownBytes: peak - before }));`;
 
 test.skipIf(lacksProgram("node"))(
-  "a scan of all groups, as for a snapshot, does not fill V8's old generation",
+  "a scan of all groups, as for a snapshot, does not fill V8's old generation [slow]",
   async () => {
     const outdir = temporaryFolder();
     writeFileSync(join(outdir, "scan.ts"), program);

@@ -53,7 +53,7 @@ describe("a paginated list", () => {
   });
   const changes = fc.array(change, { maxLength: 6 });
 
-  test("stays at the first page's revision, whatever changes between pages", () => {
+  test("stays at the first page's revision, whatever changes between pages [slow]", () => {
     const scenario = fc.record({
       begin: changes,
       limit: fc.integer({ min: 1, max: 4 }),

@@ -7,6 +7,7 @@ import {
   sixthLevelCharges,
 } from "../../../src/store/operations/sizes/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 import { createKey, put } from "./session-store.ts";
@@ -80,7 +81,7 @@ function fillWithGroups(write) {
   return count;
 }
 
-test("the groups of a full store fit in its quota, beyond the part that is free", () => {
+test("the groups of a full store fit in its quota, beyond the part that is free [slow]", () => {
   const bench = new Queue();
   setQuota(bench, 2 << 20);
   fillWithGroups((operation) => bench.write(operation));
@@ -97,14 +98,14 @@ test.each([
     (bench) => setQuota(bench, 1e9, 1 << 20) && ((one) => bench.write(one)),
   ],
   ["under a named key's quota", 6, (bench) => createKey(bench, "app", ["q/"], 1 << 20)],
-])("groups take no space from the keys %s", (_, level, limit) => {
+])("groups take no space from the keys %s [slow]", (_, level, limit) => {
   const bench = new Queue(level);
   fillWithGroups(limit(bench));
   expect(bench.store.queues.indexBytesBy(sixthLevelCharges)).toBeGreaterThan(1.2 * freeIndexBytes);
   expect((1 << 20) - storedBytes(bench.store)).toBeWithin(0, 400);
 });
 
-test("in a store whose reserve is used up, every job can start and back off without raising the charges", () => {
+test("in a store whose reserve is used up, every job can start and back off without raising the charges [slow]", () => {
   const bench = new Queue();
   bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
   const charged = bench.store.queues.indexBytes;
@@ -119,10 +120,15 @@ test("in a store whose reserve is used up, every job can start and back off with
   expect(bench.store.queues.indexBytes).toBe(charged);
 });
 
-test.each([
-  ["the level is raised", 5, 2 << 20, (bench) => setLevel(bench.store, 6)],
-  ["the memory is reduced to the disk's quota", 6, 1e9, (bench) => setQuota(bench, 2 << 20)],
-])(
+test.each(
+  sampled(
+    [
+      ["the level is raised", 5, 2 << 20, (bench) => setLevel(bench.store, 6)],
+      ["the memory is reduced to the disk's quota", 6, 1e9, (bench) => setQuota(bench, 2 << 20)],
+    ],
+    2,
+  ),
+)(
   "a full store keeps its reserve if its groups begin to count because %s",
   (_, level, memoryBytes, change) => {
     const bench = new Queue(level);
@@ -175,7 +181,7 @@ test.each([
   expect(bench.write({ ...step, value: new Uint8Array(), rank: 1, group: "g" }).kind).toBe(kind);
 });
 
-test("a plain put of a job is refused if its key fits but its new group does not", () => {
+test("a plain put of a job is refused if its key fits but its new group does not [slow]", () => {
   const bench = new Queue();
   bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
   setQuota(bench, usedBytes(bench.store) + 300);

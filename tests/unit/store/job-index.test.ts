@@ -16,6 +16,7 @@ import {
   turnPrefix,
 } from "../../../src/store/operations/queues/queue-keys.ts";
 import { StoreWork } from "../../../src/store/work.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";
 
 const always = { kind: "and", operands: [] };
@@ -56,91 +57,93 @@ class Model {
   }
 }
 
-test.each(times(6, (seed) => seed))(
-  "jobs start in the same order as in the model, even across restarts (seed %d)",
-  (seed) => {
-    const random = seededRandom(seed);
-    const pick = (...choices) => choices[random.below(choices.length || 1)];
-    const draw = (list) => list.splice(random.below(list.length || 1), 1)[0];
-    const [queue, model] = [new Queue(), new Model()];
-    const groups = ["a", "a/b", "b", "c".repeat(256)];
-    // A group without any keys forgets its last start, so each group gets a job that never becomes
-    // due.
-    queue.add(groups.map((group) => ({ id: 0, group, delayMs: 1e9 })));
-    let id = 0;
-    const actions = {
-      add() {
-        const jobs = times(pick(1, 4), () => ({
-          id: ++id,
-          group: pick(undefined, ...groups),
-          priority: pick(0, 0, 0, -1, 1),
-          delayMs: pick(0, 0, 2, 20),
-        }));
-        for (const [at, key] of queue.add(jobs).entries()) {
-          const dueAt = queue.store.time + jobs[at].delayMs;
-          model.waiting.push({ ...jobs[at], key, dueAt, order: dueAt * 1e4 + jobs[at].id });
-        }
-      },
-      take() {
-        const limit = pick(1, 2, 9);
-        const { ids, items, nextMs, blockedBy } = queue.take(limit);
-        const now = queue.store.time;
-        const started = times(limit, () => model.start(now)).filter(Boolean);
-        expect(ids).toEqual(started.map((job) => job.id));
-        for (const [at, job] of started.entries()) job.key = items[at].key;
-        const delays = model.waiting.map(({ dueAt }) => dueAt - now).filter((ms) => ms > 0);
-        if (model.candidates(now).length > 0) expect(nextMs).toBe(0);
-        else expect(Math.min(nextMs, 1e6)).toBe(Math.min(...delays, 1e6));
-        if (nextMs === 0) return;
-        const blocked = model.waiting.filter(
-          (job) => job.dueAt <= now && !model.paused.has(job.group),
-        );
-        // If the take itself fills a group's slots, it does not look at that group's delayed jobs.
-        if (blocked.length === 0) expect(blockedBy).toBeUndefined();
-        else if (ids.length === 0 || blocked.every((job) => job.delayMs === 0))
-          expect(blockedBy).toBe("running");
-      },
-      end() {
-        actions.take();
-        const now = queue.store.time;
-        const wasBlocked = model.candidates(now).length === 0;
-        const before = queue.store.keys.revisionOf(keys.wake);
-        const job = draw(model.running);
-        if (job === undefined) return;
-        queue.write(remove(job));
-        if (wasBlocked && model.candidates(now).length > 0)
-          expect(queue.store.keys.revisionOf(keys.wake)).toBeGreaterThan(before);
-      },
-      giveBack() {
-        const job = draw(model.running);
-        if (job === undefined) return;
-        const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
-        queue.run(remove(job), putOperation(key, encodeUtf8(String(job.id))));
-        model.waiting.push({ ...job, key });
-      },
-      cancel() {
-        const job = draw(model.waiting);
-        if (job !== undefined) queue.run(remove(job));
-      },
-      togglePause() {
-        const group = pick("a", "b");
-        const key = keys.pausedGroup + group;
-        if (model.paused.delete(group)) queue.write(remove({ key }));
-        else if (model.paused.add(group)) queue.write(putOperation(key, new Uint8Array()));
-      },
-      setLimits() {
-        model.runningPerGroup = pick(Infinity, 1, 1, 3);
-        queue.setLimits({ runningPerGroup: model.runningPerGroup });
-      },
-    };
-    for (let step = 0; step < 400; step++) {
-      pick(...Object.values(actions), actions.add, actions.end, actions.end)();
-      if (step % 40 === 39) queue.restart();
-    }
-    queue.write({ kind: "delete-range", prefix: keys.all, from: "", to: "" });
-    expect([queue.keysBelow("queue/"), queue.store.queues.byName.size]).toEqual([[], 0]);
-  },
-);
+test.each(
+  sampled(
+    times(6, (seed) => seed),
+    5,
+  ),
+)("jobs start in the same order as in the model, even across restarts (seed %d)", (seed) => {
+  const random = seededRandom(seed);
+  const pick = (...choices) => choices[random.below(choices.length || 1)];
+  const draw = (list) => list.splice(random.below(list.length || 1), 1)[0];
+  const [queue, model] = [new Queue(), new Model()];
+  const groups = ["a", "a/b", "b", "c".repeat(256)];
+  // A group without any keys forgets its last start, so each group gets a job that never becomes
+  // due.
+  queue.add(groups.map((group) => ({ id: 0, group, delayMs: 1e9 })));
+  let id = 0;
+  const actions = {
+    add() {
+      const jobs = times(pick(1, 4), () => ({
+        id: ++id,
+        group: pick(undefined, ...groups),
+        priority: pick(0, 0, 0, -1, 1),
+        delayMs: pick(0, 0, 2, 20),
+      }));
+      for (const [at, key] of queue.add(jobs).entries()) {
+        const dueAt = queue.store.time + jobs[at].delayMs;
+        model.waiting.push({ ...jobs[at], key, dueAt, order: dueAt * 1e4 + jobs[at].id });
+      }
+    },
+    take() {
+      const limit = pick(1, 2, 9);
+      const { ids, items, nextMs, blockedBy } = queue.take(limit);
+      const now = queue.store.time;
+      const started = times(limit, () => model.start(now)).filter(Boolean);
+      expect(ids).toEqual(started.map((job) => job.id));
+      for (const [at, job] of started.entries()) job.key = items[at].key;
+      const delays = model.waiting.map(({ dueAt }) => dueAt - now).filter((ms) => ms > 0);
+      if (model.candidates(now).length > 0) expect(nextMs).toBe(0);
+      else expect(Math.min(nextMs, 1e6)).toBe(Math.min(...delays, 1e6));
+      if (nextMs === 0) return;
+      const blocked = model.waiting.filter(
+        (job) => job.dueAt <= now && !model.paused.has(job.group),
+      );
+      // If the take itself fills a group's slots, it does not look at that group's delayed jobs.
+      if (blocked.length === 0) expect(blockedBy).toBeUndefined();
+      else if (ids.length === 0 || blocked.every((job) => job.delayMs === 0))
+        expect(blockedBy).toBe("running");
+    },
+    end() {
+      actions.take();
+      const now = queue.store.time;
+      const wasBlocked = model.candidates(now).length === 0;
+      const before = queue.store.keys.revisionOf(keys.wake);
+      const job = draw(model.running);
+      if (job === undefined) return;
+      queue.write(remove(job));
+      if (wasBlocked && model.candidates(now).length > 0)
+        expect(queue.store.keys.revisionOf(keys.wake)).toBeGreaterThan(before);
+    },
+    giveBack() {
+      const job = draw(model.running);
+      if (job === undefined) return;
+      const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
+      queue.run(remove(job), putOperation(key, encodeUtf8(String(job.id))));
+      model.waiting.push({ ...job, key });
+    },
+    cancel() {
+      const job = draw(model.waiting);
+      if (job !== undefined) queue.run(remove(job));
+    },
+    togglePause() {
+      const group = pick("a", "b");
+      const key = keys.pausedGroup + group;
+      if (model.paused.delete(group)) queue.write(remove({ key }));
+      else if (model.paused.add(group)) queue.write(putOperation(key, new Uint8Array()));
+    },
+    setLimits() {
+      model.runningPerGroup = pick(Infinity, 1, 1, 3);
+      queue.setLimits({ runningPerGroup: model.runningPerGroup });
+    },
+  };
+  for (let step = 0; step < 400; step++) {
+    pick(...Object.values(actions), actions.add, actions.end, actions.end)();
+    if (step % 40 === 39) queue.restart();
+  }
+  queue.write({ kind: "delete-range", prefix: keys.all, from: "", to: "" });
+  expect([queue.keysBelow("queue/"), queue.store.queues.byName.size]).toEqual([[], 0]);
+});
 
 test.each([
   ["a group", { group: "large" }],
@@ -159,7 +162,7 @@ test.each([
   },
 );
 
-test("the highest-priority job starts first even if more lanes become due than one step can handle, across a restart", () => {
+test("the highest-priority job starts first even if more lanes become due than one step can handle, across a restart [slow]", () => {
   const queue = new Queue();
   queue.add(times(4100, (id) => ({ id, group: "a", priority: -id, delayMs: 3 })));
   for (const _ of times(3, String)) queue.write({ kind: "noop" });

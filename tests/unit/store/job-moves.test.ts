@@ -161,7 +161,7 @@ describe("in a full store", () => {
   });
 
   test.each([5, 6, 7])(
-    "all jobs fail and locks keep their part, also after a restart, in a store from level %d",
+    "all jobs fail and locks keep their part, also after a restart, in a store from level %d [slow]",
     (level) => {
       const [replayed, restarted] = [false, true].map((restarts) => {
         const bench = fullStore(level);
@@ -181,7 +181,7 @@ describe("in a full store", () => {
     },
   );
 
-  test("the locks' part is measured anew when the store fills up again", () => {
+  test("the locks' part is measured anew when the store fills up again [slow]", () => {
     const bench = fullStore(7);
     for (const at of ids.keys()) if (at < 10) bench.write(fail(at));
     for (const id of ids.slice(0, 10)) bench.write({ kind: "delete", key: keys.failed + id });
@@ -197,7 +197,7 @@ describe("in a full store", () => {
     expect(takeLocks(bench, "b")).toBeWithin(reserveBytes / 2 - 2000, reserveBytes / 2 + 2000);
   });
 
-  test("the locks get their part only once", () => {
+  test("the locks get their part only once [slow]", () => {
     const bench = fullStore(7);
     for (const at of ids.keys()) if (at < 350) bench.write(fail(at));
     takeLocks(bench);
@@ -206,7 +206,7 @@ describe("in a full store", () => {
     expect(isFull(bench.write(put(keys.paused, 0)))).toBe(true);
   });
 
-  test("a named key that is beyond its quota can fail its jobs", () => {
+  test("a named key that is beyond its quota can fail its jobs [slow]", () => {
     const bench = fullStore(7);
     bench.write({ kind: "delete", key: "k/7/0" });
     const write = createKey(bench, "app", ["q/"], 1000);

@@ -16,7 +16,7 @@ import { headerBytes } from "../../../src/store/keys/version-layout.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
 import { fc } from "../../support/harness/properties.ts";
-import { sweep, sweepTest } from "../../support/harness/sweep.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));
@@ -191,7 +191,7 @@ function scan(table: KeyTable, bytesMin: number, between: () => void = () => und
   return versions;
 }
 
-test("the table matches a Map at every revision that has not been compacted", () => {
+test("the table matches a Map at every revision that has not been compacted [slow]", () => {
   fc.assert(
     fc.property(anySteps, anyLimits, (steps, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
@@ -202,7 +202,7 @@ test("the table matches a Map at every revision that has not been compacted", ()
   );
 });
 
-test("a scan returns the versions that existed when it began, and a table restored from them equals the original", () => {
+test("a scan returns the versions that existed when it began, and a table restored from them equals the original [slow]", () => {
   fc.assert(
     fc.property(anySteps, anySteps, anyLimits, (before, during, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
@@ -233,7 +233,7 @@ test("a scan returns the versions that existed when it began, and a table restor
   );
 });
 
-test("consecutive scans each return the right versions, and every record is freed afterwards", () => {
+test("consecutive scans each return the right versions, and every record is freed afterwards [slow]", () => {
   // With only a few keys, each key is often deleted and created again.
   const step = fc.tuple(anyStep, fc.nat(5), fc.constantFrom(null, 1, 2, 100));
   const steps = fc.array(
@@ -266,7 +266,7 @@ test("consecutive scans each return the right versions, and every record is free
   );
 });
 
-test("any of a key's thousands of versions can be found, even while old versions are being freed during a scan", () => {
+test("any of a key's thousands of versions can be found, even while old versions are being freed during a scan [slow]", () => {
   const table = new KeyTable({ historyChangesMax: 4000, historyBytesMax: 1 << 30 });
   const random = seededRandom(5);
   const valueAt = (revision: number) => value(1, revision % 251);
@@ -304,7 +304,7 @@ function reclaimAll(table: KeyTable): void {
   }
 }
 
-test("versions that have been moved to fuller slabs can still be read at every revision", () => {
+test("versions that have been moved to fuller slabs can still be read at every revision [slow]", () => {
   const table = new KeyTable({ historyChangesMax: 1500, historyBytesMax: 1 << 30 });
   const random = seededRandom(7);
   const versions: { name: string; revision: number; isDeletion: boolean }[] = [];
@@ -373,7 +373,7 @@ test("recent versions can still be read as changes and at earlier revisions afte
   expect(read()).toEqual(before);
 });
 
-test("thousands of keys stay sorted while they are added, resized, deleted and scanned", () => {
+test("thousands of keys stay sorted while they are added, resized, deleted and scanned [slow]", () => {
   const table = new KeyTable({ historyChangesMax: 3000, historyBytesMax: 1 << 30 });
   const random = seededRandom(3);
   const live = new Set<string>();
@@ -439,24 +439,19 @@ test("every field of a version keeps its largest value, in the table and in a re
 });
 
 describe("the key table's memory", () => {
-  sweepTest(
-    "holds each key once, with at most 90 bytes of overhead, even after most are deleted",
-    () => {
-      const table = new KeyTable();
-      const random = seededRandom(1);
-      const names = Array.from({ length: 60_000 }, () =>
-        `${random.below(2 ** 30)}`.padEnd(40, "x"),
-      );
-      const overheadBytes = () => (table.allocatedBytes + table.indexBytes) / table.size - 40;
-      for (const name of names) put(table, name, value(0, 0), table.revision + 1);
-      expect(overheadBytes()).toBeLessThan(70);
-      for (const name of names.slice(12_000)) table.delete(name, toRevision(table.revision + 1));
-      table.compact(table.revision);
-      reclaimAll(table);
-      // The allocator keeps 1 MiB of spare slabs.
-      expect(overheadBytes() - 2 ** 20 / table.size).toBeLessThan(90);
-    },
-  );
+  test("holds each key once, with at most 90 bytes of overhead, even after most are deleted [slow]", () => {
+    const table = new KeyTable();
+    const random = seededRandom(1);
+    const names = Array.from({ length: 60_000 }, () => `${random.below(2 ** 30)}`.padEnd(40, "x"));
+    const overheadBytes = () => (table.allocatedBytes + table.indexBytes) / table.size - 40;
+    for (const name of names) put(table, name, value(0, 0), table.revision + 1);
+    expect(overheadBytes()).toBeLessThan(70);
+    for (const name of names.slice(12_000)) table.delete(name, toRevision(table.revision + 1));
+    table.compact(table.revision);
+    reclaimAll(table);
+    // The allocator keeps 1 MiB of spare slabs.
+    expect(overheadBytes() - 2 ** 20 / table.size).toBeLessThan(90);
+  });
 
   test("does not grow when half of the values change their size", () => {
     const table = new KeyTable();
@@ -517,7 +512,7 @@ describe("the key table's memory", () => {
     expect(bytesAfter(10_000, write)).toBe(bytesAfter(1000, write));
   });
 
-  sweepTest("contains no per-key objects for the garbage collector to visit", () => {
+  test("contains no per-key objects for the garbage collector to visit [slow]", () => {
     const countObjects = (): number => {
       Bun.gc(true);
       return heapStats().objectCount;
@@ -623,7 +618,7 @@ test("a key's version number saturates at 2^32 - 1", () => {
   }
 });
 
-sweepTest("200,000 keys stay distinct even though some have the same hash", () => {
+test("200,000 keys stay distinct even though some have the same hash [slow]", () => {
   const table = new KeyTable(storeLimits);
   const random = seededRandom(1);
   const names = new Set<string>();

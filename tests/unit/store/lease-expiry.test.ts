@@ -182,7 +182,7 @@ describe("a leader", () => {
     expect(replica.replica.machine.store.leases.byId.size).toBe(1);
   });
 
-  test("appends empty expiry entries while leases exist and no client is writing", () => {
+  test("appends empty expiry entries while leases exist and no client is writing [slow]", () => {
     const replica = new LoneReplica();
     replica.winElection();
     replica.request(writeRequest(1, { kind: "register", nonce: 1 }));

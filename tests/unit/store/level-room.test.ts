@@ -4,6 +4,7 @@ import { fillsUpAt as predict } from "../../../src/store/keys/level-room.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
 import { freeIndexBytes } from "../../../src/store/operations/sizes/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { Queue, times } from "./queue-store.ts";
 
@@ -20,7 +21,7 @@ function storeWith(job, level = 5) {
   return bench.store;
 }
 
-test("a store fills up if its groups would take it beyond 80% of the quota", () => {
+test("a store fills up if its groups would take it beyond 80% of the quota [slow]", () => {
   const store = storeWith(jobs.grouped);
   const bytes = usedBytes(storeWith(jobs.grouped, 6));
   expect([1, 0.81, 0.79].map((share) => fillsUpAt(store, 6, quotaOf(bytes / share)))).toEqual([
@@ -43,7 +44,7 @@ test("a full store that would have no less room at the new level does not fill u
   ]);
 });
 
-test("the data of completed jobs and its index do not count, because a write can drop them", () => {
+test("the data of completed jobs and its index do not count, because a write can drop them [slow]", () => {
   // Long names make the store count more at the new level.
   const completed = (at, queue, group) => jobs.completed(at, queue, group.padEnd(250));
   const raised = storeWith(completed, 6);
@@ -58,10 +59,15 @@ test("the data of completed jobs and its index do not count, because a write can
 
 const inOwnQueue = (at, _, group, rank) => jobs.grouped(at, `q${at}`, group, rank);
 
-test.each([
-  [5, true],
-  [6, false],
-])("a full store of small queues at level %d fills up at level 7: %p", (level, expected) => {
+test.each(
+  sampled(
+    [
+      [5, true],
+      [6, false],
+    ],
+    2,
+  ),
+)("a full store of small queues at level %d fills up at level 7: %p", (level, expected) => {
   const store = storeWith(inOwnQueue, level);
   expect(fillsUpAt(store, 7, quotaOf(usedBytes(store)))).toBe(expected);
 });
@@ -71,7 +77,7 @@ test("a store that counts less does not fill up, even if its quota is smaller at
   expect(fillsUpAt(store, 7, (level) => quotaOf(level < 7 ? 1e9 : 1)())).toBe(false);
 });
 
-test("a leader with much memory predicts with the quota that a smaller member sets", () => {
+test("a leader with much memory predicts with the quota that a smaller member sets [slow]", () => {
   const store = storeWith(inOwnQueue);
   store.quota = quotaOf(usedBytes(store))();
   const outcomes = [false, true].map((isAlone) => fillsUpAt(store, 7, quotaOf(1e9), isAlone));

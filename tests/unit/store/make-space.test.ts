@@ -127,7 +127,7 @@ for (const [quota, limit] of Object.entries(quotas)) {
     expect(dropped(bench)).toEqual(times(19, (at) => at + 2));
   });
 
-  test(`a write rewrites a bounded number of bytes, and later writes drop the rest, under ${quota}`, () => {
+  test(`a write rewrites a bounded number of bytes, and later writes drop the rest, under ${quota} [slow]`, () => {
     const bench = new Queue();
     for (let at = 1; at <= 20; at++)
       bench.write(completed("web/a", at, { result: "r".repeat(250_000) }));
@@ -139,7 +139,7 @@ for (const [quota, limit] of Object.entries(quotas)) {
     expect(dropped(bench)).toHaveLength(9);
   });
 
-  test(`writes succeed after ${quota} has been lowered by less than the data that can be dropped`, () => {
+  test(`writes succeed after ${quota} has been lowered by less than the data that can be dropped [slow]`, () => {
     const bench = new Queue();
     for (let at = 1; at <= 200; at++)
       bench.write(completed("web/a", at, { data: "d".repeat(16_000) }));
@@ -260,7 +260,7 @@ test("a named key can drop the data in a range that another key's quota once spl
   expect(write(put("web/grows", 20 * freedBytes)).kind).toBe("written");
 });
 
-test("the index entries of the jobs that lose their data count as freed space", () => {
+test("the index entries of the jobs that lose their data count as freed space [slow]", () => {
   const bench = withJobs();
   bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
   const write = quotas["the store's quota"](bench, 0);

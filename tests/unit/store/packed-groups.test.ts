@@ -6,7 +6,7 @@ import { GroupTable } from "../../../src/store/queues/group-table.ts";
 import { ranks, stamps } from "../../../src/store/queues/packed-hex.ts";
 import { measureGroups } from "../../../src/store/queues/queries.ts";
 import { serializeTurns } from "../../../src/store/queues/turn-blocks.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";
 import { keys, Queue, times } from "./queue-store.ts";
 
@@ -65,7 +65,7 @@ test("a stale group that is removed and added again is updated only in its new f
   expect(updated).toEqual(["id0002"]);
 });
 
-test("thousands of groups start their jobs in the same order with and without a restart", () => {
+test("thousands of groups start their jobs in the same order with and without a restart [slow]", () => {
   const added = times(sweep({ sample: 2400, whole: 6000 }), (id) => ({
     id,
     group: `g${id % 2000}`,
@@ -102,13 +102,19 @@ test("a group lists its lanes while it goes from one rank to several and back", 
   }
 });
 
-test.each([
-  ["a snapshot", ({ store }) => serializeTurns(store)],
-  [
-    "the search for the largest group",
-    ({ store }) => measureGroups(store, "q", { topic: "largest-groups", group: "", limit: 1 }, 0),
-  ],
-])("%s lets the node collect garbage while it unpacks the groups", (_, work) => {
+test.each(
+  sampled(
+    [
+      ["a snapshot", ({ store }) => serializeTurns(store)],
+      [
+        "the search for the largest group",
+        ({ store }) =>
+          measureGroups(store, "q", { topic: "largest-groups", group: "", limit: 1 }, 0),
+      ],
+    ],
+    2,
+  ),
+)("%s lets the node collect garbage while it unpacks the groups", (_, work) => {
   const queue = new Queue();
   queue.add(times(5000, (id) => ({ id, group: `g${id}` })));
   queue.take(1);

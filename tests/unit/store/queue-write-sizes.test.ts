@@ -30,7 +30,7 @@ test("the signal for many canceled jobs with long IDs fits in a single value", (
   expect(jobs).toBe(900);
 });
 
-test("a retry is rejected if the job's new key would be too long", () => {
+test("a retry is rejected if the job's new key would be too long [slow]", () => {
   const queue = new Queue();
   queue.write(putJob(`${keys.failed}a`, { group: "%".repeat(storeLimits.keyBytesMax / 2) }));
   expect(queue.write(sweep("retry", "failed")).kind).toBe("range-too-large");

@@ -112,7 +112,7 @@ function describeStore(store: Store): string {
   return JSON.stringify([store.keys.size, versions, sessions, replyBytes, leases, first]);
 }
 
-test("a snapshot contains the store as it was when serialization started", () => {
+test("a snapshot contains the store as it was when serialization started [slow]", () => {
   fc.assert(
     fc.property(anyLog, anyLog, anyLimits, blockSize, (before, after, limits, blockBytes) => {
       const store = createStore(limits);

@@ -4,6 +4,7 @@ import { fromBinaryString, rangeOf } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { FirstKeys } from "../../../src/store/keys/first-keys.ts";
 import { KeyTable } from "../../../src/store/keys/key-table.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { times } from "./queue-store.ts";
 
 function createTable() {
@@ -14,32 +15,35 @@ function createTable() {
 }
 
 // Only the first 63 bytes of each leaf's first key are copied.
-test.each([0, 61, 70])("keys that share %d bytes are in order whenever they are read", (length) => {
-  const random = seededRandom(length);
-  const { table, put } = createTable();
-  const live = new Set<string>();
-  const anyKey = (): string => "p".repeat(length) + random.below(1500).toString(7);
-  for (let round = 0; round < 24; round++) {
-    // The leaves are split for six rounds, and then merged for six rounds.
-    const deletedPercent = round % 12 < 6 ? 10 : 90;
-    for (const key of times(500, anyKey)) {
-      const isDeletion = random.below(100) < deletedPercent;
-      if (isDeletion) table.delete(key, table.revision + 1);
-      else put(key, random.below(40));
-      live[isDeletion ? "delete" : "add"](key);
-      table.limitHistory();
+test.each(sampled([0, 61, 70], 3))(
+  "keys that share %d bytes are in order whenever they are read",
+  (length) => {
+    const random = seededRandom(length);
+    const { table, put } = createTable();
+    const live = new Set<string>();
+    const anyKey = (): string => "p".repeat(length) + random.below(1500).toString(7);
+    for (let round = 0; round < 24; round++) {
+      // The leaves are split for six rounds, and then merged for six rounds.
+      const deletedPercent = round % 12 < 6 ? 10 : 90;
+      for (const key of times(500, anyKey)) {
+        const isDeletion = random.below(100) < deletedPercent;
+        if (isDeletion) table.delete(key, table.revision + 1);
+        else put(key, random.below(40));
+        live[isDeletion ? "delete" : "add"](key);
+        table.limitHistory();
+      }
+      table.reclaim();
+      const sorted = [...live].sort();
+      const bound = anyKey();
+      const before = sorted.filter((key) => key < bound);
+      expect(table.countBetween("", bound)).toBe(before.length);
+      // A read sorts the leaves that it visits, so each round reads in at most one direction.
+      if (round % 3 === 0) expect([...table.keysFrom(bound)]).toEqual(sorted.slice(before.length));
+      if (round % 3 === 1)
+        expect([...table.readableKeysBefore(bound, table.revision)]).toEqual(before.reverse());
     }
-    table.reclaim();
-    const sorted = [...live].sort();
-    const bound = anyKey();
-    const before = sorted.filter((key) => key < bound);
-    expect(table.countBetween("", bound)).toBe(before.length);
-    // A read sorts the leaves that it visits, so each round reads in at most one direction.
-    if (round % 3 === 0) expect([...table.keysFrom(bound)]).toEqual(sorted.slice(before.length));
-    if (round % 3 === 1)
-      expect([...table.readableKeysBefore(bound, table.revision)]).toEqual(before.reverse());
-  }
-});
+  },
+);
 
 test.each([0, 127, 128, 129, 255, 256])("a key splits a full leaf at position %d", (position) => {
   const { table, put } = createTable();

@@ -17,7 +17,7 @@ import {
 import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { storeDifference } from "../../support/simulator/checkers/store-checker.ts";
 import { StoreModel } from "../../support/simulator/checkers/store-model.ts";
 import { anyOperation } from "./arbitrary.ts";
@@ -190,13 +190,18 @@ test("a page never exceeds the key limit", () => {
   expect(reply.continueAfter).toBe(reply.items.at(-1)?.key ?? null);
 });
 
-test.each<[string, (number: number) => string]>([
-  ["short keys", String],
-  [
-    "keys of all lengths",
-    (number) => `${number}`.padEnd(number % (firstLevelLimits.keyBytesMax + 1), "\xff\0"),
-  ],
-])("%s remain sorted while many are added and removed", (_, keyOf) => {
+test.each<[string, (number: number) => string]>(
+  sampled(
+    [
+      ["short keys", String],
+      [
+        "keys of all lengths",
+        (number) => `${number}`.padEnd(number % (firstLevelLimits.keyBytesMax + 1), "\xff\0"),
+      ],
+    ],
+    2,
+  ),
+)("%s remain sorted while many are added and removed", (_, keyOf) => {
   const random = seededRandom(7);
   const order = new OrderedKeys();
   const present = new Set<string>();
@@ -218,7 +223,7 @@ test.each<[string, (number: number) => string]>([
   expect(order.isEmpty).toBe(true);
 });
 
-test("a range is deleted completely, or not at all if it has too many keys or bytes", () => {
+test("a range is deleted completely, or not at all if it has too many keys or bytes [slow]", () => {
   const { rangeKeysMax, deletedKeyBytesMax, keyBytesMax } = firstLevelLimits;
   const deleted = (count: number, keyBytes: number) => {
     const store = createStore();

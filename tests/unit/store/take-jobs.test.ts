@@ -20,7 +20,7 @@ import {
 } from "../../../src/store/operations/queues/queue-keys.ts";
 import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";
 
 /**
@@ -62,89 +62,90 @@ class Model {
   }
 }
 
-test.each(times(sweep({ sample: 2, whole: 6 }), (seed) => seed))(
-  "at level 4, jobs start in the same order as in the model (seed %d)",
-  (seed) => {
-    const random = seededRandom(seed);
-    const pick = <T>(...choices: T[]): T => choices[random.below(choices.length || 1)];
-    const remove = <T>(list: T[]): T | undefined =>
-      list.splice(random.below(list.length || 1), 1)[0];
-    const queue = new Queue(4);
-    const model = new Model();
-    const wakeRevision = () => queue.store.keys.revisionOf(keys.wake);
-    let id = 0;
-    const actions = {
-      add() {
-        const jobs = times(pick(1, 4), () => ({
-          id: ++id,
-          group: pick(undefined, "a", "a/b", "b", "c".repeat(256)),
-          priority: pick(0, 0, 0, -1, 1),
-        }));
-        for (const [at, key] of queue.add(jobs).entries()) model.waiting.push({ ...jobs[at], key });
-      },
-      take() {
-        const limit = pick(1, 2, 9);
-        const { ids, items, nextMs, blockedBy } = queue.take(limit);
-        const started = times(limit, () => model.start()).filter(Boolean);
-        expect(ids).toEqual(started.map((job) => job.id));
-        for (const [at, job] of started.entries()) job.key = items[at].key;
-        if (model.candidates().length > 0) expect(nextMs).toBe(0);
-        else if (ids.length < limit)
-          expect([nextMs, blockedBy]).toEqual([null, model.waiting[0] && "running"]);
-      },
-      end() {
-        actions.take();
-        const wasBlocked = model.candidates().length === 0 && queue.take(1).nextMs === null;
-        const before = wakeRevision();
-        const job = remove(model.running);
-        if (job === undefined) return;
-        const step = pick(
-          { kind: "delete", key: job.key },
-          { kind: "delete-range", prefix: job.key, from: "", to: "" },
-        );
-        if (pick(true, false)) queue.run(step);
-        else expect(queue.write(step).kind).toEndWith("deleted");
-        if (wasBlocked && model.candidates().length > 0)
-          expect(wakeRevision()).toBeGreaterThan(before);
-      },
-      renew() {
-        const job = pick(...model.running);
-        if (job === undefined) return;
-        const { schedule: prefix, arrival } = renewalOf(keys, job.key);
-        const value = encodeUtf8(String(job.id));
-        const step = { kind: "schedule", prefix, arrival, clock: keys.clock, unique: "", value };
-        const replies = queue.run({ kind: "delete", key: job.key }, { ...step, delayMs: 9e6 });
-        job.key = replies[1].items[0].key;
-      },
-      giveBack() {
-        const job = remove(model.running);
-        if (job === undefined) return;
-        const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
-        queue.run({ kind: "delete", key: job.key }, putOperation(key, encodeUtf8(String(job.id))));
-        model.waiting.push({ ...job, key });
-      },
-      cancel() {
-        const job = remove(model.waiting);
-        if (job !== undefined) queue.run({ kind: "delete", key: job.key });
-      },
-      setLimits() {
-        model.limits = {
-          running: pick(undefined, 2, 7),
-          runningPerGroup: pick(undefined, 1, 1, 3),
-        };
-        queue.setLimits(model.limits);
-      },
-    };
-    for (let step = 0; step < 400; step++) {
-      pick(...Object.values(actions), actions.add, actions.end, actions.end)();
-      model.onChanged();
-      if (step % 150 === 149) queue.restart();
-    }
-    for (const { key } of [...model.waiting, ...model.running]) queue.run({ kind: "delete", key });
-    const constant = [keys.clock, keys.limits, keys.lastTurns, keys.wake];
-    expect(queue.keysBelow("queue/").filter((key) => !constant.includes(key))).toEqual([]);
-  },
-);
+test.each(
+  sampled(
+    times(sweep({ sample: 2, whole: 6 }), (seed) => seed),
+    2,
+  ),
+)("at level 4, jobs start in the same order as in the model (seed %d)", (seed) => {
+  const random = seededRandom(seed);
+  const pick = <T>(...choices: T[]): T => choices[random.below(choices.length || 1)];
+  const remove = <T>(list: T[]): T | undefined => list.splice(random.below(list.length || 1), 1)[0];
+  const queue = new Queue(4);
+  const model = new Model();
+  const wakeRevision = () => queue.store.keys.revisionOf(keys.wake);
+  let id = 0;
+  const actions = {
+    add() {
+      const jobs = times(pick(1, 4), () => ({
+        id: ++id,
+        group: pick(undefined, "a", "a/b", "b", "c".repeat(256)),
+        priority: pick(0, 0, 0, -1, 1),
+      }));
+      for (const [at, key] of queue.add(jobs).entries()) model.waiting.push({ ...jobs[at], key });
+    },
+    take() {
+      const limit = pick(1, 2, 9);
+      const { ids, items, nextMs, blockedBy } = queue.take(limit);
+      const started = times(limit, () => model.start()).filter(Boolean);
+      expect(ids).toEqual(started.map((job) => job.id));
+      for (const [at, job] of started.entries()) job.key = items[at].key;
+      if (model.candidates().length > 0) expect(nextMs).toBe(0);
+      else if (ids.length < limit)
+        expect([nextMs, blockedBy]).toEqual([null, model.waiting[0] && "running"]);
+    },
+    end() {
+      actions.take();
+      const wasBlocked = model.candidates().length === 0 && queue.take(1).nextMs === null;
+      const before = wakeRevision();
+      const job = remove(model.running);
+      if (job === undefined) return;
+      const step = pick(
+        { kind: "delete", key: job.key },
+        { kind: "delete-range", prefix: job.key, from: "", to: "" },
+      );
+      if (pick(true, false)) queue.run(step);
+      else expect(queue.write(step).kind).toEndWith("deleted");
+      if (wasBlocked && model.candidates().length > 0)
+        expect(wakeRevision()).toBeGreaterThan(before);
+    },
+    renew() {
+      const job = pick(...model.running);
+      if (job === undefined) return;
+      const { schedule: prefix, arrival } = renewalOf(keys, job.key);
+      const value = encodeUtf8(String(job.id));
+      const step = { kind: "schedule", prefix, arrival, clock: keys.clock, unique: "", value };
+      const replies = queue.run({ kind: "delete", key: job.key }, { ...step, delayMs: 9e6 });
+      job.key = replies[1].items[0].key;
+    },
+    giveBack() {
+      const job = remove(model.running);
+      if (job === undefined) return;
+      const key = returnedKey(keys, job.key, job.priority ? plainRank + job.priority : undefined);
+      queue.run({ kind: "delete", key: job.key }, putOperation(key, encodeUtf8(String(job.id))));
+      model.waiting.push({ ...job, key });
+    },
+    cancel() {
+      const job = remove(model.waiting);
+      if (job !== undefined) queue.run({ kind: "delete", key: job.key });
+    },
+    setLimits() {
+      model.limits = {
+        running: pick(undefined, 2, 7),
+        runningPerGroup: pick(undefined, 1, 1, 3),
+      };
+      queue.setLimits(model.limits);
+    },
+  };
+  for (let step = 0; step < 400; step++) {
+    pick(...Object.values(actions), actions.add, actions.end, actions.end)();
+    model.onChanged();
+    if (step % 150 === 149) queue.restart();
+  }
+  for (const { key } of [...model.waiting, ...model.running]) queue.run({ kind: "delete", key });
+  const constant = [keys.clock, keys.limits, keys.lastTurns, keys.wake];
+  expect(queue.keysBelow("queue/").filter((key) => !constant.includes(key))).toEqual([]);
+});
 
 /** Returns the number of keys that the store scans or looks up in order to take one job. */
 function costOfTake(queue: Queue): number {
@@ -204,7 +205,7 @@ test("a job in a group at its limit costs one key scan, and its value is copied 
   }
 });
 
-test("after the limit changes, the highest-priority job starts first even if there are more groups than one step can sort", () => {
+test("after the limit changes, the highest-priority job starts first even if there are more groups than one step can sort [slow]", () => {
   const queue = new Queue();
   const groups = times(1200, (at) => `g${at}`);
   const drain = (limit: number): number[] => {
@@ -234,7 +235,7 @@ test("at level 4, the highest-priority job starts first even if there are more d
   expect([queue.take(1).ids, queue.take(1).ids]).toEqual([[], [1199]]);
 });
 
-test("a full store starts delayed jobs even if their groups are too many to index within the reserve", () => {
+test("a full store starts delayed jobs even if their groups are too many to index within the reserve [slow]", () => {
   const queue = new Queue();
   queue.add(times(1500, (id) => ({ id, group: `g${id}`, delayMs: 1 })));
   const quota = { memoryBytes: usedBytes(queue.store), diskBytes: 1e12, historyBytes: 1 << 20 };

@@ -135,7 +135,7 @@ describe("a transaction", () => {
     expect([...store.keys.keysFrom("")]).toEqual(["word"]);
   });
 
-  test("has no effect if it deletes a range with too many keys", () => {
+  test("has no effect if it deletes a range with too many keys [slow]", () => {
     const { say, operate, store } = newClient();
     for (let at = 0; at <= firstLevelLimits.rangeKeysMax; at++)
       operate(putOperation(`p${at}`, new Uint8Array(0)));

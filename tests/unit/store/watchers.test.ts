@@ -17,7 +17,7 @@ import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import type { WatchRequest } from "../../../src/store/operations/watch-messages.ts";
 import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
 import { LoneReplica, type ReplicaOutput } from "../../support/harness/lone-replica.ts";
-import { sweep, sweepTest } from "../../support/harness/sweep.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const receiveWindow = 1 << 20;
@@ -244,7 +244,7 @@ test("an event that is larger than a datagram is sent on its own, in chunks", ()
   expect(eventRevisions(follower.watch(watch(4)))).toEqual([4]);
 });
 
-test("the largest possible range deletion is sent in one message, and the watch continues after it", () => {
+test("the largest possible range deletion is sent in one message, and the watch continues after it [slow]", () => {
   const follower = new Follower();
   const { rangeKeysMax, deletedKeyBytesMax, txnOperationsMax } = firstLevelLimits;
   const keyBytes = Math.floor(deletedKeyBytesMax / rangeKeysMax);
@@ -268,7 +268,7 @@ test("the largest possible range deletion is sent in one message, and the watch 
   expect(eventRevisions(follower.watch(watch(index + 2)))).toEqual([index + 2]);
 });
 
-test("the deletions from a revoked lease are sent in one message, however large its keys are", () => {
+test("the deletions from a revoked lease are sent in one message, however large its keys are [slow]", () => {
   const follower = new Follower();
   follower.addRequest({ kind: "lease-grant", ttlMs: 1000, lease: 0 });
   const expiry = { kind: "lease", lease: 2 } as const;
@@ -346,7 +346,7 @@ test("thousands of filters select the right revisions when they are packed, and 
   expect(eventRevisions(follower.append())).toEqual([15]);
 });
 
-sweepTest("filters with long keys are rejected before they exhaust the memory limit", () => {
+test("filters with long keys are rejected before they exhaust the memory limit [slow]", () => {
   const follower = withPuts(0);
   follower.append();
   const filters = exactly(...Array.from({ length: 500 }, (_, at) => `${at}`.padEnd(1024)));
@@ -381,7 +381,7 @@ test("a watcher receives every revision even if its queue was full", () => {
   expect(seen).toEqual(Array.from({ length: count }, (_, at) => at + 2));
 });
 
-test("lagging watchers share one scan, and each turn does only a limited part of it", () => {
+test("lagging watchers share one scan, and each turn does only a limited part of it [slow]", () => {
   const changes = 10 * watcherLimits.scanStepsPerTurn;
   const follower = new Follower();
   const compare = { kind: "and", operands: [] } as const;
@@ -490,7 +490,7 @@ class RandomWatcher {
   }
 }
 
-test("each watcher receives every change under its prefix exactly once, despite packet loss", () => {
+test("each watcher receives every change under its prefix exactly once, despite packet loss [slow]", () => {
   for (let seed = 1; seed <= sweep({ sample: 3, whole: 15 }); seed++) {
     const random = seededRandom(seed);
     const follower = new Follower();

@@ -5,6 +5,7 @@
  */
 import { join } from "node:path";
 import { Glob } from "bun";
+import { slowTag, withoutTag } from "../../../../scripts/shared/test-tags.ts";
 import type { TreeCopy } from "../tree-copy.ts";
 import { hashOf, readCached, writeCached } from "./cache.ts";
 import { addProbes } from "./probes.ts";
@@ -135,7 +136,8 @@ export async function learnCoverage(
       const progress = `learning coverage ${total - missing.length}/${total}: ${path}`;
       copy.write("probes", "\0".repeat(count));
       const preload = "--preload=./tests/support/mutants/sample/report-probes.ts";
-      const run = await copy.run(["test", preload, `./${path}`], {
+      const flags = [preload, withoutTag(slowTag), "--pass-with-no-tests"];
+      const run = await copy.run(["test", ...flags, `./${path}`], {
         ...learningLimits(path),
         env: { ...environmentOf(path), MUTANTS_PROBES: probesPath },
       });

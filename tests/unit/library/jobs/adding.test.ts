@@ -9,6 +9,7 @@ import {
   PermanentError,
   TimeoutError,
 } from "../../../../src/index.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 
@@ -53,20 +54,25 @@ test("`addMany` preserves job order and options, and reports duplicate IDs as no
   expect(seen.at(-1)).toBe("late");
 });
 
-test.each([
-  ["no jobs", () => [], 0],
-  ["2,000 jobs", () => jobsOf(2000), 1],
-  ["2,001 jobs", () => jobsOf(2001), 2],
-  ["five jobs of 400 kB", () => jobsOf(5, large), 3],
-  ["two jobs of the largest size", () => jobsOf(2, () => "x".repeat(999_900)), 2],
-])("`addMany` uses as few transactions as its limits allow for %s", async (_, make, commits) => {
+test.each(
+  sampled(
+    [
+      ["no jobs", () => [], 0],
+      ["2,000 jobs", () => jobsOf(2000), 1],
+      ["2,001 jobs", () => jobsOf(2001), 2],
+      ["five jobs of 400 kB", () => jobsOf(5, large), 3],
+      ["two jobs of the largest size", () => jobsOf(2, () => "x".repeat(999_900)), 2],
+    ],
+    5,
+  ),
+)("`addMany` uses as few transactions as its limits allow for %s", async (_, make, commits) => {
   const queue = t.boat.queue("q");
   const jobs = make();
   expect(await requestsOf(() => queue.addMany(jobs))).toEqual(times(commits, () => "txn"));
   expect(await queue.counts()).toEqual({ ...none, waiting: jobs.length });
 });
 
-test("the queue name counts toward the size of an `addMany` transaction", async () => {
+test("the queue name counts toward the size of an `addMany` transaction [slow]", async () => {
   const queue = t.boat.queue("€".repeat(300));
   expect(await requestsOf(() => queue.addMany(jobsOf(500)))).toHaveLength(2);
 });
@@ -129,7 +135,7 @@ test.each([
   },
 );
 
-test("after an `addMany` timeout, `settle` finds that the last commit added no jobs", async () => {
+test("after an `addMany` timeout, `settle` finds that the last commit added no jobs [slow]", async () => {
   const queue = t.boat.queue("q");
   const cut = (): void => t.cluster.partition([t.boat], [1]);
   const error = await errorOf(

@@ -4,6 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import type { Boat, JobContext } from "../../../../src/index.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { gate, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 
@@ -56,7 +57,12 @@ const endings = [
   ["reads", read],
 ] as const;
 
-test.each(endings.flatMap((ending) => [1, 4].map((concurrency) => [...ending, concurrency])))(
+test.each(
+  sampled(
+    endings.flatMap((ending) => [1, 4].map((concurrency) => [...ending, concurrency])),
+    3,
+  ),
+)(
   "with a single worker, a handler that blocks and then %s runs only once (%p, concurrency %d)",
   async (_, after, concurrency) => {
     const runs = await workBlocking(t.boat, after, { concurrency });
@@ -68,11 +74,16 @@ test.each(endings.flatMap((ending) => [1, 4].map((concurrency) => [...ending, co
   },
 );
 
-test.each([
-  ["returns", undefined, {}, 4],
-  ["returns", undefined, { group: "g", priority: 3 }, 1],
-  ["waits", wait, {}, 1],
-])(
+test.each(
+  sampled(
+    [
+      ["returns", undefined, {}, 4],
+      ["returns", undefined, { group: "g", priority: 3 }, 1],
+      ["waits", wait, {}, 1],
+    ],
+    3,
+  ),
+)(
   "a handler that blocks and then %s still commits if its job was requeued but not claimed (case %#)",
   async (_, after, rules, concurrency) => {
     await startBusyWorker();

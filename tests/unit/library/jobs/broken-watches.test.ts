@@ -123,7 +123,7 @@ describe("if every watch fails", () => {
   });
 });
 
-test("a worker that has lost its permissions retries each of its tasks less and less often", async () => {
+test("a worker that has lost its permissions retries each of its tasks less and less often [slow]", async () => {
   const queue = t.boat.queue("q");
   await queue.repeat("s", 0, { everyMs: 1000 });
   let errors = 0;

@@ -95,7 +95,7 @@ test("due jobs start in order of ascending priority value, and `list` uses the s
   expect(seen.at(-1)).toBe(9);
 });
 
-test("the most urgent job starts first, even if more delayed jobs are due than one request can sort", async () => {
+test("the most urgent job starts first, even if more delayed jobs are due than one request can sort [slow]", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) =>
     times(1100, (at) => tx.add(queue, at, { priority: 2000 - at, delayMs: 50 })),
@@ -244,7 +244,7 @@ test("failed and completed jobs are listed newest first, and failed jobs expire 
   ]).toEqual([["b", "a"], null, 2]);
 });
 
-test("completed jobs without an explicit ID use a bounded amount of the store", async () => {
+test("completed jobs without an explicit ID use a bounded amount of the store [slow]", async () => {
   const queue = t.boat.queue("q");
   await queue.work(() => "r".repeat(200_000));
   let id = "";
@@ -322,7 +322,7 @@ test("jobs completed in the same batch can be listed page by page", async () => 
   ]).toEqual([times(40, (at) => 39 - at), 40, true]);
 });
 
-test("completed jobs from a long backlog are retained, even if they are quick and return no result", async () => {
+test("completed jobs from a long backlog are retained, even if they are quick and return no result [slow]", async () => {
   const queue = t.boat.queue<number>("q");
   const ids = await t.boat.transact((tx) => times(1500, (at) => tx.add(queue, at)));
   await collect(queue);

@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { BoatError, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
 
@@ -54,7 +55,7 @@ describe("in a store whose jobs have used up their reserve", () => {
   }
 
   describe.each([6, 7])("at feature level %d", (level) => {
-    test.each([[{}], [{ group: "g" }], [{ priority: 1 }]])(
+    test.each(sampled([[{}], [{ group: "g" }], [{ priority: 1 }]], 3))(
       "a job with %j that throws or snoozes is requeued",
       async (job) => {
         const queue = await startFull(level, [job, { ...job, data: "snooze" }]);
@@ -99,7 +100,7 @@ describe("in a store whose jobs have used up their reserve", () => {
 
   const longIds = times(3, (at) => ({ id: `${at}`.repeat(300), attempts: 1 }));
 
-  test("`keepFailedCount` keeps the jobs that failed last", async () => {
+  test("`keepFailedCount` keeps the jobs that failed last [slow]", async () => {
     const ids = ["c", "e", "a", "d", "b"];
     const queue = await startFull(
       7,

@@ -28,7 +28,7 @@ test.each(
     3,
   ),
 )(
-  "job %s can use at most half of the quota reserve, and all jobs still finish",
+  "job %s can use at most half of the quota reserve, and all jobs still finish [slow]",
   async (_, handler, counts) => {
     const { boat, queue } = await start();
     await boat.transact((tx) => times(60, (at) => tx.add(queue, at, { id: `${at}` })));
@@ -52,7 +52,7 @@ test("a chain of jobs that add their successors stalls once it has used half of 
   expect(await usedBytes()).toBeWithin(quotaBytes, quotaBytes + reserveBytes / 2 + 1000);
 });
 
-test("pausing many queues fails with store-full once the quota reserve is used up", async () => {
+test("pausing many queues fails with store-full once the quota reserve is used up [slow]", async () => {
   const { boat } = await start();
   const pause = (at) => boat.queue(`app/${"q".repeat(900)}${at}`).pause();
   const error = await errorOf(Promise.all(times(400, pause)));

@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../../src/base/ids.ts";
 import { PermanentError, type Queue } from "../../../../src/index.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 
@@ -140,7 +141,7 @@ test("a `limit` shared by several workers respects priorities and is reported in
   ]);
 });
 
-test("a queue with limits and groups drains even if the store is too full for new rate limits", async () => {
+test("a queue with limits and groups drains even if the store is too full for new rate limits [slow]", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
   await t.cluster.advance("4s");
@@ -212,13 +213,18 @@ const slow = () => t.cluster.advance(2300);
 const failing = () => Promise.reject(new Error("no"));
 const slowFailing = () => t.cluster.advance(1200).then(failing);
 
-test.each([
-  ["skip", "a slow run", slow, 0, [1, 4], 4],
-  ["wait", "a slow run", slow, 0, [1, 2, 4], 2],
-  ["skip", "a backoff, and a failed run", failing, 2300, [1, 1, 4, 4], 4],
-  ["wait", "a backoff, and a failed run", failing, 2300, [1, 1, 2, 2, 4], 2],
-  ["wait", "a retry without a backoff", slowFailing, 0, [1, 1, 2, 2, 4], 2],
-])(
+test.each(
+  sampled(
+    [
+      ["skip", "a slow run", slow, 0, [1, 4], 4],
+      ["wait", "a slow run", slow, 0, [1, 2, 4], 2],
+      ["skip", "a backoff, and a failed run", failing, 2300, [1, 1, 4, 4], 4],
+      ["wait", "a backoff, and a failed run", failing, 2300, [1, 1, 2, 2, 4], 2],
+      ["wait", "a retry without a backoff", slowFailing, 0, [1, 1, 2, 2, 4], 2],
+    ],
+    5,
+  ),
+)(
   "overlap %p starts and skips the expected runs with %s",
   async (overlap, _, handler, backoffMs, seconds, skipped) => {
     expect(await runSchedule(overlap, handler, backoffMs)).toEqual({

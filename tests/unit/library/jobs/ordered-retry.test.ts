@@ -107,7 +107,7 @@ test("jobs that become old enough during the call are left for the next call", a
   expect(await q.retry({ olderThanMs })).toBe(6);
 });
 
-test("many jobs take several pages and few commits, and report their progress", async () => {
+test("many jobs take several pages and few commits, and report their progress [slow]", async () => {
   const q = await outage({ keys: 380 });
   const progress = [];
   const orders = await recordOrders(q);
@@ -115,7 +115,7 @@ test("many jobs take several pages and few commits, and report their progress", 
   expect([await orders(), progress]).toEqual([["012"], [250, 500, 750, 1000, 1140, 1140]]);
 });
 
-test("large jobs are spread over commits that the store accepts", async () => {
+test("large jobs are spread over commits that the store accepts [slow]", async () => {
   const q = await outage({ keys: 1, padding: "x".repeat(900_000) });
   const progress = [];
   await q.retry({ all: true }, { onProgress: (jobs) => progress.push(jobs) });

@@ -139,7 +139,7 @@ test("a pending `result` resolves even if the job's changes are compacted during
   expect(await ended).toBe("sent");
 });
 
-test("`result` polls a long-running job less and less often, and keeps waiting through an outage", async () => {
+test("`result` polls a long-running job less and less often, and keeps waiting through an outage [slow]", async () => {
   const done = gate();
   await queue().add(0, { id: "a" });
   const { ended } = await waitFor("a", 200_000);

@@ -5,6 +5,7 @@
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { ClientCore } from "../../../../src/client/client-core.ts";
 import { Client } from "../../../../src/connection/client.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 
 const t = useBench();
@@ -28,11 +29,16 @@ async function runJobs(queue, handler = () => {}, count = jobCount): Promise<voi
 
 const isTake = ({ operation }): boolean => operation?.success?.[0]?.withGroups === true;
 
-test.each([
-  [{}, 16],
-  [{ runningPerGroup: 2 }, 28],
-  [{ running: 100 }, 28],
-])("with limits %j, 600 short jobs need at most %d transactions", async (limits, countMax) => {
+test.each(
+  sampled(
+    [
+      [{}, 16],
+      [{ runningPerGroup: 2 }, 28],
+      [{ running: 100 }, 28],
+    ],
+    3,
+  ),
+)("with limits %j, 600 short jobs need at most %d transactions", async (limits, countMax) => {
   const queue = await queueWithJobs(limits);
   let started = 0;
   const startedAtWatch: number[] = [];
@@ -59,7 +65,7 @@ test("a worker held back by a limit sends at most one take request per slow job"
   expect(takes.length).toBeLessThanOrEqual(20);
 });
 
-test("the next request for jobs is sent before the handlers of a large batch start", async () => {
+test("the next request for jobs is sent before the handlers of a large batch start [slow]", async () => {
   const queue = await queueWithJobs({ runningPerGroup: 2 });
   let hasUnsentTake = false;
   const { send } = Client.prototype;
@@ -79,11 +85,16 @@ test("the next request for jobs is sent before the handlers of a large batch sta
   expect(startedBeforeSend).toBe(0);
 });
 
-test.each([
-  [20, "one group", (at: number) => at % 21 === 0 && "full/0", 3],
-  [1, "one group", (at: number) => at % 21 === 0 && "full/0", 5],
-  [20, "many groups", (at: number) => at % 3 === 0 && `full/${at}`, 5],
-])(
+test.each(
+  sampled(
+    [
+      [20, "one group", (at: number) => at % 21 === 0 && "full/0", 3],
+      [1, "one group", (at: number) => at % 21 === 0 && "full/0", 5],
+      [20, "many groups", (at: number) => at % 3 === 0 && `full/${at}`, 5],
+    ],
+    3,
+  ),
+)(
   "with concurrency %d, follow-up jobs that are rejected by %s barely delay the other jobs",
   async (concurrency, _, fullGroupOf, factorMax) => {
     const groups = times(420, (at) => fullGroupOf(at) || `open/${at}`);

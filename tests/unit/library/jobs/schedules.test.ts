@@ -5,7 +5,6 @@
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { runTrigger } from "../../../../src/library/queue/schedules.ts";
-import { sweepTest } from "../../../support/harness/sweep.ts";
 import { requestsOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
@@ -85,63 +84,60 @@ test.each([
   expect(runs).toEqual([{ data: "new", name: "renamed" }]);
 });
 
-sweepTest(
-  "a shop runs for a month with confirmations, cancellable reminders, nightly reports and exports",
-  async () => {
-    await t.restart({ nodes: 3 });
-    const [web, mails] = [t.boat, []];
-    const [mail, reports, exports] = ["mail", "reports", "exports"].map((name) => web.queue(name));
-    await reports.repeat("nightly", null, { cron: "0 3 * * *", timeZone: "Europe/Berlin" });
-    await t.other.queue("mail").work(({ data }, { tx }) => {
-      mails.push(`${data.kind} ${data.order} on day ${new Date(t.cluster.timeOfDay).getUTCDate()}`);
-      tx.increment("mails");
-    });
-    await t.other
-      .queue("reports")
-      .work(async ({ id }, { tx }) =>
-        tx.put(`report/${id}`, (await tx.list({ prefix: "order/" })).length),
+test("a shop runs for a month with confirmations, cancellable reminders, nightly reports and exports [slow]", async () => {
+  await t.restart({ nodes: 3 });
+  const [web, mails] = [t.boat, []];
+  const [mail, reports, exports] = ["mail", "reports", "exports"].map((name) => web.queue(name));
+  await reports.repeat("nightly", null, { cron: "0 3 * * *", timeZone: "Europe/Berlin" });
+  await t.other.queue("mail").work(({ data }, { tx }) => {
+    mails.push(`${data.kind} ${data.order} on day ${new Date(t.cluster.timeOfDay).getUTCDate()}`);
+    tx.increment("mails");
+  });
+  await t.other
+    .queue("reports")
+    .work(async ({ id }, { tx }) =>
+      tx.put(`report/${id}`, (await tx.list({ prefix: "order/" })).length),
+    );
+  await t.other.queue("exports").work(async (_, { progress }) => {
+    await progress(50);
+    return { orders: await t.other.count({ prefix: "order/" }) };
+  });
+  for (let order = 1; order <= 30; order++) {
+    await web.transact((tx) => {
+      tx.put(`order/${order}`, "open");
+      tx.add(mail, { kind: "confirmation", order });
+      tx.add(
+        mail,
+        { kind: "reminder", order },
+        { id: `reminder/${order}`, delayMs: 3 * 86_400_000 },
       );
-    await t.other.queue("exports").work(async (_, { progress }) => {
-      await progress(50);
-      return { orders: await t.other.count({ prefix: "order/" }) };
     });
-    for (let order = 1; order <= 30; order++) {
-      await web.transact((tx) => {
-        tx.put(`order/${order}`, "open");
-        tx.add(mail, { kind: "confirmation", order });
-        tx.add(
-          mail,
-          { kind: "reminder", order },
-          { id: `reminder/${order}`, delayMs: 3 * 86_400_000 },
-        );
+    await t.cluster.advance(50);
+    await t.cluster.skip("12h");
+    if (order % 10 !== 1)
+      await web.transact(async (tx) => {
+        tx.put(`order/${order}`, "paid");
+        await tx.cancel(mail, `reminder/${order}`);
       });
-      await t.cluster.advance(50);
-      await t.cluster.skip("12h");
-      if (order % 10 !== 1)
-        await web.transact(async (tx) => {
-          tx.put(`order/${order}`, "paid");
-          await tx.cancel(mail, `reminder/${order}`);
-        });
-      if (order === 15) {
-        t.cluster.kill(await t.cluster.leader());
-        await t.cluster.advance("3s");
-      }
-      await t.cluster.skip("12h");
+    if (order === 15) {
+      t.cluster.kill(await t.cluster.leader());
+      await t.cluster.advance("3s");
     }
-    expect(mails.filter((text) => text.startsWith("reminder"))).toEqual(
-      [1, 11, 21].map((order) => `reminder ${order} on day ${order + 3}`),
-    );
-    expect((await web.list({ prefix: "report/" })).map((entry) => entry.json())).toEqual(
-      times(30, (at) => at + 1),
-    );
-    const { id } = await exports.add(null);
-    expect([
-      await exports.result(id),
-      (await exports.get(id))?.progress,
-      (await web.get("mails"))?.json(),
-    ]).toEqual([{ orders: 30 }, 50, 33]);
-  },
-);
+    await t.cluster.skip("12h");
+  }
+  expect(mails.filter((text) => text.startsWith("reminder"))).toEqual(
+    [1, 11, 21].map((order) => `reminder ${order} on day ${order + 3}`),
+  );
+  expect((await web.list({ prefix: "report/" })).map((entry) => entry.json())).toEqual(
+    times(30, (at) => at + 1),
+  );
+  const { id } = await exports.add(null);
+  expect([
+    await exports.result(id),
+    (await exports.get(id))?.progress,
+    (await web.get("mails"))?.json(),
+  ]).toEqual([{ orders: 30 }, 50, 33]);
+});
 
 test("a new interval starts counting now, and changing only the job options keeps the next run time", async () => {
   const queue = t.boat.queue("q");

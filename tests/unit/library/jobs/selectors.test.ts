@@ -154,7 +154,7 @@ describe("bulk changes", () => {
     expect(left.map(idsOf)).toEqual([["failed late"], ["new"]]);
   });
 
-  test("a large cancellation runs in several steps and spares jobs that are added in the meantime", async () => {
+  test("a large cancellation runs in several steps and spares jobs that are added in the meantime [slow]", async () => {
     const queue = t.boat.queue("q");
     await queue.addMany(times(2100, (data) => ({ data, group: "flood" })));
     const progress: number[] = [];
@@ -232,7 +232,7 @@ describe("removing a queue", () => {
     ["a delete of its prefix", () => t.boat.delete({ prefix: "queue/q/:" }, { inParts: true })],
     ["a delete of all queues", () => t.boat.delete({ prefix: "queue/" }, { inParts: true })],
   ])(
-    "with %s leaves each concurrently added job either intact or fully deleted",
+    "with %s leaves each concurrently added job either intact or fully deleted [slow]",
     async (_, remove) => {
       const queue = t.other.queue("q");
       await t.other.queue("a").add(0);

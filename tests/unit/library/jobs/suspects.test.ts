@@ -1,6 +1,6 @@
 /** Tests that jobs that crash their workers, and handlers that hang, do not block other jobs. */
 import { describe, expect, test } from "bun:test";
-import { sweepTest } from "../../../support/harness/sweep.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { atLevel, useWarnings } from "./support.ts";
 
@@ -18,10 +18,15 @@ async function crash(options = {}) {
 }
 
 describe.each([4, 5])("at feature level %d", (level) => {
-  test.each([
-    ["each in its own group", (at: number) => ({ group: `g${at}` })],
-    ["without a group", () => ({})],
-  ])("a worker runs one suspect job at a time, alongside new jobs: %s", async (_, groupOf) => {
+  test.each(
+    sampled(
+      [
+        ["each in its own group", (at: number) => ({ group: `g${at}` })],
+        ["without a group", () => ({})],
+      ],
+      2,
+    ),
+  )("a worker runs one suspect job at a time, alongside new jobs: %s", async (_, groupOf) => {
     await t.restart(atLevel(level));
     const queue = t.boat.queue("q");
     await queue.addMany(times(4, (at) => ({ data: "suspect", id: `${at}`, ...groupOf(at) })));
@@ -153,12 +158,17 @@ describe("a job's last run", () => {
     expect(hadNeighbors).toEqual([true, true, true, true, false]);
   });
 
-  test.each([
-    [1, { maxCrashes: 2, isolateAfterCrashes: undefined }, "+last +a -a -last"],
-    [2, { maxCrashes: 3, isolateAfterCrashes: undefined }, "+last -last +a -a"],
-    [2, { maxCrashes: 3, isolateAfterCrashes: Number.POSITIVE_INFINITY }, "+last +a -a -last"],
-    [2, { maxCrashes: 4, isolateAfterCrashes: 1 }, "+last +a -a -last"],
-  ])("after %d crashes with %j, the order is %s", async (crashes, options, order) => {
+  test.each(
+    sampled(
+      [
+        [1, { maxCrashes: 2, isolateAfterCrashes: undefined }, "+last +a -a -last"],
+        [2, { maxCrashes: 3, isolateAfterCrashes: undefined }, "+last -last +a -a"],
+        [2, { maxCrashes: 3, isolateAfterCrashes: Number.POSITIVE_INFINITY }, "+last +a -a -last"],
+        [2, { maxCrashes: 4, isolateAfterCrashes: 1 }, "+last +a -a -last"],
+      ],
+      4,
+    ),
+  )("after %d crashes with %j, the order is %s", async (crashes, options, order) => {
     const queue = t.boat.queue("q");
     await queue.add(1000, { id: "last" });
     for (let count = 0; count < crashes; count++) await crash();
@@ -205,7 +215,7 @@ describe("a job's last run", () => {
       expect(await stateOf("other")).toBe("waiting");
     });
 
-    sweepTest("the last run does not wait forever for such a handler", async () => {
+    test("the last run does not wait forever for such a handler [slow]", async () => {
       const queue = t.boat.queue("q");
       await queue.add(0, { id: "last" });
       await crash();
@@ -237,27 +247,29 @@ describe("a job's last run", () => {
     });
   });
 
-  test.each([
-    [3, 45_000, ["no other job for 60 s, and the queue has 1 waiting job"]],
-    [3, 200_000, []],
-    [1, 45_000, []],
-  ])(
-    "with %d slots and a job due after %d ms, it warns %j",
-    async (concurrency, delayMs, texts) => {
-      const queue = t.boat.queue("q");
-      await queue.add(130_000, { id: "last" });
-      await crash();
-      await queue.add(0, { delayMs });
-      const messages = [];
-      await logRuns({
-        concurrency,
-        ttlMs: 10_000,
-        onError: ({ message }) => messages.push(message),
-      });
-      await t.cluster.advance("140s");
-      expect(messages.slice(1)).toEqual(texts.map((text) => expect.stringContaining(text)));
-    },
-  );
+  test.each(
+    sampled(
+      [
+        [3, 45_000, ["no other job for 60 s, and the queue has 1 waiting job"]],
+        [3, 200_000, []],
+        [1, 45_000, []],
+      ],
+      3,
+    ),
+  )("with %d slots and a job due after %d ms, it warns %j", async (concurrency, delayMs, texts) => {
+    const queue = t.boat.queue("q");
+    await queue.add(130_000, { id: "last" });
+    await crash();
+    await queue.add(0, { delayMs });
+    const messages = [];
+    await logRuns({
+      concurrency,
+      ttlMs: 10_000,
+      onError: ({ message }) => messages.push(message),
+    });
+    await t.cluster.advance("140s");
+    expect(messages.slice(1)).toEqual(texts.map((text) => expect.stringContaining(text)));
+  });
 
   test("shares the worker if it is also the first run", async () => {
     await t.boat.queue("q").addMany(["a", "b"].map((id) => ({ data: 100, id })));

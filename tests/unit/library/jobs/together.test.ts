@@ -73,7 +73,7 @@ async function workOfCalls(name: string, jobs: number): Promise<Record<string, n
 // To test at scale, run `JOBS=1000000 bun test --timeout 600000`. It takes a few minutes.
 const many = Number(process.env.JOBS ?? 2000);
 
-test(`each queue call does the same amount of work with 100 jobs as with ${many}`, async () => {
+test(`each queue call does the same amount of work with 100 jobs as with ${many} [slow]`, async () => {
   const few = await workOfCalls("q", 100);
   await t.restart({});
   expect([await workOfCalls("q", many), few.waiting[1] > 10]).toEqual([few, true]);

@@ -1,6 +1,7 @@
 /** Tests workers on a queue that has limits and groups. */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../../src/base/ids.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
 
@@ -64,7 +65,7 @@ test("a suspect job is not starved by a large group", async () => {
   expect(seen.slice(0, 4)).toContain("suspect");
 });
 
-test.each([{ running: 1 }, { runningPerGroup: 1 }])(
+test.each(sampled([{ running: 1 }, { runningPerGroup: 1 }], 2))(
   "a worker held back by %j sends no requests until a slot frees up, except for its check once a minute",
   async (limits) => {
     const queue = t.boat.queue("q");
@@ -86,7 +87,7 @@ test.each([{ running: 1 }, { runningPerGroup: 1 }])(
   },
 );
 
-test("a rate-limited worker is woken by new limits, but not by new jobs", async () => {
+test("a rate-limited worker is woken by new limits, but not by new jobs [slow]", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ rate: { jobs: 1, windowMs: 30_000 } });
   for (const data of [0, 1]) await queue.add(data);

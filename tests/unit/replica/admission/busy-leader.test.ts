@@ -356,7 +356,7 @@ test("large reads share a query only if they are identical and come from the sam
 test.each([
   ["work", { workScale: 5000 }, 0],
   ["bytes", { workScale: 250, pendingBytesMax: 100_000 }, 4000],
-])("slow followers limit their unapplied %s by accepting less", (_, settings, bytes) => {
+])("slow followers limit their unapplied %s by accepting less [slow]", (_, settings, bytes) => {
   const { cluster, leader, replica, send, resultOf } = busyCluster({ servers: 3, ...settings });
   const { term } = replica.state;
   let lagMax = 0;
@@ -378,19 +378,19 @@ test.each([
 describe("where work takes time", () => {
   const plan = { ...drawGreedyPlan(1), servers: 3, misestimate: 1, followerSlowness: 1, syncMs: 0 };
 
-  test("a burst harms no other client, and keeps its pace if all syncs suddenly take 90 ms", () => {
+  test("a burst harms no other client, and keeps its pace if all syncs suddenly take 90 ms [slow]", () => {
     const slowed = { ...plan, load: "transactions", connections: 1, delayMs: 1, syncMs: 90 };
     expect(new GreedyScenario(slowed).run()).toBeLessThan(1.25 * greedyWorkMs);
   });
 
-  test("slow followers do not pause commits for so long that a lock is lost", () => {
+  test("slow followers do not pause commits for so long that a lock is lost [slow]", () => {
     const slowed = { delayMs: 25, syncMs: 50, misestimate: 2, followerSlowness: 1.5 };
     const burst = { seed: 233540393, load: "range-deletes", connections: 4, hasOldClients: true };
     expect(() => new GreedyScenario({ ...plan, ...slowed, ...burst }).run()).not.toThrow();
   });
 
   test.each(greedyLoads)(
-    "a burst of %s harms no other client, and gets the whole server despite a delay of 50 ms",
+    "a burst of %s harms no other client, and gets the whole server despite a delay of 50 ms [slow]",
     (load) => {
       const scenario = new GreedyScenario({ ...plan, load, connections: 1, delayMs: 25 });
       expect(scenario.run()).toBeLessThan(1.15 * greedyWorkMs);

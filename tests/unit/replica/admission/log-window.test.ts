@@ -4,6 +4,7 @@ import { workLimits } from "../../../../src/replica/admission/limits.ts";
 import { LogWindow } from "../../../../src/replica/admission/log-window.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 import { SickCluster } from "../../../support/harness/sick-cluster.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 
 function createWindow({ clients = ["a", "b"], deliveryMs = 0 } = {}) {
   const membership = { current: { voters: [1, 2, 3, 4, 5], outgoing: [] } };
@@ -193,15 +194,20 @@ describe("a burst", () => {
 
   const slowFollowers = (sick) => sick.followers.map((server) => sick.slowSyncs(server, 50));
 
-  test.each([
-    ["all disks", (sick) => [sick.slowSyncs(sick.leader, 50), slowFollowers(sick)]],
-    ["the followers' disks", slowFollowers],
-    ["round trips", (sick) => sick.delay(sick.leader, 25)],
-  ])("keeps its pace if %s suddenly take 50 ms", (_, slowDown) => {
+  test.each(
+    sampled(
+      [
+        ["all disks", (sick) => [sick.slowSyncs(sick.leader, 50), slowFollowers(sick)]],
+        ["the followers' disks", slowFollowers],
+        ["round trips", (sick) => sick.delay(sick.leader, 25)],
+      ],
+      3,
+    ),
+  )("keeps its pace if %s suddenly take 50 ms", (_, slowDown) => {
     expect(runBurst(slowDown).ms).toBeLessThan(1500);
   });
 
-  test("does not pile up in the log on a saturated link", () => {
+  test("does not pile up in the log on a saturated link [slow]", () => {
     const saturate = (sick) => sick.followers.map((server) => sick.bandwidth(server, 1000));
     expect(runBurst(saturate, { valueBytes: 4000, workScale: 200 }).pendingMax).toBeLessThan(40);
   });
@@ -212,11 +218,11 @@ describe("a burst", () => {
     sick.followers.map((server) => sick.slowSyncs(server, followerSyncMs));
   };
 
-  test("beside a reader meets its timeout if the followers' syncs suddenly take 300 ms", () => {
+  test("beside a reader meets its timeout if the followers' syncs suddenly take 300 ms [slow]", () => {
     expect(runBurst(besideReader(300)).ms).toBeLessThan(5000);
   });
 
-  test("does not pile up in the log once another client reads", () => {
+  test("does not pile up in the log once another client reads [slow]", () => {
     expect(runBurst(besideReader(20)).pendingMax).toBeLessThan(10);
   });
 });
