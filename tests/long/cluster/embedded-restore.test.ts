@@ -258,7 +258,7 @@ test("a lost disk that reappears after a restore is rejected, and so is an outda
   await expect(start({ disk: "copy" })).rejects.toMatchObject(lacksData);
 });
 
-test("a restored store with no backup files of its own is rejected after a later restore", async () => {
+test("a restored store with no backup files of its own is rejected after a later restore [soak]", async () => {
   const { start, backup } = await afterLoss("siblings");
   const files = readdirSync(backup);
   const restoreWithoutFiles = async (disk: string): Promise<void> => {
@@ -271,7 +271,7 @@ test("a restored store with no backup files of its own is rejected after a later
   await expect(start({ disk: "first" })).rejects.toMatchObject(lacksData);
 });
 
-test("trial restores neither lock the application out nor hide its later writes", async () => {
+test("trial restores neither lock the application out nor hide its later writes [soak]", async () => {
   const { start } = application("trials");
   {
     await using boat = await start({ disk: "app" });
@@ -432,7 +432,7 @@ test("a first node that restores on its own does not disable the other members, 
   expect(await contentOf(saved)).toBe("order=paid writes=1");
 });
 
-test("the old disks of a cluster are rejected once the store that replaced it has grown", async () => {
+test("the old disks of a cluster are rejected once the store that replaced it has grown [soak]", async () => {
   const { startNode, startOthers, backup } = await grownApplication("regrown");
   const isMarked = () => readdirSync(backup).some((name) => name.endsWith(".alone"));
   const first = await startNode(1, "new");

@@ -18,6 +18,7 @@ import {
 } from "../../support/harness/real-cluster.ts";
 import { startS3 } from "../../support/harness/s3-mock.ts";
 import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
+import { oldestAndNewest } from "../../support/harness/soak.ts";
 
 const folder = temporaryFolder();
 const s3 = startS3();
@@ -234,7 +235,7 @@ test("`open` takes the key from `backupKey` or the variable, and a recovery key 
 });
 
 // Backups were introduced by the third release, store IDs by the fourth, and encryption by 0.5.0.
-for (const name of releaseNames.slice(2, releaseNames.indexOf("f4ce60a5"))) {
+for (const name of oldestAndNewest(releaseNames.slice(2, releaseNames.indexOf("f4ce60a5")))) {
   test.skipIf(lacksRelease(name))(
     `release ${name} does not damage an encrypted backup`,
     async () => {

@@ -124,7 +124,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 });
 
-describe("the leak check itself", () => {
+describe("the leak check itself [soak]", () => {
   beforeEach(async () => {
     expect(await levelsOff(() => {})).toBe(true);
   });

@@ -107,7 +107,7 @@ test("a node without a quorum reports that a write failed or that its outcome is
   await network.end();
 });
 
-test("lin-kv on three nodes with a partition every two seconds is linearizable", async () => {
+test("lin-kv on three nodes with a partition every two seconds is linearizable [soak]", async () => {
   const seed = 3;
   const network = await up(3, seed);
   const random = seededRandom(seed + 1);

@@ -300,7 +300,7 @@ const canMount =
   Bun.spawnSync(["unshare", "--map-root-user", "--mount", "true"]).success;
 
 test.skipIf(lacks("mount namespaces", canMount))(
-  "a backup with a small temporary folder takes full copies, and catches up after an outage of its target",
+  "a backup with a small temporary folder takes full copies, and catches up after an outage of its target [soak]",
   async () => {
     const { root, backup, secretFile, startApp, client, save, expectRestorable } = await site();
     const TMPDIR = join(root, "small");

@@ -10,7 +10,7 @@ import lockfile from "../../../package-lock.json";
 import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { UserFolder } from "../../support/harness/installation.ts";
 import { freePorts } from "../../support/harness/ports.ts";
-import { isSoak, temporaryFolder } from "../../support/harness/real-cluster.ts";
+import { temporaryFolder } from "../../support/harness/real-cluster.ts";
 import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
@@ -92,20 +92,19 @@ testInstallation("npm installs the CLI and the library from git", async () => {
 });
 
 // This test builds twice and takes a minute of CPU time.
-if (isSoak)
-  testInstallation("npm installs the CLI globally from git", async () => {
-    const user = new UserFolder(join(folder, "global"), env);
-    const prefix = join(folder, "prefix");
-    await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
-    expect(await user.attempt(join(prefix, "bin", "rusty-boat"), "--version")).toEqual({
-      ...{ exit: 0, stdout: `rusty-boat ${manifest.version}\n`, stderr: "" },
-    });
-    const library = new UserFolder(join(prefix, "lib"), env);
-    await library.call(node, "-e", loadAll);
+testInstallation("npm installs the CLI globally from git [soak]", async () => {
+  const user = new UserFolder(join(folder, "global"), env);
+  const prefix = join(folder, "prefix");
+  await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
+  expect(await user.attempt(join(prefix, "bin", "rusty-boat"), "--version")).toEqual({
+    ...{ exit: 0, stdout: `rusty-boat ${manifest.version}\n`, stderr: "" },
   });
+  const library = new UserFolder(join(prefix, "lib"), env);
+  await library.call(node, "-e", loadAll);
+});
 
 testInstallation(
-  "if the installation skips the build script, the first command runs the build",
+  "if the installation skips the build script, the first command runs the build [soak]",
   async () => {
     const user = new UserFolder(join(folder, "bun"), env);
     await user.call(bun, "add", url);
@@ -127,8 +126,7 @@ testInstallation(
     await user.call(node, "-e", loadAll);
     await user.followReadme({ command, runtime: bun, basePort: await freePorts() });
 
-    // Simulate a package that `npm pack` built on another platform. This needs a second build.
-    if (!isSoak) return;
+    // Simulate a package that `npm pack` built on another platform.
     await Bun.write(join(installed, "dist", "platform"), "another-platform");
     expect((await user.attempt(...command, "--version")).stderr).toContain("built dist/rusty-boat");
   },

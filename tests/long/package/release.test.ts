@@ -133,7 +133,7 @@ for (const { name, runtime, basePort, install, reinstall, execute } of users) {
 }
 
 test.skipIf(node === null)(
-  "when built for a registry, the library pulls in the executable and depends only on the platforms that were built",
+  "when built for a registry, the library pulls in the executable and depends only on the platforms that were built [soak]",
   async () => {
     buildPackages("--for-registry");
     const lookups: string[] = [];

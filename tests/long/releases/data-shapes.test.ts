@@ -3,8 +3,8 @@
  * build holds, upgrades and restores the same data with the same settings.
  *
  * The stores run in this process, from each release's source. The settings are those of an embedded
- * node on Bun, whose quota has grown least. `--soak` uses its real minimum of memory, and the last
- * two releases.
+ * node on Bun, whose quota has grown least. `--soak` uses its real minimum of memory, every kind
+ * of data, and the last two releases.
  */
 import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -18,6 +18,7 @@ import { generateShape, kindNames } from "../../support/harness/data-shapes.ts";
 import { isSoak } from "../../support/harness/real-cluster.ts";
 import { createSite, memoryTarget } from "../../support/harness/restore-site.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
+import { gateSample } from "../../support/harness/soak.ts";
 import { put, SessionStore } from "../../unit/store/session-store.ts";
 
 const firstSeed = Number(process.env.PROPERTY_SEED ?? Date.now()) % 1e9;
@@ -102,7 +103,7 @@ async function backUpAndRestore(writes) {
 
 for (const name of releaseNames.slice(isSoak ? -2 : -1))
   describe.skipIf(lacksRelease(name))(`a store that ${name} has filled`, () => {
-    test.each(kindNames.map((kind, at) => [kind, firstSeed + at]))(
+    test.each(gateSample(kindNames, 4).map((kind, at) => [kind, firstSeed + at]))(
       "with %s fits, upgrades and restores",
       async (kind, seed) => {
         const { tree } = await buildRelease(name);

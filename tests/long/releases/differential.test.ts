@@ -36,30 +36,28 @@ for (const old of releaseNames.slice(isSoak ? -2 : -1)) {
 }
 
 // These tests run only releases, so they are not part of the gate.
-if (isSoak) {
-  test.skipIf(lacksRelease("8616dc7d"))(
-    "the comparison detects the breaking changes in 0.4.0",
-    async () => {
-      const kinds = ["types", "options", "cron"];
-      const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
-      const known = [
-        /^cron /,
-        /^option work.*backoffMs: a countdown from -1/,
-        /^type work of .*TS2322|TS2345/,
-      ];
-      expect(breaks).toEqual(
-        expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
-      );
-    },
-  );
+test.skipIf(lacksRelease("8616dc7d"))(
+  "the comparison detects the breaking changes in 0.4.0 [soak]",
+  async () => {
+    const kinds = ["types", "options", "cron"];
+    const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
+    const known = [
+      /^cron /,
+      /^option work.*backoffMs: a countdown from -1/,
+      /^type work of .*TS2322|TS2345/,
+    ];
+    expect(breaks).toEqual(
+      expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
+    );
+  },
+);
 
-  test.skipIf(lacksRelease("33629a68"))(
-    "the comparison detects that a new overload breaks mocks and wrappers",
-    async () => {
-      const kinds = ["methods"];
-      const { breaks } = await compareReleases({ old: "33629a68", new: "ea85b51c", seeds, kinds });
-      expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a mock/));
-      expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a wrapper/));
-    },
-  );
-}
+test.skipIf(lacksRelease("33629a68"))(
+  "the comparison detects that a new overload breaks mocks and wrappers [soak]",
+  async () => {
+    const kinds = ["methods"];
+    const { breaks } = await compareReleases({ old: "33629a68", new: "ea85b51c", seeds, kinds });
+    expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a mock/));
+    expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a wrapper/));
+  },
+);

@@ -73,7 +73,7 @@ test("a nearly full store keeps every record after the upgrade, until a write ne
 });
 
 test.skipIf(lacksRelease("ea85b51c"))(
-  "a store whose small queues would fill it at the new level keeps its level until it has more memory",
+  "a store whose small queues would fill it at the new level keeps its level until it has more memory [soak]",
   async () => {
     await buildExecutable();
     const lines = [];

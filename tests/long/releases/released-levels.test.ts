@@ -33,6 +33,7 @@ import {
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
 import { commandRunner } from "../../support/harness/released-data.ts";
+import { oldestAndNewest } from "../../support/harness/soak.ts";
 import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
@@ -40,7 +41,7 @@ const etcdAddress = `127.0.0.1:${basePort + 7}`;
 
 beforeAll(buildExecutable);
 
-describe.each([...recordings])("the files written by $release", (stored) => {
+describe.each(oldestAndNewest(recordings))("the files written by $release", (stored) => {
   const recording = { ...stored, folder: temporaryFolder() };
   unpackFolder({ from: stored.folder, to: recording.folder });
   const { level } = recording;

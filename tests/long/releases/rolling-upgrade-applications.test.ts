@@ -18,10 +18,10 @@ import {
   buildExecutable,
   eventually,
   executable,
-  isSoak,
   runProgram,
 } from "../../support/harness/real-cluster.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
+import { oldestAndNewest } from "../../support/harness/soak.ts";
 import { step } from "../../support/harness/step.ts";
 
 const basePort = await freePorts();
@@ -47,10 +47,7 @@ const releases = [
   { commit: "af227e35", version: "0.9.0", level: 8 },
 ] as const;
 
-/** Outside a soak run, only the oldest and the last two, so that the gate does not keep growing. */
-const testedReleases = isSoak ? releases : [releases[0], ...releases.slice(-2)];
-
-for (const { commit, version, level } of testedReleases)
+for (const { commit, version, level } of oldestAndNewest(releases))
   describe.skipIf(lacksRelease(commit))(`a cluster running ${commit}`, () => {
     const hasLowerLevel = level < latestLevel;
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);

@@ -43,7 +43,7 @@ test.each([
     "second snapshot after",
   ],
   ["writes restart a transfer", RetainedLog, "isHeld", () => false, "second snapshot before"],
-])("the scenario notices if %s", (_, { prototype }, method, fault, violation) => {
+])("the scenario notices if %s [soak]", (_, { prototype }, method, fault, violation) => {
   using _spy = spyOn(prototype, method).mockImplementation(fault);
   expect(seeds.some((seed) => violationOf(seed).includes(violation))).toBe(true);
 });

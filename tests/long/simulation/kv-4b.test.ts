@@ -11,6 +11,7 @@ import type { SimRequest } from "../../../src/simulator/client.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { expectGood, type Play, play } from "../../simulation/kv-play.ts";
 import { Lab } from "../../simulation/lab.ts";
+import { gateSample } from "../../support/harness/soak.ts";
 
 const bad = "unreliable";
 
@@ -37,7 +38,7 @@ const plays: readonly (readonly [name: string, how: Play])[] = [
   ],
 ];
 
-for (const [name, how] of plays) {
+for (const [name, how] of gateSample(plays, 5)) {
   test(name, () => {
     const isReliable = how.network === undefined;
     const loads = (isReliable ? [1] : [1, 2, 3]).map((seed) => play({ ...how, seed }));

@@ -9,6 +9,7 @@ import type { SimClient, SimRequest } from "../../../src/simulator/client.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { expectGood, type Play, play } from "../../simulation/kv-play.ts";
 import { Lab } from "../../simulation/lab.ts";
+import { gateSample } from "../../support/harness/soak.ts";
 
 const every = 20;
 const logMax = 8 * every;
@@ -106,7 +107,7 @@ const plays: readonly (readonly [name: string, how: Play])[] = [
   ],
 ];
 
-for (const [name, how] of plays) {
+for (const [name, how] of gateSample(plays, 5)) {
   test(name, () => {
     const load = play({ ...how, snapshots, onEnd: expectShortLogs });
     expectGood([load], how.clients * 20);

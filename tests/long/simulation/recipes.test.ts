@@ -3,6 +3,7 @@
  * seeds.
  */
 import { expect, test } from "bun:test";
+import { isSoak } from "../../support/harness/real-cluster.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
 import { runCoalescing } from "../../support/model/coalescing.ts";
 import { drawOutage, runOutage } from "../../support/model/outage.ts";
@@ -27,8 +28,9 @@ test("random programs that cover every pair of features agree with the model", a
     if (end !== "undecided") pairs.add(met);
   };
   // tests/simulation/model.test.ts runs the earlier seeds.
-  for (let seed = 61; seed <= 300; seed++) playSeed(seed);
-  for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
+  const lastSeed = isSoak ? 300 : 120;
+  for (let seed = 61; seed <= lastSeed; seed++) playSeed(seed);
+  for (let seed = lastSeed + 1; seed < 5000 && pairs.neverMet.length > 0; seed++)
     if (pairs.lacksPairOf(featuresIn([drawProgram(seed, used)]))) playSeed(seed);
   expect(pairs.neverMet).toEqual([]);
 });
@@ -42,7 +44,7 @@ test("an outage in a full store leaves no job running and counts no crash", asyn
 });
 
 test.skipIf(lacksRelease("8238368c"))(
-  "workers of 0.8.0 keep the guarantee of `coalesce`",
+  "workers of 0.8.0 keep the guarantee of `coalesce` [soak]",
   async () => {
     const released = await loadBuild("8238368c");
     for (let seed = 3; seed <= 14; seed++)
@@ -67,7 +69,7 @@ test(`the recipes keep their guarantees for seeds ${seeds.join(", ")}`, () => {
     ).toBe(true);
 });
 
-test("a run does not depend on stack traces, which contain the checkout's path", () => {
+test("a run does not depend on stack traces, which contain the checkout's path [soak]", () => {
   const { stackTraceLimit } = Error;
   try {
     const [short, long] = [1, 20].map((limit) => {

@@ -1,5 +1,5 @@
 /**
- * Records an hour of traffic and replays all of it to the same servers, to restarted servers, to
+ * Records a cluster's traffic and replays all of it to the same servers, to restarted servers, to
  * servers that have moved, and to a new cluster with the same secret. The replay must change
  * nothing, and the responses must be smaller than the replayed datagrams.
  */
@@ -17,8 +17,10 @@ import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { deliverReliably, type SentDatagram } from "../../../src/simulator/network.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
+import { isSoak } from "../../support/harness/real-cluster.ts";
 
-const hourMs = 3_600_000;
+/** Even the shorter recording spans several key exchanges. */
+const recordedMinutes = isSoak ? 60 : 6;
 const writeIntervalMs = 5000;
 const keys = keysOf({ kind: "peer", bytes: encodeUtf8("the secret of both clusters") });
 /**
@@ -108,17 +110,17 @@ const shuffled = (recorded: readonly SentDatagram[]): readonly SentDatagram[] =>
     .map(({ datagram }) => datagram);
 };
 
-describe("replaying an hour of recorded traffic has no effect", () => {
+describe(`replaying ${recordedMinutes} minutes of recorded traffic has no effect`, () => {
   const original = new RecordedCluster(11);
   let recorded: readonly SentDatagram[] = [];
 
   beforeAll(() => {
-    while (original.cluster.clock.now() < hourMs) {
+    while (original.cluster.clock.now() < recordedMinutes * 60_000) {
       original.write();
       original.cluster.clock.advance(writeIntervalMs);
     }
     recorded = shuffled(original.sent);
-    expect(recorded.length).toBeGreaterThan(100_000);
+    expect(recorded.length).toBeGreaterThan((recordedMinutes / 60) * 100_000);
   });
 
   test("on the servers that originally received it", () => {

@@ -40,7 +40,7 @@ specTest("ten runs are behaviours of the specification", async () => {
   expect(await checkTraces(traces)).toEqual(traces.map(() => null));
 });
 
-specTest("a step with another result is rejected", async () => {
+specTest("a step with another result is rejected [soak]", async () => {
   const trace = recordRun(3);
   const at = trace.lines.findIndex(({ action }) => action === "Propose");
   const lines = trace.lines.map((line, index) =>
@@ -116,7 +116,7 @@ specTest("reads that a membership change completes are accepted", async () => {
   expect(results.filter(({ rejection }) => rejection !== null)).toEqual([]);
 });
 
-specTest("an effect that belongs to no action is rejected", async () => {
+specTest("an effect that belongs to no action is rejected [soak]", async () => {
   const [from, to] = [nodeId(1), nodeId(2)];
   const mistakes: Record<string, (state: RaftState) => void> = {
     messages: (state) => {
@@ -149,7 +149,7 @@ specTest("an effect that belongs to no action is rejected", async () => {
   );
 });
 
-specTest("only a non-member may be heard after it is wiped", async () => {
+specTest("only a non-member may be heard after it is wiped [soak]", async () => {
   const envelope = { from: nodeId(2), to: nodeId(1), term: term(2) };
   const [lastEntry, index] = [zeroEntryId, logIndex(1)];
   const messages: readonly Message[] = [
@@ -183,7 +183,7 @@ specTest("only a non-member may be heard after it is wiped", async () => {
   ]);
 });
 
-specTest("a step with thousands of entries is checked", async () => {
+specTest("a step with thousands of entries is checked [soak]", async () => {
   const cluster = new RecordedCluster({ voters: 1, servers: 1 });
   cluster.electFirstServer();
   const commands = Array.from({ length: 3000 }, () => new Uint8Array(1));
@@ -191,7 +191,7 @@ specTest("a step with thousands of entries is checked", async () => {
   expect(await checkTraces([cluster.trace])).toEqual([null]);
 });
 
-specTest("a sync in the same turn releases what waits only for the term", async () => {
+specTest("a sync in the same turn releases what waits only for the term [soak]", async () => {
   const record = (kind: Message["kind"], syncs: readonly "sync"[]): RaftTrace => {
     const cluster = new RecordedCluster({ voters: 3, servers: 3 });
     cluster.slowDisks.add(2);
