@@ -8,7 +8,6 @@ import { firstLevel } from "../../src/machine/feature-level.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
 import { ReplicaTransport } from "../../src/replica/transport.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
-import { sampled } from "../support/harness/sweep.ts";
 
 const { heartbeatMs, electionMsMin } = defaultRaftTiming;
 const get = { kind: "get", key: "k", revision: 0 };
@@ -128,7 +127,7 @@ test("a write to a restarted node waits only for a handshake, not for a timeout"
 });
 
 describe("a killed leader", () => {
-  test.each(sampled([3, 5], 2))(
+  test.each([3, 5])(
     "in a cluster of %i is replaced in one term, soon after a missed heartbeat",
     (servers) => {
       for (let seed = 1; seed <= 4; seed++) {

@@ -260,7 +260,7 @@ test.each([
   },
 );
 
-test.each(sampled(["an import", "a restore"], 2))(
+test.each(["an import", "a restore"])(
   "an idle worker notices the schedules and running jobs added by %s",
   async (how) => {
     const [old, fresh] = [await start(), await start()];

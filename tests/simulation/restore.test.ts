@@ -425,7 +425,7 @@ test("abandoning a restore lets clients use the keys restored so far", async () 
   expect((await (await site.cluster.connect()).get("k100"))?.text()).toBe("v0");
 });
 
-test("at level 6, a restore that exceeds the quota writes nothing, and one that just fits succeeds [slow]", async () => {
+test("at level 6, a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
   const { old, target } = await savedSite();
   // At level 6, the 20 keys also stop paying for their copies in the leases, and a TTL counts as
   // 40 bytes more.
@@ -730,28 +730,28 @@ test("without an operator key, a backup omits the users and a restore cannot pro
   );
 });
 
-test.each(
-  sampled(
-    [
-      ["was using its reserve", jobs.plain, usedBytes],
-      ["did not count its queues", inOwnQueue, (store) => storedBytes(store) + savedBytes(store)],
-    ],
-    2,
-  ),
-)("a backup of a store that %s restores whole, but a larger one does not", async (_, job, size) => {
-  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
-  await addJobs(old, "a", [job]);
-  await old.backUp(target);
-  // The limit is the quota, a sixteenth of it for jobs that have grown, and the reserve.
-  const memoryBytes = Math.ceil(((size(old.store()) - (256 << 10)) * 16) / 17);
-  expect(await restoreWithin(site, target, { memoryBytes: memoryBytes - 1 })).toBe(doesNotFit);
-  expect(await restoreWithin(site, target, { memoryBytes }, { prefix: "queue/" })).toBe(doesNotFit);
-  await site.interrupt(target, () => site.store().keys.size > 0, { batchKeysMax: 100 });
-  const { warnings } = await site.restore(target, { batchKeysMax: 100 });
-  expect(warnings).toEqual([expect.stringContaining("exceeds its quota")]);
-  expect(site.content()).toEqual(old.content());
-  expect((await site.put("more", "x")).kind).toBe("store-full");
-});
+test.each([
+  ["was using its reserve", jobs.plain, usedBytes],
+  ["did not count its queues", inOwnQueue, (store) => storedBytes(store) + savedBytes(store)],
+])(
+  "a backup of a store that %s restores whole, but a larger one does not",
+  async (_, job, size) => {
+    const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+    await addJobs(old, "a", [job]);
+    await old.backUp(target);
+    // The limit is the quota, a sixteenth of it for jobs that have grown, and the reserve.
+    const memoryBytes = Math.ceil(((size(old.store()) - (256 << 10)) * 16) / 17);
+    expect(await restoreWithin(site, target, { memoryBytes: memoryBytes - 1 })).toBe(doesNotFit);
+    expect(await restoreWithin(site, target, { memoryBytes }, { prefix: "queue/" })).toBe(
+      doesNotFit,
+    );
+    await site.interrupt(target, () => site.store().keys.size > 0, { batchKeysMax: 100 });
+    const { warnings } = await site.restore(target, { batchKeysMax: 100 });
+    expect(warnings).toEqual([expect.stringContaining("exceeds its quota")]);
+    expect(site.content()).toEqual(old.content());
+    expect((await site.put("more", "x")).kind).toBe("store-full");
+  },
+);
 
 test("a leader refuses a level that would fill the store, and the status says why", async () => {
   const site = await createSite(5);

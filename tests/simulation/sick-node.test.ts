@@ -6,7 +6,6 @@ import { describe, expect, test } from "bun:test";
 import { findSlowLeader } from "../../src/client/status/slow-leader.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { SickCluster, unharmed } from "../support/harness/sick-cluster.ts";
-import { sampled } from "../support/harness/sweep.ts";
 
 const put = (bytes = 1) => putOperation("key", new Uint8Array(bytes));
 const get = getOperation("key");
@@ -121,18 +120,15 @@ describe("a slow disk", () => {
 describe("a slow link", () => {
   const stepDowns = (sick: SickCluster): number => sick.count("link is too slow");
 
-  test.each(sampled([100, 250], 2))(
-    "a leader with %d kbit/s is replaced within seconds",
-    (kbit) => {
-      const sick = new SickCluster();
-      sick.bandwidth(sick.leader, kbit);
-      for (let round = 0; round < 150 && stepDowns(sick) === 0; round++) sick.offer(100);
-      expect(stepDowns(sick)).toBe(1);
-      sick.offer(3000);
-      expect(sick.followers).toContain(sick.cluster.leaders()[0]);
-      expect(sick.measure(1000)).toEqual(unharmed);
-    },
-  );
+  test.each([100, 250])("a leader with %d kbit/s is replaced within seconds", (kbit) => {
+    const sick = new SickCluster();
+    sick.bandwidth(sick.leader, kbit);
+    for (let round = 0; round < 150 && stepDowns(sick) === 0; round++) sick.offer(100);
+    expect(stepDowns(sick)).toBe(1);
+    sick.offer(3000);
+    expect(sick.followers).toContain(sick.cluster.leaders()[0]);
+    expect(sick.measure(1000)).toEqual(unharmed);
+  });
 
   test("a leader that has stepped down campaigns only if no other node takes over", () => {
     const sick = new SickCluster();

@@ -66,7 +66,7 @@ test("every kind of write accepts `expiresAt`, and entries, history and watches 
     expect(await boat.put("a", "", options).catch(String)).toContain("`expiresAt`");
 });
 
-test("after downtime, no request sees an expired key, while locks and leases stay valid [slow]", async () => {
+test("after downtime, no request sees an expired key, while locks and leases stay valid", async () => {
   const { cluster, boat } = await start(3);
   const lease = await boat.lease({ ttlMs: 60_000 });
   await boat.put("member", "", { lease });

@@ -13,19 +13,14 @@ const key = "express-session/a";
 
 const minutesLeft = async (name = key) => Math.round((await t.boat.ttl(name))! / minuteMs);
 
-test.each(
-  sampled(
-    [
-      ["no cookie", () => ({}), {}, 24 * 60],
-      ["no expiry", () => ({ cookie: { expires: null } }), { ttlMs: hourMs }, 60],
-      ["only `expires`", () => lasting(hourMs, null), { ttlMs: 100 }, 60],
-      ["an outdated `expires`", () => lasting(-dayMs, hourMs), {}, 60],
-      ["an extended `expires`", () => lasting(hourMs, minuteMs), {}, 60],
-      ["an endless cookie", () => lasting(1e15), {}, 9e12 / minuteMs],
-    ],
-    4,
-  ),
-)("a session with %s gets the right TTL", async (_, create, options, minutes) => {
+test.each([
+  ["no cookie", () => ({}), {}, 24 * 60],
+  ["no expiry", () => ({ cookie: { expires: null } }), { ttlMs: hourMs }, 60],
+  ["only `expires`", () => lasting(hourMs, null), { ttlMs: 100 }, 60],
+  ["an outdated `expires`", () => lasting(-dayMs, hourMs), {}, 60],
+  ["an extended `expires`", () => lasting(hourMs, minuteMs), {}, 60],
+  ["an endless cookie", () => lasting(1e15), {}, 9e12 / minuteMs],
+])("a session with %s gets the right TTL", async (_, create, options, minutes) => {
   await call(new BoatStore(t.boat, options), "set", "a", create());
   expect(await minutesLeft()).toBe(minutes);
 });
@@ -63,7 +58,7 @@ test.each([
   expect(await call(store, "get", "a")).toBeNull();
 });
 
-test("`all`, `length` and `clear` cover any number of sessions, and only their prefix [slow]", async () => {
+test("`all`, `length` and `clear` cover any number of sessions, and only their prefix", async () => {
   const store = new BoatStore(t.boat, { prefix: "s/" });
   const ids = times(600, (at) => `${1000 + at}`.padEnd(1000, "x"));
   await Promise.all(ids.map((id) => call(store, "set", id, { user: "ann" })));

@@ -158,7 +158,7 @@ describe("client lease", () => {
     });
   });
 
-  test("ls reads all pages [slow]", async () => {
+  test("ls reads all pages", async () => {
     const cluster = new FakeCluster();
     const stdin = "lease grant 30s\n".repeat(1005);
     expect((await client([], { cluster, stdin })).exit).toBe(0);

@@ -10,7 +10,6 @@ import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import * as disks from "../../../src/platform/disk.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { restoreStubs, stub } from "../../support/harness/stubs.ts";
-import { sampled } from "../../support/harness/sweep.ts";
 import { Folder, inspect, LogWriter, put, register } from "./inspect-support.ts";
 import { runArgv } from "./support.ts";
 
@@ -62,31 +61,29 @@ const modes = [
   ["--diff", "data/node1.log"],
 ];
 
-test.each(
-  sampled(
-    modes.map((flags) => [flags]),
-    2,
-  ),
-)("inspect %j succeeds whenever the node replaces its files", async (flags) => {
-  // Every file is first opened 64 times to reserve descriptors, so most early accesses are alike.
-  for (const access of [1, 2, 30, 31, 66, 67, 70, 75, 80]) {
-    using folder = new Folder();
-    const node = busyNode(folder);
-    node.log.write([put("k", "v")]).advanceCommit();
-    const seen = interfereAt(access, () => {
-      // Only some of the snapshots coincide with a rotation.
-      if (access % 2 === 0) node.write(6);
-      else node.log.write([put("k", "v")]).advanceCommit();
-      node.compact();
-    });
-    const { exit, stdout, stderr } = await inspect(folder, ["data/node1.log", ...flags]);
-    restoreStubs();
-    // `--diff` opens the log twice, and may find that the node has deleted all of the first one.
-    const isFine = exit === 0 || stderr.includes("nothing-to-compare");
-    expect([access, isFine, seen.accesses >= access]).toEqual([access, true, true]);
-    expect(stdout).not.toContain("unknown, because");
-  }
-});
+test.each(modes.map((flags) => [flags]))(
+  "inspect %j succeeds whenever the node replaces its files",
+  async (flags) => {
+    // Every file is first opened 64 times to reserve descriptors, so most early accesses are alike.
+    for (const access of [1, 2, 30, 31, 66, 67, 70, 75, 80]) {
+      using folder = new Folder();
+      const node = busyNode(folder);
+      node.log.write([put("k", "v")]).advanceCommit();
+      const seen = interfereAt(access, () => {
+        // Only some of the snapshots coincide with a rotation.
+        if (access % 2 === 0) node.write(6);
+        else node.log.write([put("k", "v")]).advanceCommit();
+        node.compact();
+      });
+      const { exit, stdout, stderr } = await inspect(folder, ["data/node1.log", ...flags]);
+      restoreStubs();
+      // `--diff` opens the log twice, and may find that the node has deleted all of the first one.
+      const isFine = exit === 0 || stderr.includes("nothing-to-compare");
+      expect([access, isFine, seen.accesses >= access]).toEqual([access, true, true]);
+      expect(stdout).not.toContain("unknown, because");
+    }
+  },
+);
 
 test("an opened log does not show a snapshot that the node records in its preallocated space", () => {
   using folder = new Folder();

@@ -106,7 +106,7 @@ class Harness {
   }
 }
 
-test("watches that start one at a time are soon merged into a few subscriptions, without losing any changes [slow]", () => {
+test("watches that start one at a time are soon merged into a few subscriptions, without losing any changes", () => {
   const harness = new Harness();
   const watches = Array.from({ length: 1000 }, (_, at) => {
     const watch = harness.watch(`w/${at}/`);

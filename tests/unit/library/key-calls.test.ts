@@ -33,7 +33,7 @@ const errorOf = (call: Promise<unknown>) =>
 /** With keys this long, a few hundred are too many to delete in one request. */
 const long = "x".repeat(1000);
 
-test("a range too large for one request is deleted only if the caller passes inParts [slow]", async () => {
+test("a range too large for one request is deleted only if the caller passes inParts", async () => {
   const keys = await fill(long, 1200);
   const range = { prefix: long, from: keys[1]!, to: keys[1199]! };
   expect(await errorOf(boat.delete(range))).toMatchObject({ code: "range-too-large" });

@@ -1,22 +1,16 @@
 /** Tests `pages` with `live` while keys are added and deleted during the scan. */
 import { expect, test } from "bun:test";
-import { sampled } from "../../support/harness/sweep.ts";
 import { atLevel } from "./jobs/support.ts";
 import { times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-test.each(
-  sampled(
-    [
-      [1, false],
-      [1, true],
-      [7, false],
-      [7, true],
-    ],
-    4,
-  ),
-)("at level %d with `reverse: %p`, every lasting key appears once", async (level, reverse) => {
+test.each([
+  [1, false],
+  [1, true],
+  [7, false],
+  [7, true],
+])("at level %d with `reverse: %p`, every lasting key appears once", async (level, reverse) => {
   await t.restart(atLevel(level));
   const keys = times(1100, (at) => `${1000 + at}`);
   await Promise.all([...keys, "1050-", "2050-"].map((key) => t.boat.put(key, "")));

@@ -196,7 +196,7 @@ describe("fencing tokens never decrease", () => {
     },
   );
 
-  test("a lock waiter keeps waiting, and acquires the lock after the restore [slow]", async () => {
+  test("a lock waiter keeps waiting, and acquires the lock after the restore", async () => {
     await using world = await start();
     const { cluster, boat } = world;
     const leader = await (await cluster.connect()).lock("l");

@@ -191,15 +191,10 @@ test("a secret is redacted before a message is truncated", async () => {
   expect((await errorOf(t.boat.put(key, "", { ifRevision: 5 }))).message).not.toContain("abab");
 });
 
-test.each(
-  sampled(
-    [
-      ["reads", 500_001, (tx) => tx.get("k"), "500000 pending reads"],
-      ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 pending `cancel` calls"],
-    ],
-    2,
-  ),
-)(
+test.each([
+  ["reads", 500_001, (tx) => tx.get("k"), "500000 pending reads"],
+  ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 pending `cancel` calls"],
+])(
   "too many concurrent %s fail a transaction before any of them is sent",
   async (_, count, read, limit) => {
     const jobs = queue();

@@ -81,7 +81,7 @@ test("a skip does not wait for clients or nodes that cannot respond", async () =
   expect(await msOfSkip(cluster)).toBeGreaterThan(100);
 });
 
-test("a skip returns even if a client is never idle [slow]", async () => {
+test("a skip returns even if a client is never idle", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const poll = (): unknown => boat.get("k").then(poll, () => undefined);

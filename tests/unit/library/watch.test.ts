@@ -97,7 +97,7 @@ test.each([
   expect(cluster.now).toBe(began);
 });
 
-test("an up-to-date watch survives the compaction of changes that have not been sent to it yet [slow]", async () => {
+test("an up-to-date watch survives the compaction of changes that have not been sent to it yet", async () => {
   const [mine, unrelated] = [boat.watch({ prefix: "big/" }), boat.watch({ prefix: "other/" })];
   await Promise.all([mine.ready, unrelated.ready]);
   const values = Array.from({ length: 4 }, (_, at) => new Uint8Array(900_000).fill(at));

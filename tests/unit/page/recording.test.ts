@@ -63,7 +63,7 @@ test("a node is shown as unrecorded before its restart if its recording starts a
   expect([isRecordedAt(900), isRecordedAt(3500)]).toEqual([false, true]);
 });
 
-test("a leader that is stopped gracefully transfers leadership before its process exits [slow]", () => {
+test("a leader that is stopped gracefully transfers leadership before its process exits", () => {
   const { recording } = run(4000, [2000, { kind: "stop", node: firstLeader }]);
   const [first, second] = leaderships(recording);
   expect(second!.from).toBeLessThanOrEqual(first!.to!);

@@ -124,7 +124,7 @@ test("each datagram is delivered at most once, to the intended receiver, with th
   }
 });
 
-test("once the network recovers, every message and its response arrive within a few attempts [slow]", () => {
+test("once the network recovers, every message and its response arrive within a few attempts", () => {
   for (let seed = 1; seed <= runs; seed++) {
     const run = new RandomRun(1000 + seed);
     for (let step = 0; step < stepsPerRun; step++) run.step();

@@ -518,7 +518,7 @@ describe("reads", () => {
     expect(outcomes(replica.request(within(2, 0)))).toEqual([[2, "not-leader"]]);
   });
 
-  test("are counted as pending until they are answered, even across leader changes [slow]", () => {
+  test("are counted as pending until they are answered, even across leader changes", () => {
     const answers = new Map<string, number>();
     for (let seed = 1; seed <= 20; seed++) {
       const random = seededRandom(seed);

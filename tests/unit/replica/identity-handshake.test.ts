@@ -246,7 +246,7 @@ test("a wiped server and a lagging server cannot form a majority that is missing
   expect(get.result).toMatchObject({ kind: "committed", reply: { value: encodeUtf8("new") } });
 });
 
-test("wiped initial members cannot form a second cluster while another member still has its data [slow]", () => {
+test("wiped initial members cannot form a second cluster while another member still has its data", () => {
   const cluster = new SimCluster({ seed: 4, servers: 3 });
   cluster.start();
   const until = (done: () => boolean, ms = 5000) => cluster.runUntil(done, ms);

@@ -68,7 +68,7 @@ class Trio {
   }
 }
 
-test("memory and files shrink within a minute of a large delete, even without further writes [slow]", () => {
+test("memory and files shrink within a minute of a large delete, even without further writes", () => {
   const trio = new Trio({ everyBytes: 100_000 });
   trio.put(40, 20_000);
   const sizesOf = (server: SimServer) => ({

@@ -140,7 +140,7 @@ describe("a repairing server fetches", () => {
     stage.get(0, large);
   });
 
-  test("a snapshot if its own is damaged or missing [slow]", () => {
+  test("a snapshot if its own is damaged or missing", () => {
     for (const [how, chunkBytes] of [
       ["damaged", 100],
       ["gone", 1 << 18],

@@ -108,7 +108,7 @@ function outrunFollower(): LaggingCluster {
   return trio;
 }
 
-test("a follower that is too slow delays no write, and its snapshots become rarer [slow]", () => {
+test("a follower that is too slow delays no write, and its snapshots become rarer", () => {
   const trio = outrunFollower();
   const sends = trio.count("snapshot-sends");
   trio.writeFor(2, 7000);
@@ -132,7 +132,7 @@ test.each([
   ["the log", 0, 0],
   ["a snapshot", 20, 1],
 ])(
-  "a follower that needs %s catches up from memory without filling a small disk [slow]",
+  "a follower that needs %s catches up from memory without filling a small disk",
   (_, missed, installs) => {
     const trio = new LaggingCluster({ backlogBytesMax: 1 << 25 });
     if (missed > 0) trio.missWrites(missed);
@@ -158,7 +158,7 @@ test.each([
   trio.catchUp(0.02);
 });
 
-test("a leader that cannot find the end of a follower's log does not claim that it lacks entry 1 [slow]", () => {
+test("a leader that cannot find the end of a follower's log does not claim that it lacks entry 1", () => {
   const lagging = new LaggingCluster().missWrites(60);
   const { cluster, leader, follower } = lagging;
   leader.kill();

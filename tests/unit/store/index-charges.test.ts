@@ -105,7 +105,7 @@ test.each([
   expect((1 << 20) - storedBytes(bench.store)).toBeWithin(0, 400);
 });
 
-test("in a store whose reserve is used up, every job can start and back off without raising the charges [slow]", () => {
+test("in a store whose reserve is used up, every job can start and back off without raising the charges", () => {
   const bench = new Queue();
   bench.add(times(4500, (id) => ({ id, group: `g${id}` })));
   const charged = bench.store.queues.indexBytes;

@@ -162,7 +162,7 @@ test.each([
   },
 );
 
-test("the highest-priority job starts first even if more lanes become due than one step can handle, across a restart [slow]", () => {
+test("the highest-priority job starts first even if more lanes become due than one step can handle, across a restart", () => {
   const queue = new Queue();
   queue.add(times(4100, (id) => ({ id, group: "a", priority: -id, delayMs: 3 })));
   for (const _ of times(3, String)) queue.write({ kind: "noop" });

@@ -191,7 +191,7 @@ function scan(table: KeyTable, bytesMin: number, between: () => void = () => und
   return versions;
 }
 
-test("the table matches a Map at every revision that has not been compacted [slow]", () => {
+test("the table matches a Map at every revision that has not been compacted", () => {
   fc.assert(
     fc.property(anySteps, anyLimits, (steps, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
@@ -202,7 +202,7 @@ test("the table matches a Map at every revision that has not been compacted [slo
   );
 });
 
-test("a scan returns the versions that existed when it began, and a table restored from them equals the original [slow]", () => {
+test("a scan returns the versions that existed when it began, and a table restored from them equals the original", () => {
   fc.assert(
     fc.property(anySteps, anySteps, anyLimits, (before, during, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
@@ -373,7 +373,7 @@ test("recent versions can still be read as changes and at earlier revisions afte
   expect(read()).toEqual(before);
 });
 
-test("thousands of keys stay sorted while they are added, resized, deleted and scanned [slow]", () => {
+test("thousands of keys stay sorted while they are added, resized, deleted and scanned", () => {
   const table = new KeyTable({ historyChangesMax: 3000, historyBytesMax: 1 << 30 });
   const random = seededRandom(3);
   const live = new Set<string>();

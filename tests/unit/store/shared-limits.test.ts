@@ -119,7 +119,7 @@ test("locks can still get leases after other clients have reached the lease limi
   ]);
 });
 
-test("new rate limits may use a fifth of the quota and existing ones a quarter, leaving the rest for other keys [slow]", () => {
+test("new rate limits may use a fifth of the quota and existing ones a quarter, leaving the rest for other keys", () => {
   const bench = new SessionStore();
   bench.apply({ kind: "time", unixMs: 1.8e12, doubtMs: 0 });
   setQuota(bench, 100_000);

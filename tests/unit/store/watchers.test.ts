@@ -268,7 +268,7 @@ test("the largest possible range deletion is sent in one message, and the watch 
   expect(eventRevisions(follower.watch(watch(index + 2)))).toEqual([index + 2]);
 });
 
-test("the deletions from a revoked lease are sent in one message, however large its keys are [slow]", () => {
+test("the deletions from a revoked lease are sent in one message, however large its keys are", () => {
   const follower = new Follower();
   follower.addRequest({ kind: "lease-grant", ttlMs: 1000, lease: 0 });
   const expiry = { kind: "lease", lease: 2 } as const;

@@ -279,7 +279,7 @@ describe("a conversion that is interrupted at any disk operation", () => {
     ["a kill", { kind: "power-cut" }, 0],
     ["a full disk", { kind: "refused", code: "disk-full" }, 0],
     ["a power cut", { kind: "power-cut" }, 2],
-  ] as const)("by %s is completed by the next attempt [slow]", (_name, fault, powerCuts) => {
+  ] as const)("by %s is completed by the next attempt", (_name, fault, powerCuts) => {
     const random = seededRandom(1);
     let count = 1;
     for (; ; count += sweep({ sample: 9, whole: 1 })) {

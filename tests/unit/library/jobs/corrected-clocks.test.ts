@@ -15,7 +15,7 @@ const at = (text) => (text === null ? null : Date.parse(`2030-${text}Z`));
 const nightly = { cron: "0 3 * * *" };
 
 test.each([yearMs, -yearMs])(
-  "schedules keep firing during and after a clock error of %d ms [slow]",
+  "schedules keep firing during and after a clock error of %d ms",
   async (ms) => {
     const queue = t.boat.queue("q");
     await queue.repeat("every", "every", { everyMs: 10_000 });

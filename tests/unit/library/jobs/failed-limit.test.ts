@@ -43,16 +43,13 @@ test.each(["caebd", "CAEBD", "cAeBd", "CaEbD"])(
   },
 );
 
-test.each([2, 7])(
-  "at level %d, two workers keep exactly the count of a burst [slow]",
-  async (level) => {
-    await t.restart(atLevel(level));
-    await t.boat.queue("q").addMany(times(300, (data) => ({ data })));
-    await Promise.all([work(20), work(20, { boat: t.other })]);
-    await t.cluster.advance("3s");
-    expect((await t.boat.queue("q").counts()).failed).toBe(20);
-  },
-);
+test.each([2, 7])("at level %d, two workers keep exactly the count of a burst", async (level) => {
+  await t.restart(atLevel(level));
+  await t.boat.queue("q").addMany(times(300, (data) => ({ data })));
+  await Promise.all([work(20), work(20, { boat: t.other })]);
+  await t.cluster.advance("3s");
+  expect((await t.boat.queue("q").counts()).failed).toBe(20);
+});
 
 test.each(["abc", "ABC", "aBc"])(
   "of %s, no job is discarded in place of one that has just gone",

@@ -207,7 +207,7 @@ describe("a burst", () => {
     expect(runBurst(slowDown).ms).toBeLessThan(1500);
   });
 
-  test("does not pile up in the log on a saturated link [slow]", () => {
+  test("does not pile up in the log on a saturated link", () => {
     const saturate = (sick) => sick.followers.map((server) => sick.bandwidth(server, 1000));
     expect(runBurst(saturate, { valueBytes: 4000, workScale: 200 }).pendingMax).toBeLessThan(40);
   });
