@@ -130,3 +130,16 @@ test("a node that is stopped while it looks for its cluster does not fail, and c
   expect(await node.listening).toBeNull();
   expect(existsSync(join(folder, "node1.log"))).toBe(false);
 });
+
+test("a single node reaches the latest level, and a stop ends the wait of a node with peers", async () => {
+  const single = start(temporaryFolder());
+  expect(await (await single.admitted).raiseLevel()).toBe("raised");
+  await single.stop();
+
+  const port = await freePorts();
+  const peers = new Map([1, 2].map((id, at) => [id, { host: "127.0.0.1", port: port + at }]));
+  const member = start(temporaryFolder(), port, { peers });
+  const outcome = (await member.admitted).raiseLevel();
+  await member.stop();
+  expect(await outcome).toBe("timed-out");
+});

@@ -57,3 +57,16 @@ test("a follower that receives input in every turn postpones applying entries by
   });
   expect(applied).toEqual([0, 0, 3]);
 });
+
+test.each([
+  [1, 32],
+  [3, 10],
+])("with %d members, a long blocking fsync makes turns %d times as long", (peers, scale) => {
+  const lone = new LoneReplica({ peers });
+  if (peers === 1) lone.wait(10_000);
+  else lone.receive(append(0, 1, 0));
+  const finishSync = lone.disk.finishSync.bind(lone.disk);
+  lone.disk.finishSync = (id) => ({ ...finishSync(id), blockedMs: 200 });
+  lone.finishSync();
+  expect(lone.replica.clientService.admission.readBudget.scale).toBe(scale);
+});

@@ -91,6 +91,12 @@ test.each([
     const use = legacyHandshakeUse(statusesOf(cluster));
     expect(use).toEqual({ nodes: [], ...listed });
     expect(formatLegacyHandshakeUse(use)).toEqual([expect.stringContaining("host 127.0.0.1")]);
+    const reported = [1, 2, 3].map((id) =>
+      parseNodeStatus(
+        cluster.server(id).replica.activity({ id, after: 0, entriesAfter: 0 }).status,
+      ),
+    );
+    expect(legacyHandshakeUse(reported)).toEqual(use);
     // The holder of a named key does not learn about other clients.
     const restricted = legacyHandshakeUse(statusesOf(cluster, { showsUsers: false }));
     expect(formatLegacyHandshakeUse(restricted)).toEqual([]);
