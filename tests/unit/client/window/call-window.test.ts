@@ -355,3 +355,44 @@ test("visitors do not prolong a drain that waits for a call without an answer", 
   for (let step = 0; step < 100; step++) clock.advance(100, call(get));
   expect(kindsOf(calls)).toStrictEqual(["committed"]);
 });
+
+test.each([put, largePut, get])("a call that leaves at once reports no wait (%#)", (operation) => {
+  const { call, finish } = play({ ignores: () => true });
+  const alone = call(operation, 100);
+  finish();
+  expect(alone).toMatchObject({ ms: 100, text: "" });
+});
+
+test.each([
+  ["a place", "in-line"],
+  ["other code", "sent"],
+])("after %s has sent many requests past the line, a write is %s", (sender, state) => {
+  const { window, call } = play();
+  function onSend() {
+    for (let count = 0; count < 2000; count++)
+      window.submitAtOnce({ operation: otherPut, deadline: 5000 }, () => {});
+  }
+  if (sender === "a place") window.reserve({ deadline: 5000, timeout: "default", onSend });
+  else onSend();
+  expect(call(put).record.state).toBe(state);
+});
+
+test("quick answers to visitors do not shrink the window of a burst that waits for slow disks", () => {
+  const [aloneMs, visitedMs] = [false, true].map((hasVisitors) => {
+    const { burst, call, clock, cluster, host, warmUp } = play();
+    warmUp();
+    const { send } = host;
+    host.send = (request, onResult) => {
+      cluster.latencyMs = request.kind === "read" ? 2 : 300;
+      send(request, onResult);
+    };
+    const last = burst(600, putOperation("k", new Uint8Array(128 << 10))).at(-1);
+    while (last.kind === undefined) {
+      if (hasVisitors) call(get);
+      clock.advance(10);
+    }
+    expect(last.kind).toBe("committed");
+    return last.ms;
+  });
+  expect(visitedMs).toBeLessThan(1.3 * aloneMs);
+});

@@ -101,3 +101,16 @@ test("the failed writes behind a write without an answer do not pile up", () => 
   expect(ancestors.has(unanswered)).toBe(true);
   expect(ancestors.size).toBeLessThan(2100);
 });
+
+test("failed writes form no chain between two sweeps either", () => {
+  const order = new KeyOrder();
+  const links = Array.from({ length: 100 }, (_, at) => {
+    const link = createLink("write");
+    link.after = order.add(link, footprintOf({ kind: "delete", key: "k" }));
+    if (at > 0) closeLink(link);
+    return link;
+  });
+  const ancestors = ancestorsOf(links.at(-1));
+  expect(ancestors.has(links[0])).toBe(true);
+  expect(ancestors.size).toBeLessThan(10);
+});

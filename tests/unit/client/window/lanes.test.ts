@@ -86,6 +86,29 @@ describe("writes leave in order, but small ones pass large ones", () => {
     expect(calls.map(({ record }) => record.state)).toEqual(["in-line", "in-line", "sent"]);
   });
 
+  test.each([
+    ["an upload", () => {}],
+    ["an upload and a get", ({ call }) => call(getOperation("mine"))],
+    [
+      "an upload and a canceled write",
+      ({ call, window }) => window.cancel(call(putOf("mine")).record),
+    ],
+  ])("a small write passes uploads after the end of %s on its key", (_, follow) => {
+    const world = play({ workMs: 5, ignores: ({ key }) => key === "unanswered" });
+    const { burst, call, clock } = world;
+    // An idle client would forget all ended calls anyway.
+    call(getOperation("unanswered"));
+    burst(...bursts.uploads);
+    const own = call(putOf("mine", 1 << 20));
+    follow(world);
+    clock.advance(2000);
+    expect(own.kind).toBe("committed");
+    const uploads = burst(...bursts.uploads);
+    const small = call(putOf("mine"));
+    clock.advance(2000);
+    expect(small.ms).toBeLessThan(uploads.at(-1).ms);
+  });
+
   test("small writes do not starve large ones", () => {
     const { burst, finish } = play({ workMs: 1 });
     const uploads = burst(...bursts.uploads);
@@ -159,4 +182,12 @@ test("if only large writes get no answer, those that wait fail, and small ones s
   finish();
   expect(uploads.at(-1)).toMatchObject({ kind: "rejected", ms: 5000 });
   expect(small.filter(({ kind }) => kind !== "committed")).toEqual([]);
+});
+
+test("writes that alternate with gets of their key all take one round trip", () => {
+  const { call, finish, warmUp } = play({ latencyMs: 100 });
+  warmUp();
+  const pairs = Array.from({ length: 10 }, () => [call(putOf("k")), call(getOperation("k"))]);
+  finish();
+  expect(pairs.map(([write, get]) => [write.ms, get.ms])).toEqual(Array(10).fill([100, 200]));
 });

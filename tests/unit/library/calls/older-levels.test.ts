@@ -76,3 +76,13 @@ test("a client remembers the longest window for each of its 10,000 most recent r
     ],
   ]);
 });
+
+test.each([
+  ["level-too-low", 2],
+  ["outcome-unknown", 1],
+])("a rate limit that fails with %s is sent %i time(s)", async (code, count) => {
+  const host = { closed: {}, supports: () => true };
+  const send = mock(() => Promise.reject(failure(code)));
+  await expect(countAtAnyLevel(host, { key: "k", windowMs: 100 }, send)).rejects.toThrow(code);
+  expect(send).toHaveBeenCalledTimes(count);
+});
