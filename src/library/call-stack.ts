@@ -3,9 +3,18 @@
  * code that received the response. Bun finds that line only through an unbroken chain of `await`.
  */
 
+const thrownInCall = new WeakSet<Error>();
+
+/** @internal Marks an error that was thrown during the call, so its trace already shows the caller. */
+export function keepStack(error: unknown): unknown {
+  if (error instanceof Error) thrownInCall.add(error);
+  return error;
+}
+
 /** @internal Call it in the `catch` block of an async function that the application awaits. */
 export function withStackOfCall(error: unknown): unknown {
-  if (error instanceof Error) Error.captureStackTrace(error, withStackOfCall);
+  if (error instanceof Error && !thrownInCall.has(error))
+    Error.captureStackTrace(error, withStackOfCall);
   return error;
 }
 

@@ -177,3 +177,14 @@ test("the error hint explains how to start a cluster, or which secret to use if 
     rmSync(folder, { recursive: true });
   }
 });
+
+test("a call on a closed client names its caller even if it is not awaited", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  boat.close();
+  function applicationCode() {
+    return [boat.put("k", "v"), boat.get("k"), boat.delete("k")];
+  }
+  for (const { reason } of await Promise.allSettled(applicationCode()))
+    expect(reason.stack).toContain("applicationCode");
+});

@@ -436,3 +436,14 @@ test("a refusal of the predecessors by a node of an earlier release fails no wri
   );
   expect(await Promise.all(times(3, () => boat.increment("n")))).toEqual([1, 2, 3]);
 });
+
+test("a watch reports its client's write even if a later watch starts sooner", async () => {
+  using world = await start();
+  const { cluster, boat, delay } = world;
+  const [watch] = await delay(80, async () => boat.watch({ key: "k" }));
+  boat.watch({ key: "other" });
+  await boat.put("k", "first");
+  await cluster.advance("1s");
+  await boat.put("k", "second");
+  for await (const change of await watch) return expect(change.text()).toBe("first");
+});
