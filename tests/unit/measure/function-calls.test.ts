@@ -67,7 +67,7 @@ async function runBun(...words: readonly string[]): Promise<string> {
   return output;
 }
 
-test("a put and other common calls stay within their function call budgets", async () => {
+test("a put and other common calls stay within their function call budgets [slow]", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-calls-"));
   try {
     const bundle = await runBun("build", "--target=bun", join(import.meta.dir, "daily-calls.ts"));
