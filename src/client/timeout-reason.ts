@@ -107,7 +107,7 @@ function findLeader(responding: readonly Node[], confirmed: Node | null): Node |
 function isMajorityDown(nodes: readonly Node[], responding: readonly Node[], now: Millis): boolean {
   const count = (some: readonly Node[]): number =>
     new Set(some.map((node) => node.id ?? node)).size;
-  const members = nodes.filter(({ isFormer }) => !isFormer);
+  const members = nodes.filter(({ isListed }) => isListed);
   const down = members.filter(
     (node) => isDown(node, now) && !responding.some(({ id }) => id === node.id),
   );

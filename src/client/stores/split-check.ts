@@ -20,6 +20,7 @@ import {
   noDeadline,
   noStore,
 } from "../../base/ids.ts";
+import { isGiven } from "../address-book.ts";
 import type { Call } from "../call.ts";
 import type { Node, Nodes } from "../nodes.ts";
 import type { SplitReport } from "../request.ts";
@@ -130,10 +131,10 @@ export class SplitCheck {
     const isMember = ({ id, otherCluster }: Node): boolean =>
       otherCluster === null && addresses.some((member) => member.id === id);
     const outsiders = others.filter((node) =>
-      isFirst ? node.isFormer || addresses.length === 0 : node.isGiven && !isMember(node),
+      isFirst ? !node.isListed || addresses.length === 0 : isGiven(node) && !isMember(node),
     );
     const silent = others.filter(
-      ({ id, isGiven }) => mayChooseCluster && isGiven && id !== null && unheard.includes(id),
+      (node) => mayChooseCluster && isGiven(node) && node.id !== null && unheard.includes(node.id),
     );
     // Only a full status shows whether the client's store was recovered.
     const lacksOrigin = current()?.isRestored === true && current()?.id !== this.#lastUsed?.id;
@@ -157,14 +158,14 @@ export class SplitCheck {
     const check = this.#running;
     if (check === null) return false;
     if (!check.reports.has(node)) check.reports.set(node, null);
-    if (check.isFirst && mayChooseCluster && node.isGiven && node.otherCluster !== null)
+    if (check.isFirst && mayChooseCluster && isGiven(node) && node.otherCluster !== null)
       check.isKeyUnknownElsewhere = true;
     return check.reason === "unknown-key" && (pending === undefined || this.#canWait(pending, now));
   }
 
   /** Called when a node of another cluster has responded to a request that the check did not send. */
   onOtherCluster(node: Node, now: Millis): void {
-    if (node.isGiven && this.#hasMemberList && this.#isDoubtDue(now))
+    if (isGiven(node) && this.#hasMemberList && this.#isDoubtDue(now))
       this.#start(now, { reason: "doubt", isFirst: false, nodes: [node] });
   }
 
@@ -293,10 +294,10 @@ export class SplitCheck {
     const stores = findStores([...check.reports.values()].filter((report) => report !== null));
     const nodesOf = ({ cluster }: StoreFacts): readonly Node[] =>
       [...check.reports].flatMap(([node, report]) => (report?.cluster === cluster ? node : []));
-    const isGiven = (store: StoreFacts): boolean => nodesOf(store).some((node) => node.isGiven);
+    const isGivenStore = (store: StoreFacts): boolean => nodesOf(store).some(isGiven);
     const choice = chooseStore({
       stores,
-      given: mayChooseCluster ? stores.filter(isGiven) : [],
+      given: mayChooseCluster ? stores.filter(isGivenStore) : [],
       cluster: transport.cluster,
       own: stores.find((store) => this.#isOwn(store)),
       lastUsed: this.#lastUsed,

@@ -1,6 +1,7 @@
 /** Tests which addresses a long-lived client keeps while the nodes move, as restarted pods do. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
+import { isGiven } from "../../../src/client/address-book.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { clientLimits, clientTiming } from "../../../src/client/timing.ts";
@@ -147,7 +148,7 @@ test("a full list keeps its configured address, takes a name's new one, and reus
   const nodes = new Nodes([member("10.0.0.1")]);
   for (let round = 1; round <= 100; round++) nodes.onMembers([member(`10.0.${round}.1`)], round);
   nodes.onResolved([at("10.1.0.1")], { isComplete: false });
-  const given = nodes.all.filter(({ isGiven }) => isGiven);
+  const given = nodes.all.filter(isGiven);
   expect(given.map(({ address }) => address.host)).toEqual(["10.0.0.1", "10.1.0.1"]);
   for (const node of nodes.all) {
     expect(node.index).toBeLessThan(clientLimits.nodesMax);
@@ -176,6 +177,19 @@ test("the addresses from a gateway displace each other, but no member", () => {
   const nodes = new Nodes([{ id: 1, address: addressOf(1), isFromGateway: true }]);
   for (let port = 2; port <= 1000; port += 2)
     nodes.addUnconfirmed([1, port, port + 1].map(addressOf));
-  const found = [1, 2, 1000, 1001].map((port) => nodes.findByAddress(addressOf(port))?.isFormer);
-  expect(found).toEqual([false, undefined, true, true]);
+  const found = [1, 2, 1000, 1001].map((port) => nodes.findByAddress(addressOf(port))?.isListed);
+  expect(found).toEqual([true, undefined, false, false]);
+});
+
+test("a hint adds the leader's new address even after the suspicion of the old one has ended", () => {
+  const nodes = new Nodes([member("10.0.0.1")]);
+  const [outdated] = nodes.all;
+  const hint = { leader: 1, address: "10.0.1.1:7101" };
+  nodes.addFromHint(hint, 0);
+  expect(nodes.all).toHaveLength(1);
+  // A watch tries the outdated address, and reaches a removed node only some time later.
+  nodes.onRequestSent(outdated, 0);
+  nodes.markSuspect(outdated, 500);
+  expect(nodes.addFromHint(hint, 5000)).toBe(outdated);
+  expect(nodes.nextAvailable(outdated, 5000)).toMatchObject(member("10.0.1.1"));
 });

@@ -48,9 +48,10 @@ test.each([180, 300])("a client finds the split over a round trip of %d ms", (ro
 
 /** Returns a check of three nodes, of which the first member list omits the last two. */
 function bareCheck(options = {}) {
-  const all = [false, true, true].map((isFormer, at) => ({
+  const all = [true, false, false].map((isListed, at) => ({
     address: { host: "127.0.0.1", port: 7101 + at },
-    isFormer,
+    isListed,
+    origin: "cluster",
     refusedAt: distantPast,
     otherCluster: null,
   }));
@@ -79,11 +80,16 @@ test("the check waits half as long again as the first request took, for a distan
 test.each([
   ["belongs to another cluster", {}, 1],
   ["belongs to the client's cluster, and may only be lagging", { otherCluster: null }, 0],
-  ["is not among the given addresses", { isGiven: false }, 0],
+  ["is not among the given addresses", { origin: "cluster" }, 0],
   ["is outside the cluster that was selected by ID", { mayChooseCluster: false }, 0],
   ["is found by a client that is already at work", { isFirst: false }, 0],
 ])("the warnings if a node that does not know the named key %s", (_, given, count) => {
-  const { otherCluster = 2, isGiven = true, mayChooseCluster = true, isFirst = true } = given;
+  const {
+    otherCluster = 2,
+    origin = "configuration",
+    mayChooseCluster = true,
+    isFirst = true,
+  } = given;
   const text = textOf(new GrownCluster(), 1);
   const current = () => parseNodeStatus(text).identity;
   const { all, check, read } = bareCheck({ mayChooseCluster, current });
@@ -92,7 +98,7 @@ test.each([
   if (!isFirst) check.delaysSwitch(read, 0);
   check.onMemberList(all[0], { addresses: [{ id: 1 }], revision: 1 }, 0);
   check.onStatus(all[0], { text, cluster: 1 }, 1);
-  check.onUnknownKey(Object.assign(all[1], { otherCluster, isGiven }), undefined, 1);
+  check.onUnknownKey(Object.assign(all[1], { otherCluster, origin }), undefined, 1);
   check.advance(1000);
   expect(warnings).toHaveLength(count);
 });
