@@ -3,29 +3,33 @@
  * are discovered through the nodes that respond.
  */
 
-import { type Address, formatAddress } from "../base/address.ts";
-import { addMs, idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
-import type { NodeAddress } from "../client/nodes.ts";
+import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
+import { idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
+import { AddressBook, type AddressEntry, type NodeAddress } from "../client/address-book.ts";
 import { formatReachability } from "../client/request.ts";
+import { type FeedMessage, NodeActivityReader } from "../client/status/cluster-activity.ts";
 import {
-  type FeedMessage,
-  NodeActivityReader,
-  statusOf,
-} from "../client/status/cluster-activity.ts";
-import { combineStatuses } from "../client/status/cluster-status.ts";
-import { parseNodeStatus } from "../client/status/node-status.ts";
-import { systemClock } from "../platform/system.ts";
+  combineStatuses,
+  mostUpToDate,
+  type NodeTarget,
+  unresolvedError,
+} from "../client/status/cluster-status.ts";
+import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ClientMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
+import {
+  createEndpointResolver,
+  type Finding,
+  hasResponded,
+  onePerNode,
+  type ResolvedTarget,
+  type ResolveEndpoints,
+  type SurveyTarget,
+  surveyCluster,
+} from "./cluster-survey.ts";
 import { roundTrips, timeoutFor } from "./link-activity.ts";
-import { findMemberByName } from "./member-names.ts";
-import { lookupMsMin, NodeClient } from "./node-client.ts";
-
-const nodesMax = 64;
-
-/** The error of a node whose host name could not be resolved in time. */
-export const unresolvedError = "the host name has no address";
+import { NodeClient } from "./node-client.ts";
 
 type ClusterObserverOptions = {
   /** The nodes to start with. They do not have to include every member. */
@@ -61,42 +65,41 @@ type ClusterObserverOptions = {
   readonly onMessage?: (message: FeedMessage) => void;
 };
 
+/** The outcome of polling one endpoint. */
+type Answer = Pick<FeedMessage, "at" | "activity" | "error"> &
+  Pick<Finding, "status" | "startedAt">;
+
+type Observation = Finding & Answer;
+
 export class ClusterObserver {
   readonly #options: ClusterObserverOptions;
-  /** The observed nodes, by address. */
-  readonly #nodes = new Map<string, ObservedNode>();
+  readonly #resolve: ResolveEndpoints;
+  /** A poll sees the member lists of all nodes at once, so it need not wait for further lists. */
+  readonly #book = new AddressBook<AddressEntry>({ formerMs: 0, createEntry: (entry) => entry });
+  /** The pollers, by endpoint. A host name and its IP address share one. */
+  readonly #pollers = new Map<string, ActivityPoller>();
+  /** The result of the latest poll, with one observation for each node. */
+  #latest: readonly Observation[] = [];
+  #isClosed = false;
 
   constructor(options: ClusterObserverOptions) {
+    const { machine, timeoutMs, lookupMs = timeoutMs } = options;
     this.#options = options;
-    for (const node of options.nodes) this.#add(node);
+    this.#resolve = createEndpointResolver(machine, lookupMs);
+    this.#addInitial(options.nodes);
   }
 
-  #add({ id, address }: NodeAddress): void {
-    const name = formatAddress(address);
-    const known = this.#nodes.get(name);
-    if (known !== undefined) known.id ??= id;
-    // Check by node ID whether the member is already being observed. A member's address in the
-    // member list can differ from the address that the caller uses, so comparing addresses is not
-    // enough.
-    const isObserved = [...this.#nodes.values()].some(
-      ({ last }) => last !== null && last.activity !== null && last.node === id,
-    );
-    if (isObserved || known !== undefined || this.#nodes.size >= nodesMax) return;
-    this.#nodes.set(name, new ObservedNode({ id, address }, this.#options));
+  #addInitial(nodes: readonly NodeAddress[]): void {
+    const { namedNodes } = this.#options;
+    const isConfigured = (address: Address): boolean =>
+      namedNodes?.some((named) => addressesEqual(named, address)) ?? true;
+    for (const node of nodes) this.#book.addMember(node);
+    this.#book.configure(nodes.map(({ address }) => address).filter(isConfigured));
   }
 
   /** The latest message from each node. */
   get messages(): readonly FeedMessage[] {
-    const messages = [...this.#nodes.values()].flatMap(({ last }) => last ?? []);
-    const responding = messages.filter(({ activity }) => activity !== null);
-    // Hide a failure at one address if the same node is responding, or has failed, at another.
-    const isElsewhere = (message: FeedMessage): boolean =>
-      message.activity === null &&
-      message.node !== null &&
-      [...responding, ...messages].find(({ node }) => node === message.node) !== message;
-    return messages
-      .filter((message) => !isElsewhere(message))
-      .sort((a, b) => (a.node ?? nodesMax) - (b.node ?? nodesMax));
+    return this.#latest.map(toMessage);
   }
 
   /**
@@ -104,78 +107,146 @@ export class ClusterObserver {
    * latest messages. `learned` lists members that this process knows about from other sources.
    */
   async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
-    const { followsMembers = true, gateways = [], timeoutMs, limitMs } = this.#options;
-    if (this.#nodes.size === 0 && gateways.length > 0) {
+    const { followsMembers = true, gateways = [], namedNodes, timeoutMs, limitMs } = this.#options;
+    if (this.#book.all.length === 0 && gateways.length > 0) {
       const greetingMs = limitMs ?? timeoutFor(roundTrips.gateway, timeoutMs);
-      for (const node of (await askGateways(gateways, greetingMs)).nodes) this.#add(node);
+      this.#addInitial((await askGateways(gateways, greetingMs)).nodes);
     }
-    const asked = new Set<ObservedNode>();
-    for (;;) {
-      const nodes = [...this.#nodes.values()].filter((node) => !asked.has(node));
-      if (nodes.length === 0) break;
-      for (const node of nodes) asked.add(node);
-      const messages = await Promise.all(nodes.map((node) => node.ask()));
-      if (!followsMembers) return this.messages;
-      // Add members only after the responses have arrived. The responses contain the node IDs,
-      // which show whether a member is already being observed under another address.
-      const named = messages.flatMap((message) => statusOf(message)?.addresses ?? []);
-      for (const member of [...named, ...learned]) this.#add(member);
-      const unknown = named.length === 0 ? [] : nodes.filter((node) => node.needsId);
-      if (unknown.length > 0) await Promise.all(unknown.map((node) => node.findId(named)));
-    }
-    this.#forgetRemoved();
-    this.#forgetMoved(learned);
+    const startedAt = wallClock();
+    const findings = await surveyCluster({
+      nodes: this.#firstTargets(),
+      namedNodes: followsMembers ? namedNodes : [],
+      resolve: this.#resolve,
+      ask: (targets) => Promise.all(targets.map((target) => this.#ask(target))),
+      unresolved: failure(unresolvedError),
+      toReport,
+      findMore: (found) => (followsMembers ? this.#findMissing(found, learned) : []),
+    });
+    this.#latest = followsMembers ? this.#record(findings, learned) : onePerNode(findings);
+    // The pollers have already reported the other observations.
+    for (const one of this.#latest) if (one.endpoint === undefined) this.#report(one);
+    this.#closeUnusedPollers(startedAt);
     return this.messages;
   }
 
-  /**
-   * Stops observing the addresses that nodes have left, because each observation would wait for
-   * them. A configured address is dropped only if its node responds elsewhere. An IP address from a
-   * host name may never have revealed its node, so it is also dropped once all members respond.
-   */
-  #forgetMoved(learned: readonly NodeAddress[]): void {
-    const statuses = this.messages.flatMap((message) => statusOf(message) ?? []);
-    const listed = [...statuses.flatMap(({ addresses }) => addresses), ...learned];
-    const responds = (node: number | null): boolean => statuses.some(({ id }) => id === node);
-    const { nodes, namedNodes } = this.#options;
-    const allRespond = listed.every(({ id }) => id === null || responds(id));
-    const configured =
-      allRespond && namedNodes !== undefined ? namedNodes : nodes.map(({ address }) => address);
-    const wanted = [...configured, ...listed.map(({ address }) => address)].map(formatAddress);
-    for (const [name, node] of this.#nodes) {
-      const { last } = node;
-      if (last === null || last.activity !== null) continue;
-      const respondsElsewhere = responds(last.node);
-      const isListed = last.node === null || listed.some(({ id }) => id === last.node);
-      const isOutdated = statuses.length > 0 && isListed && !wanted.includes(name);
-      if (!respondsElsewhere && !isOutdated) continue;
-      this.#nodes.delete(name);
-      node.close();
-    }
+  /** Returns the address at which each node last responded, and all addresses of the other nodes. */
+  #firstTargets(): readonly SurveyTarget[] {
+    if (this.#latest.length === 0) return this.#book.all.map(toTarget);
+    return this.#latest.flatMap((last): readonly SurveyTarget[] => {
+      const same = { ...toTarget(last), endpoint: last.endpoint };
+      if (hasResponded(last)) return [same];
+      const known = this.#book.all.filter(({ id }) => id !== null && id === last.id);
+      if (known.length === 0) return [toTarget(last)];
+      // The last endpoint comes first, because a name's other addresses may belong to other nodes.
+      return [same, ...known.map(toTarget)];
+    });
   }
 
-  /**
-   * Stops observing nodes that were removed from the cluster and no longer respond, so that they
-   * are not reported as a problem.
-   */
-  #forgetRemoved(): void {
-    const statuses = this.messages.flatMap((message) => statusOf(message) ?? []);
-    const { leader } = combineStatuses(statuses);
-    const members = statuses.find(({ id }) => id === leader)?.members;
-    if (members === undefined) return;
-    const ids: readonly number[] = [...members.voters, ...members.outgoing, ...members.learners];
-    for (const [name, node] of this.#nodes) {
-      const { last } = node;
-      if (last === null || last.activity !== null || last.node === null || ids.includes(last.node))
-        continue;
-      this.#nodes.delete(name);
-      node.close();
+  /** Returns all known addresses of the listed nodes that have not responded. */
+  #findMissing(found: readonly Finding[], learned: readonly NodeAddress[]): readonly NodeTarget[] {
+    const statuses = statusesOf(found);
+    const listed = [...listedIn(statuses), ...learned];
+    const wanted = [...listed, ...found].flatMap(({ id }) => id ?? []);
+    const known = this.#book.all.filter(({ id }) => id !== null && wanted.includes(id));
+    return [...listed, ...known]
+      .filter(({ id }) => !statuses.some((status) => status.id === id))
+      .map(toTarget);
+  }
+
+  /** Updates the address book after a poll, and returns the observations to report. */
+  #record(
+    findings: readonly Observation[],
+    learned: readonly NodeAddress[],
+  ): readonly Observation[] {
+    const book = this.#book;
+    const now = wallClock();
+    const statuses = statusesOf(findings);
+    const nodes = onePerNode(findings);
+    // Without a leader, there is no telling whether a node has been removed.
+    const memberIds = leadersMembers(statuses) ?? nodes.flatMap(({ id }) => id ?? []);
+    for (const node of nodes) book.addMember(node);
+    if (statuses.length > 0) {
+      // If the sources disagree about the node at an address, the last one wins.
+      const responding = nodes.filter(hasResponded);
+      book.onMembers([...learned, ...listedIn(statuses).reverse(), ...responding], now);
+      book.forgetFormer(memberIds, now);
+    }
+    const isKnown = ({ address }: Finding): boolean => book.find(address) !== null;
+    const current = onePerNode([
+      ...findings.filter(isKnown),
+      ...findings.filter((one) => !isKnown(one)),
+    ]);
+    // It is not a problem if a removed node or a forgotten address does not respond.
+    return current.filter(
+      (node) =>
+        hasResponded(node) || (node.id === null ? isKnown(node) : memberIds.includes(node.id)),
+    );
+  }
+
+  #ask(target: ResolvedTarget): Promise<Answer> {
+    if (this.#isClosed) return Promise.resolve(failure("closed"));
+    const key = formatAddress(target.endpoint);
+    const poller = this.#pollers.get(key) ?? new ActivityPoller(target.endpoint, this.#options);
+    this.#pollers.set(key, poller);
+    return poller.ask((answer) => this.#report(toReport(target, answer)));
+  }
+
+  #report(observation: NodeAddress & Answer): void {
+    if (!this.#isClosed) this.#options.onMessage?.(toMessage(observation));
+  }
+
+  /** Polls can overlap, so a poller is kept if any poll has used it since the given time. */
+  #closeUnusedPollers(since: Millis): void {
+    for (const [key, poller] of this.#pollers) {
+      if (!poller.isIdleSince(since)) continue;
+      this.#pollers.delete(key);
+      poller.close();
     }
   }
 
   close(): void {
-    for (const node of this.#nodes.values()) node.close();
+    this.#isClosed = true;
+    for (const poller of this.#pollers.values()) poller.close();
   }
+}
+
+const toTarget = ({ id, address }: NodeAddress): NodeTarget => ({ id, address, pid: null });
+
+const toReport = (target: NodeTarget, answer: Answer): NodeTarget & Answer => ({
+  ...target,
+  ...answer,
+  id: answer.status?.id ?? target.id,
+});
+
+const toMessage = ({ id, address, at, activity, error }: NodeAddress & Answer): FeedMessage => ({
+  activity,
+  error,
+  node: id,
+  at,
+  address: formatAddress(address),
+});
+
+const failure = (error: string): Answer => ({
+  at: wallClock(),
+  activity: null,
+  status: null,
+  error,
+});
+
+const statusesOf = (findings: readonly Finding[]): readonly NodeStatus[] =>
+  findings.flatMap(({ status }) => status ?? []);
+
+/** Returns the entries of all member lists, beginning with the most up-to-date list. */
+function listedIn(statuses: readonly NodeStatus[]): NodeAddress[] {
+  const best = mostUpToDate(statuses);
+  const others = statuses.filter((status) => status !== best);
+  return [best, ...others].flatMap((status) => status?.addresses ?? []);
+}
+
+/** Returns the IDs of the members according to the leader, or null if no leader has responded. */
+function leadersMembers(statuses: readonly NodeStatus[]): readonly number[] | null {
+  const { members } = combineStatuses(statuses);
+  return members && [...members.voters, ...members.outgoing, ...members.learners];
 }
 
 /**
@@ -193,84 +264,52 @@ const nothingOlder = { after: idLimits.uint48Max, entriesAfter: logIndex(idLimit
  */
 const wallClock = (): Millis => millis(performance.timeOrigin + performance.now());
 
-class ObservedNode {
-  last: FeedMessage | null = null;
-  /** The node's ID, from the configuration or a member list. */
-  id: NodeAddress["id"];
-  readonly #address: NodeAddress["address"];
+/** Polls one endpoint, and remembers which of its events have been read. */
+class ActivityPoller {
+  readonly #endpoint: Address;
   readonly #options: ClusterObserverOptions;
   readonly #reader = new NodeActivityReader();
   #probesLeft = clockProbes;
   #client: NodeClient | null = null;
-  /** The attempt to open `#client` that is in progress. Resolves once it has ended or is overdue. */
-  #opening: Promise<void> | null = null;
-  #pending: Promise<FeedMessage> | null = null;
+  #pending: Promise<Answer> | null = null;
+  #endedAt = wallClock();
   #isClosed = false;
-  #hasSearchedForId = false;
 
-  constructor(node: NodeAddress, options: ClusterObserverOptions) {
-    this.#address = node.address;
-    this.id = node.id;
+  constructor(endpoint: Address, options: ClusterObserverOptions) {
+    this.#endpoint = endpoint;
     this.#options = options;
   }
 
-  get needsId(): boolean {
-    return !this.#hasSearchedForId && this.#client !== null && this.last?.node === null;
-  }
-
-  /** Looks for this node's host name among `members`, because the node has never responded. */
-  async findId(members: readonly NodeAddress[]): Promise<void> {
-    this.#hasSearchedForId = true;
-    this.id ??= await findMemberByName(this.#address, members);
-    if (this.last?.node === null) this.last = { ...this.last, node: this.id };
+  isIdleSince(time: Millis): boolean {
+    return this.#pending === null && this.#endedAt < time;
   }
 
   /**
    * Polls the node. If an earlier poll is still pending, returns its result instead of sending
-   * another request.
+   * another request, and does not call `onAnswer`.
    */
-  ask(): Promise<FeedMessage> {
-    this.#pending ??= this.#ask().finally(() => {
-      this.#pending = null;
-    });
+  ask(onAnswer: (answer: Answer) => void): Promise<Answer> {
+    this.#pending ??= this.#request()
+      .then((answer) => {
+        onAnswer(answer);
+        return answer;
+      })
+      .finally(() => {
+        this.#pending = null;
+        this.#endedAt = wallClock();
+      });
     return this.#pending;
   }
 
-  async #ask(): Promise<FeedMessage> {
-    const answer = await this.#request();
-    const node = answer.node ?? this.last?.node ?? this.id;
-    const address = formatAddress(this.#address);
-    this.last = { activity: null, error: null, ...answer, at: wallClock(), node, address };
-    if (!this.#isClosed) this.#options.onMessage?.(this.last);
-    return this.last;
-  }
-
-  #open(): Promise<void> {
-    const { clusterId: cluster, keys, machine, timeoutMs, lookupMs = timeoutMs } = this.#options;
-    const opened = NodeClient.open(this.#address, { cluster, keys, machine }).then((client) => {
-      this.#client = client;
-      // `close` may have been called while the socket was still opening.
-      if (this.#isClosed) client?.close();
-    });
-    return new Promise((resolve, reject) => {
-      const deadline = addMs(systemClock.now(), Math.max(lookupMs, lookupMsMin));
-      const cancel = systemClock.scheduleAt(deadline, resolve);
-      const onEnded = (): void => {
-        cancel();
-        this.#opening = null;
-      };
-      opened.finally(onEnded).then(resolve, reject);
-    });
-  }
-
-  async #request(): Promise<Partial<FeedMessage>> {
+  async #request(): Promise<Answer> {
+    const { clusterId: cluster, keys, machine } = this.#options;
     const { timeoutMs, limitMs, wantsEvents = false } = this.#options;
     if (this.#client === null) {
-      this.#opening ??= this.#open();
-      await this.#opening;
+      this.#client = await NodeClient.open(this.#endpoint, { cluster, keys, machine });
+      // `close` may have been called while the socket was still opening.
+      if (this.#isClosed) this.#client.close();
     }
-    if (this.#client === null) return { error: unresolvedError };
-    if (this.#isClosed) return { error: "closed" };
+    if (this.#isClosed) return failure("closed");
     const isProbe = wantsEvents && this.#probesLeft > 0;
     const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;
     const sentAt = wallClock();
@@ -278,8 +317,8 @@ class ObservedNode {
     if (response?.kind !== "activity") {
       const { reachability } = this.#client;
       // No process is listening at the address.
-      if (reachability.kind === "refused") return { error: "stopped" };
-      return { error: this.#client.refusal ?? formatReachability(reachability) };
+      if (reachability.kind === "refused") return failure("stopped");
+      return failure(this.#client.refusal ?? formatReachability(reachability));
     }
     const { activity } = response;
     const times = { sentAt, receivedAt: wallClock() };
@@ -291,7 +330,8 @@ class ObservedNode {
     const read = this.#reader.read(activity, times);
     // The node has restarted, so ask again to get everything since the restart.
     if (read === null) return this.#request();
-    return { activity: read, node: parseNodeStatus(read.status)?.id ?? null };
+    const status = parseNodeStatus(read.status);
+    return { at: wallClock(), activity: read, status, startedAt: activity.startedAt, error: null };
   }
 
   close(): void {

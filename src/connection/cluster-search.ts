@@ -214,7 +214,15 @@ export async function resolveCluster(
     return { ...relayed, nodes: learned, cluster, keys };
   }
   const namedNodes = nodes.map(({ address }) => address);
-  const addresses = await Promise.all(namedNodes.map((node) => resolveAddress(node, timeoutMs)));
+  // One address is enough to start with, because the client keeps resolving the other names.
+  let hasAddress = false;
+  const addresses = await Promise.all(
+    namedNodes.map(async (node) => {
+      const address = await resolveAddress(node, timeoutMs, () => !hasAddress);
+      hasAddress ||= address !== null;
+      return address;
+    }),
+  );
   const resolved = addresses.flatMap((address, at) =>
     address === null ? [] : [{ id: nodes[at]!.id, address }],
   );

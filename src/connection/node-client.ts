@@ -3,7 +3,7 @@
  * requests such as membership changes.
  */
 
-import { type Address, formatAddress, parseAddress } from "../base/address.ts";
+import { type Address, addressesEqual, formatAddress, parseAddress } from "../base/address.ts";
 import { addMs, type FeatureLevel, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
 import { datagramBytesDefault } from "../base/network.ts";
 import { explainDenial } from "../client/denial.ts";
@@ -17,17 +17,14 @@ import {
 import {
   type ClusterStatus,
   clusterStatus,
-  hasOtherStore,
   judgeReports,
   type NodeStatusReport,
   type NodeTarget,
   type StatusResult,
   toNodeStatusReport,
-  unaskedMembers,
-  withMemberIds,
 } from "../client/status/cluster-status.ts";
+import { clientLimits } from "../client/timing.ts";
 import { sleep } from "../platform/deferred.ts";
-import { resolveAddress } from "../platform/resolve-host.ts";
 import type {
   AdminCommand,
   AdminOutcome,
@@ -38,20 +35,14 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
+import { createEndpointResolver, onePerNode, surveyCluster } from "./cluster-survey.ts";
 import { LinkActivity, roundTrips, timeoutFor } from "./link-activity.ts";
-import { findMemberByName } from "./member-names.ts";
 import { Patience } from "./patience.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 
 /** A datagram size that every node accepts for both requests and responses. */
 const datagramBytesMax = datagramBytesDefault.network;
-
-/**
- * The minimum time allowed for resolving a node's host name. A caller may choose a very short
- * timeout because its nodes are close, but the name server may not be.
- */
-export const lookupMsMin = 1000;
 
 /**
  * A client for exactly one node. The kernel does not report which address refused a datagram. With
@@ -72,17 +63,8 @@ export class NodeClient {
     this.#address = address;
   }
 
-  /** Opens a client for a node. Returns null if its host name is not resolved within `lookupMs`. */
-  static async open(
-    node: Address,
-    access: NodeAccess,
-    lookupMs?: number,
-  ): Promise<NodeClient | null> {
-    // When datagrams are relayed through a gateway, the gateway resolves the host names.
-    const isRelayed = (access.machine ?? realMachine).openSocket !== realMachine.openSocket;
-    const limitMs = lookupMs === undefined ? undefined : Math.max(lookupMs, lookupMsMin);
-    const address = isRelayed ? node : await resolveAddress(node, limitMs);
-    if (address === null) return null;
+  /** Opens a client for an address that `createEndpointResolver` has resolved. */
+  static async open(address: Address, access: NodeAccess): Promise<NodeClient> {
     const nodes = [{ id: null, address }];
     const link = new LinkActivity(access.machine ?? realMachine);
     const client = await Client.open({ ...access, machine: link.machine, nodes, datagramBytesMax });
@@ -126,16 +108,18 @@ export class NodeClient {
   }
 }
 
+const unresolved: StatusResult = { kind: "unresolved" };
+
 type StatusQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly Address[];
   readonly timeoutMs: number;
   readonly limitMs?: number | undefined;
-  readonly lookupMs?: number | undefined;
 };
 
 /**
  * Requests the status of each address, and returns the results in the same order. A failing node
- * never causes the promise to reject.
+ * never causes the promise to reject. The result for a host name comes from the first of its
+ * addresses that responds.
  */
 export type QueryStatus = (query: StatusQuery) => Promise<readonly StatusResult[]>;
 
@@ -153,21 +137,26 @@ export class StatusPoller {
   readonly #clients = new Map<string, NodeClient>();
 
   readonly query: QueryStatus = (query) =>
-    Promise.all(query.nodes.map((address) => this.#ask(address, query)));
+    Promise.all(query.nodes.map((address) => this.#askHost(address, query)));
 
   close(): void {
     for (const client of this.#clients.values()) client.close();
   }
 
+  async #askHost(address: Address, query: StatusQuery): Promise<StatusResult> {
+    const endpoints = await createEndpointResolver(query.machine)(address);
+    const results = await Promise.all(endpoints.map((endpoint) => this.#ask(endpoint, query)));
+    return results.find(({ kind }) => kind === "answered") ?? results[0] ?? unresolved;
+  }
+
   async #ask(
     address: Address,
-    { keys, machine, timeoutMs, limitMs, lookupMs }: StatusQuery,
+    { keys, machine, timeoutMs, limitMs }: StatusQuery,
   ): Promise<StatusResult> {
     const name = formatAddress(address);
     const kept = this.#clients.get(name);
     this.#clients.delete(name);
-    const node = kept ?? (await NodeClient.open(address, { cluster: 0, keys, machine }, lookupMs));
-    if (node === null) return { kind: "unresolved" };
+    const node = kept ?? (await NodeClient.open(address, { cluster: 0, keys, machine }));
     const response = await node.ask({ kind: "status" }, timeoutMs, limitMs);
     const { reachability } = node;
     if (response?.kind === "status" && !this.#clients.has(name)) this.#clients.set(name, node);
@@ -185,6 +174,8 @@ export class StatusPoller {
 
 type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly NodeTarget[];
+  /** The configured addresses, if `nodes` holds IP addresses that their host names once had. */
+  readonly namedNodes?: readonly Address[] | undefined;
   /** Gateway URLs from which to get the node addresses if `nodes` is empty. */
   readonly gateways?: readonly string[];
   /** The expected cluster ID, or 0 to accept any cluster. */
@@ -213,31 +204,23 @@ export async function queryCluster(
   const { limitMs } = cluster;
   const greetingMs = Math.min(limitMs ?? Infinity, timeoutFor(roundTrips.gateway, timeoutMs));
   const { clusterId, keys, nodes, machine, lookupMs } = await withNodes(cluster, greetingMs);
-  let reports: readonly NodeStatusReport[] = [];
-  for (let targets = nodes; targets.length > 0; targets = unaskedMembers(reports)) {
-    const addresses = targets.map((node) => node.address);
-    const results = await query({ nodes: addresses, keys, timeoutMs, limitMs, lookupMs, machine });
-    const added = targets.map((node, at) => {
-      const report = toNodeStatusReport(node, results[at], clusterId);
-      if (results[at]?.kind === "silent") return { ...report, isSilent: true };
-      return results[at]?.kind === "denied" ? { ...report, isDenied: true } : report;
-    });
-    reports = [...reports, ...added];
-  }
-  if (reports.some(({ id }) => id === null)) reports = await withIdsByName(reports);
-  const judged = judgeReports(reports, nodes);
-  return { ...judged, ...clusterStatus(deduplicateReports(withMemberIds(judged.nodes))) };
-}
-
-/** Gives IDs to the host names that stand for a member that has not responded either. */
-function withIdsByName(reports: readonly NodeStatusReport[]): Promise<NodeStatusReport[]> {
-  const silentMembers = reports.filter(({ id, status }) => id !== null && status === null);
-  return Promise.all(
-    reports.map(async (report) => ({
-      ...report,
-      id: report.id ?? (await findMemberByName(report.address, silentMembers)),
-    })),
-  );
+  const findings = await surveyCluster<StatusResult | undefined, NodeStatusReport>({
+    nodes,
+    namedNodes: cluster.namedNodes,
+    resolve: createEndpointResolver(machine, lookupMs),
+    ask: (targets) =>
+      query({ nodes: targets.map(({ endpoint }) => endpoint), keys, timeoutMs, limitMs, machine }),
+    unresolved,
+    toReport(target, result) {
+      const report = toNodeStatusReport(target, result, clusterId);
+      if (result?.kind === "silent") return { ...report, isSilent: true };
+      return result?.kind === "denied" ? { ...report, isDenied: true } : report;
+    },
+  });
+  const given = findings.filter(({ via }) => nodes.some(({ address }) => address === via));
+  const judged = judgeReports(findings, given);
+  const reports = onePerNode(judged.nodes).map(({ via, endpoint, ...report }) => report);
+  return { ...judged, ...clusterStatus(reports) };
 }
 
 async function withNodes(cluster: ClusterQuery, timeoutMs: number): Promise<ClusterQuery> {
@@ -276,23 +259,6 @@ export async function queryPatiently(
     if (patience.isOver) return best;
     patience.onSilence();
   }
-}
-
-/**
- * Removes duplicate reports for nodes that have several addresses. It keeps the report from an
- * address that responded, or the first report if none did.
- */
-function deduplicateReports(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
-  const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
-  const reportOf = (id: NodeId) => answered.get(id) ?? reports.find((node) => node.id === id);
-  // Nodes with the same ID but different stores are different nodes.
-  const isDistinct = ({ id, status }: NodeStatusReport): boolean => {
-    const kept = id === null ? null : (reportOf(id)?.status ?? null);
-    return status !== null && kept !== null && hasOtherStore(status, kept);
-  };
-  return reports
-    .filter((node) => node.id === null || reportOf(node.id) === node || isDistinct(node))
-    .sort((a, b) => (a.id ?? Infinity) - (b.id ?? Infinity));
 }
 
 export type AdminAction =
@@ -371,7 +337,10 @@ class TransferAttempts {
 export async function runAdminRequest(options: AdminRequestOptions): Promise<AdminResult> {
   const { timeoutMs, firstAttemptMs = adminTiming.firstAttemptMs } = options;
   const patience = new Patience({ timeoutMs, firstAttemptMs });
-  let leader: Address | null = null;
+  const resolve = async (node: Address | null | undefined): Promise<readonly Address[]> =>
+    node == null ? [] : createEndpointResolver(options.machine, patience.remainingMs)(node);
+  /** The addresses to try before the next of `options.nodes`. The first is the current target. */
+  let endpoints: readonly Address[] = [];
   let attempt = 0;
   let expected: ExpectedVersion = noVersion;
   const transfer = options.action.kind === "transfer" ? new TransferAttempts() : null;
@@ -379,7 +348,8 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
   const isAborted = (): boolean => options.signal?.aborted === true;
   while (!patience.isOver && !isAborted()) {
     const nodes = options.nodes();
-    const target: Address | undefined = leader ?? nodes[attempt % nodes.length];
+    if (endpoints.length === 0) endpoints = await resolve(nodes[attempt++ % nodes.length]);
+    const [target, ...untried] = endpoints;
     const outcome =
       target === undefined ? null : await sendOnce(target, options, { expected, patience });
     switch (outcome?.kind) {
@@ -396,7 +366,6 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
         continue;
       }
       case "pending":
-        leader = target ?? null;
         reason = outcome.reason;
         if (transfer !== null && reason === "started") {
           transfer.onStarted(performance.now());
@@ -404,13 +373,14 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
         }
         options.onWaiting?.(reason);
         break;
-      case "not-leader":
-        leader = redirectTarget(target, outcome.address);
-        attempt += 1;
+      case "not-leader": {
+        const leader = await resolve(parseAddress(outcome.address ?? ""));
+        const others = leader.filter((address) => !addressesEqual(address, target!));
+        endpoints = [...others, ...untried].slice(0, clientLimits.nodesMax);
         break;
+      }
       default:
-        leader = null;
-        attempt += 1;
+        endpoints = untried;
     }
     if (!isAborted()) await sleep(adminTiming.retryMs);
   }
@@ -420,16 +390,6 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
 type ExpectedVersion = { readonly configurationIndex: LogIndex | null; readonly term: Term | null };
 
 const noVersion: ExpectedVersion = { configurationIndex: null, term: null };
-
-/**
- * Returns the address to try after a "not-leader" response. Returns null if the response names no
- * leader or points back to the same node.
- */
-function redirectTarget(target: Address | undefined, redirect: string | null): Address | null {
-  if (redirect === null || (target !== undefined && formatAddress(target) === redirect))
-    return null;
-  return parseAddress(redirect);
-}
 
 function withExpectedVersion(action: AdminAction, expected: ExpectedVersion): AdminCommand {
   if (action.kind === "upgrade") return action;
@@ -444,18 +404,14 @@ async function sendOnce(
   { expected, patience }: { readonly expected: ExpectedVersion; readonly patience: Patience },
 ): Promise<AdminOutcome | null> {
   const command = withExpectedVersion(action, expected);
-  const node = await NodeClient.open(
-    to,
-    { cluster: clusterId, keys, machine },
-    patience.remainingMs,
-  );
-  const close = (): void => node?.close();
+  const node = await NodeClient.open(to, { cluster: clusterId, keys, machine });
+  const close = (): void => node.close();
   signal?.addEventListener("abort", close);
   const response = signal?.aborted
     ? null
-    : await node?.ask({ kind: "admin", command }, patience.attemptMs, patience.limitMs);
+    : await node.ask({ kind: "admin", command }, patience.attemptMs, patience.limitMs);
   signal?.removeEventListener("abort", close);
-  if (response === null && node?.reachability.kind === "silent") patience.onSilence();
+  if (response === null && node.reachability.kind === "silent") patience.onSilence();
   close();
   return response?.kind === "admin" ? response.outcome : null;
 }

@@ -100,11 +100,16 @@ export type Failure =
   | { readonly kind: "operator"; readonly details: OperatorErrorDetails }
   | { readonly kind: "bug"; readonly message: string; readonly stack: string };
 
-export type ToNode = Batch | { readonly kind: "stop" | "admit-openers" };
+export type ToNode =
+  | Batch
+  | { readonly kind: "stop" | "admit-openers" }
+  | { readonly kind: "resolved"; readonly host: string; readonly addresses: readonly string[] };
 
 export type FromNode =
   | Batch
   | { readonly kind: "log"; readonly level: "info" | "warn"; readonly message: string }
   | { readonly kind: "ready"; readonly result: Results[keyof Results] }
+  /** Asks the application's thread to look up a host name. The answer is "resolved". */
+  | { readonly kind: "lookup"; readonly host: string }
   /** The final message, sent after the files, the lock and the socket have been released. */
   | { readonly kind: "stopped"; readonly failure: Failure | null };

@@ -10,6 +10,7 @@ import { toSafeMessage } from "../base/safe-message.ts";
 import { AbortError, type BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
 import { exportKeptInputs } from "../platform/input-file.ts";
+import { lookupInTurn } from "../platform/resolve-host.ts";
 import { type DirectClients, isBatch } from "./direct-route.ts";
 import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
@@ -152,6 +153,10 @@ export class NodeThread implements RunningNode {
         this.#isReady = true;
         this.#connect(message.result);
         return this.#ready.resolve(message.result);
+      case "lookup":
+        return void lookupInTurn(message.host).then((addresses) =>
+          this.#post({ kind: "resolved", host: message.host, addresses }),
+        );
       case "stopped":
         return this.#end(message.failure);
       default:

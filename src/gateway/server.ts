@@ -181,9 +181,14 @@ export class Gateway {
         ? this.#clusterObserver
         : this.#observe([ownNode], { followsMembers: false, wantsEvents: false });
     const { machine = realMachine } = options;
+    const names = (options.namedNodes ?? []).map((address) => ({ id: null, address }));
     this.#keylessObserver = options.hasSecret
       ? null
-      : this.#observe(nodes, { followsMembers: false, wantsEvents: false, keys: wellKnownKeys });
+      : this.#observe([...nodes, ...names], {
+          followsMembers: false,
+          wantsEvents: false,
+          keys: wellKnownKeys,
+        });
     this.#relay = new Relay({
       keys: options.keys,
       onMissingSecret: options.onMissingSecret,
@@ -191,6 +196,7 @@ export class Gateway {
       openSocket: machine.openSocket,
       datagramBytesMax: options.datagramBytesMax,
       findMembers: () => this.#findAddresses(),
+      readAddressBook: async () => (await this.#connection).cluster.client.addresses,
     });
     this.#hostNames = options.origins.map((origin) => new URL(origin).host);
     this.#tls = tls;

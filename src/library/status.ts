@@ -60,10 +60,10 @@ export type ClusterStatus = {
 };
 
 function queryNodes(target: ClientTarget, timeoutMs: number): ReturnType<typeof queryCluster> {
-  const { cluster: clusterId, keys, machine } = target;
+  const { cluster: clusterId, keys, machine, namedNodes } = target;
   const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
   const query = { nodes, clusterId, keys, machine, lookupMs: timeoutMs, limitMs: timeoutMs };
-  return queryCluster(query, timeoutMs);
+  return queryCluster({ ...query, namedNodes }, timeoutMs);
 }
 
 /** @internal */

@@ -3,8 +3,11 @@
 import { lookup } from "node:dns/promises";
 import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
+import { exponentialBackoff } from "../base/duration.ts";
 import { addMs, type Millis, noDeadline } from "../base/ids.ts";
+import { deferred } from "./deferred.ts";
 import { loopbackHost } from "./local-hosts.ts";
+import { type Lookup, LookupQueue } from "./lookup-queue.ts";
 import { systemClock } from "./system.ts";
 
 /**
@@ -26,37 +29,77 @@ function numericHost(host: string): string | null {
   return isLoopback(host) ? loopbackHost() : null;
 }
 
-/**
- * Returns the address with its host resolved to a numeric address. Returns null if the lookup fails
- * or takes longer than `timeoutMs`.
- */
-export async function resolveAddress(
-  { host: name, port }: Address,
-  timeoutMs?: number,
-): Promise<Address | null> {
-  const isLimited = timeoutMs !== undefined && numericHost(name) === null;
-  const [host] = await (isLimited ? lookupHostWithin(name, timeoutMs) : lookupHost(name));
-  return host === undefined ? null : { host, port };
-}
+const lookupTiming = {
+  /** How long a caller waits for the lookups of other names. See `LookupQueue.expedite`. */
+  turnMs: 200,
+  /**
+   * A name that is still in use is looked up again after `min`, because its address can change. The
+   * delay doubles with each lookup that times out.
+   */
+  refreshMs: { min: 1000, max: 16_000 },
+} as const;
 
-/** Returns all numeric addresses of a host, or an empty array if the name cannot be resolved. */
-async function lookupHost(host: string): Promise<readonly string[]> {
-  const numeric = numericHost(host);
-  if (numeric !== null) return [numeric];
+const askSystem: Lookup = async (host) => {
   try {
     const found = await lookup(host, { all: true });
     return [...new Set(found.map(({ address }) => address))];
   } catch {
     return [];
   }
+};
+
+// All clients and nodes in a thread share one queue. It is global because each of the package's
+// bundles has its own copy of this module. The key must change if the queue's interface does.
+const shared = globalThis as Record<symbol, LookupQueue | undefined>;
+const queueKey = Symbol.for("rusty-boat.lookup-queue.1");
+shared[queueKey] ??= new LookupQueue(askSystem, systemClock);
+const systemLookups = shared[queueKey];
+
+/** See `LookupQueue.delegateTo`. The other thread calls `lookupInTurn`. */
+export const delegateLookups = (lookup: Lookup): void => systemLookups.delegateTo(lookup);
+
+export const lookupInTurn: Lookup = (host) => systemLookups.request(host, noDeadline);
+
+/**
+ * Returns the first numeric address of a host. Returns null if the lookup fails or takes longer than
+ * `timeoutMs`. If `isUrgent` returns false, the lookup waits for its turn however long that takes.
+ */
+export async function resolveAddress(
+  { host: name, port }: Address,
+  timeoutMs = Number.POSITIVE_INFINITY,
+  isUrgent?: () => boolean,
+): Promise<Address | null> {
+  const [host] = await awaitLookup(systemLookups, name, { timeoutMs, isUrgent });
+  return host === undefined ? null : { host, port };
 }
 
-/** Like `lookupHost`, but returns no addresses if the lookup takes longer than `timeoutMs`. */
-export function lookupHostWithin(host: string, timeoutMs: number): Promise<readonly string[]> {
-  return new Promise((resolve) => {
-    const cancel = systemClock.scheduleAt(addMs(systemClock.now(), timeoutMs), () => resolve([]));
-    void lookupHost(host).then(resolve).finally(cancel);
+/** Returns all numeric addresses of a host, or none if it is not resolved within `timeoutMs`. */
+export const lookupHostWithin = (host: string, timeoutMs: number): Promise<readonly string[]> =>
+  awaitLookup(systemLookups, host, { timeoutMs });
+
+type LookupWait = { readonly timeoutMs: number; readonly isUrgent?: (() => boolean) | undefined };
+
+async function awaitLookup(
+  queue: LookupQueue,
+  host: string,
+  { timeoutMs, isUrgent = () => true }: LookupWait,
+): Promise<readonly string[]> {
+  const numeric = numericHost(host);
+  if (numeric !== null) return [numeric];
+  const now = systemClock.now();
+  const deadline = addMs(now, timeoutMs);
+  const { promise, resolve } = deferred<readonly string[]>();
+  const turnEndsAt = addMs(now, Math.min(lookupTiming.turnMs, timeoutMs / 2));
+  const cancelExpedite = systemClock.scheduleAt(turnEndsAt, () => {
+    if (isUrgent()) queue.expedite(host);
   });
+  const cancelTimeout =
+    deadline === noDeadline ? null : systemClock.scheduleAt(deadline, () => resolve([]));
+  void queue.request(host, deadline).then(resolve);
+  const addresses = await promise;
+  cancelExpedite();
+  cancelTimeout?.();
+  return addresses;
 }
 
 type ResolvedHost = {
@@ -65,12 +108,11 @@ type ResolvedHost = {
   usedAt: Millis;
   refreshAt: Millis;
   isFailing: boolean;
+  /** The latest lookup, which may still be pending. */
+  lookup?: Promise<readonly string[]>;
+  /** Resolves once the first call of `resolve` has stopped waiting. */
+  firstWait?: Promise<unknown>;
 };
-
-/**
- * A name that is still in use is looked up again after this long, because its address can change.
- */
-const refreshMs = 1000;
 
 /**
  * Limits for the host cache. It must be bounded because clients can cause arbitrary names to be
@@ -85,14 +127,14 @@ const cacheLimits = { hostsMax: 256, unusedMs: 10_000 } as const;
  */
 export class HostResolver {
   readonly #hosts = new Map<string, ResolvedHost>();
-  readonly #lookup: typeof lookupHost;
+  readonly #queue: LookupQueue;
   readonly #clock: Pick<Clock, "now">;
   readonly #onFailure: (host: string) => void;
   readonly #onFirstAddresses: ((host: string, addresses: readonly string[]) => void) | undefined;
 
   constructor(
     options: {
-      readonly lookup?: typeof lookupHost;
+      readonly lookup?: Lookup;
       readonly clock?: Pick<Clock, "now">;
       /**
        * Called when a lookup fails. Consecutive failures for the same name are reported only once.
@@ -102,8 +144,9 @@ export class HostResolver {
       readonly onFirstAddresses?: (host: string, addresses: readonly string[]) => void;
     } = {},
   ) {
-    this.#lookup = options.lookup ?? lookupHost;
     this.#clock = options.clock ?? systemClock;
+    this.#queue =
+      options.lookup === undefined ? systemLookups : new LookupQueue(options.lookup, this.#clock);
     this.#onFailure = options.onFailure ?? (() => undefined);
     this.#onFirstAddresses = options.onFirstAddresses;
   }
@@ -117,12 +160,19 @@ export class HostResolver {
     if (known === null) return [];
     const now = this.#clock.now();
     known.usedAt = now;
-    if (now >= known.refreshAt) {
-      known.refreshAt = noDeadline;
-      void this.#refresh(host, known);
-    }
+    if (now >= known.refreshAt) this.#refresh(host, known, now);
     return known.addresses;
   };
+
+  /** Like `addressesOf`, but waits up to `timeoutMs` the first time that a name is requested. */
+  async resolve(host: string, timeoutMs: number): Promise<readonly string[]> {
+    const addresses = this.addressesOf(host);
+    const known = this.#hosts.get(host);
+    if (addresses.length > 0 || known === undefined) return addresses;
+    known.firstWait ??= awaitLookup(this.#queue, host, { timeoutMs });
+    await known.firstWait;
+    return known.addresses;
+  }
 
   #add(host: string): ResolvedHost | null {
     const numeric = numericHost(host);
@@ -143,13 +193,23 @@ export class HostResolver {
     }
   }
 
-  async #refresh(host: string, known: ResolvedHost): Promise<void> {
-    const addresses = await this.#lookup(host);
+  /** Requests a lookup. While the name is in use, the request is renewed until the lookup ends. */
+  #refresh(host: string, known: ResolvedHost, now: Millis): void {
+    const wantedMs = lookupTiming.refreshMs.min;
+    known.refreshAt = addMs(now, wantedMs / 2);
+    const lookup = this.#queue.request(host, addMs(now, wantedMs));
+    if (lookup === known.lookup) return;
+    known.lookup = lookup;
+    void lookup.then((addresses) => this.#onResult(host, known, addresses));
+  }
+
+  #onResult(host: string, known: ResolvedHost, addresses: readonly string[]): void {
     if (addresses.length > 0 && known.addresses.length === 0)
       this.#onFirstAddresses?.(host, addresses);
     if (addresses.length > 0) known.addresses = addresses;
     else if (!known.isFailing) this.#onFailure(host);
     known.isFailing = addresses.length === 0;
-    known.refreshAt = addMs(this.#clock.now(), refreshMs);
+    const delayMs = exponentialBackoff(lookupTiming.refreshMs, this.#queue.timeoutsOf(host));
+    known.refreshAt = addMs(this.#clock.now(), delayMs);
   }
 }

@@ -23,6 +23,9 @@ export type StatusResult =
   /** The host name could not be resolved. */
   | { readonly kind: "unresolved" };
 
+/** The error of a node whose host name could not be resolved in time. */
+export const unresolvedError = "the host name has no address";
+
 /**
  * A node whose status is to be requested. If its ID was not configured, `id` is null until the node
  * responds.
@@ -60,7 +63,7 @@ export function toNodeStatusReport(
     return { ...failed, error: `it has another secret${advice ?? ""}` };
   }
   if (result.kind === "denied") return { ...failed, error: result.reason };
-  if (result.kind === "unresolved") return { ...failed, error: "the host name has no address" };
+  if (result.kind === "unresolved") return { ...failed, error: unresolvedError };
   if (result.kind === "silent") return { ...failed, error: `silent for ${result.ms} ms` };
   const { cluster } = result;
   const status = parseNodeStatus(result.text);
@@ -103,10 +106,10 @@ export type ClusterStatus = {
  * another, the result omits the nodes of that predecessor, which then only gets a note. A
  * predecessor that has a leader is kept, because clients may still use it.
  */
-export function judgeReports(
-  reports: readonly NodeStatusReport[],
+export function judgeReports<Report extends NodeStatusReport>(
+  reports: readonly Report[],
   given: readonly NodeTarget[],
-): { readonly nodes: readonly NodeStatusReport[]; readonly conflict?: Conflict } {
+): { readonly nodes: readonly Report[]; readonly conflict?: Conflict } {
   const stores = reports.flatMap(({ status, cluster, other, address }): readonly StoreReport[] => {
     const answer = status === null ? other : { status, cluster };
     return answer === undefined ? [] : [{ ...answer, addresses: [address] }];
@@ -186,7 +189,9 @@ export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null
  * Fills in the IDs of nodes that did not respond, by looking up each node's address in the member
  * list. An ID is not filled in if another node's report already uses that ID.
  */
-export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
+export function withMemberIds<Report extends NodeStatusReport>(
+  nodes: readonly Report[],
+): readonly Report[] {
   const members = mostUpToDate(nodes.flatMap(({ status }) => status ?? []))?.addresses ?? [];
   const unreported = members.filter(({ id }) => !nodes.some((node) => node.id === id));
   return nodes.map((node) => {

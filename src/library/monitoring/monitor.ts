@@ -101,9 +101,10 @@ export class Monitor {
     timeoutMs = this.#calls.timeoutMs,
   }: CallOptions): Promise<readonly FeedMessage[]> {
     const { ownNode } = this.#calls;
-    const { nodes, cluster, keys, machine } = this.#calls.currentTarget();
+    const { nodes, namedNodes, cluster, keys, machine } = this.#calls.currentTarget();
     const observer = new ClusterObserver({
       nodes: ownNode === null ? nodes : [ownNode],
+      namedNodes,
       followsMembers: ownNode === null,
       clusterId: cluster,
       keys,

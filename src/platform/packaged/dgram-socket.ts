@@ -11,7 +11,7 @@ import type { Address } from "../../base/address.ts";
 import { errorCode } from "../../base/error.ts";
 import { listenError } from "../listen-error.ts";
 import { hostToBind } from "../local-hosts.ts";
-import { resolveAddress } from "../resolve-host.ts";
+import { HostResolver, resolveAddress } from "../resolve-host.ts";
 import { PortProbes } from "../sockets/port-probe.ts";
 import { bufferBytes, type ReceiveBuffer, setLargestBuffer } from "../sockets/socket-buffers.ts";
 import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
@@ -21,7 +21,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   // Resolve a host name first, because its address determines the socket's address family.
   const local = (await resolveAddress({ ...listen, host: hostToBind(listen.host) })) ?? listen;
   const isIpv6 = local.host.includes(":");
-  const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: lookupName });
+  const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: createLookup(local.host) });
   await bind(socket, local);
   const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
   let refused = 0;
@@ -66,15 +66,23 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
 }
 
 /**
- * A `lookup` function that resolves numeric addresses synchronously. The default lookup is
- * asynchronous even for numeric addresses. If we used it, a datagram sent just before `close` would
- * be lost.
+ * Returns a `lookup` function that resolves destinations synchronously. The default lookup is
+ * asynchronous even for numeric addresses, so a datagram sent just before `close` would be lost. It
+ * would also ask the name server once for each datagram to a host name.
  */
-const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callback) => {
-  const family = isIP(host);
-  if (family === 0) lookup(host, options, callback);
-  else callback(null, host, family);
-};
+function createLookup(localHost: string): NonNullable<SocketOptions["lookup"]> {
+  const resolver = new HostResolver();
+  const localFamily = isIP(localHost);
+  return (host, options, callback) => {
+    const family = isIP(host);
+    if (family !== 0) return callback(null, host, family);
+    // The name to listen on could not be resolved. The runtime's error says why.
+    if (host === localHost) return lookup(host, options, callback);
+    const numeric = resolver.addressesOf(host).find((one) => isIP(one) === localFamily);
+    const error = numeric === undefined ? new Error(`${host} has no known address`) : null;
+    callback(error, numeric ?? "", localFamily);
+  };
+}
 
 const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   new Promise((resolve, reject) => {

@@ -7,7 +7,7 @@
  * would not report the error at all.
  */
 import type { Socket } from "node:dgram";
-import { type Address, formatAddress } from "../../base/address.ts";
+import { type Address, formatAddress, isNumericHost } from "../../base/address.ts";
 import { errorCode } from "../../base/error.ts";
 import { portProbeBytes } from "../../base/network.ts";
 
@@ -27,10 +27,12 @@ export class PortProbes {
   }
 
   /**
-   * Sends a probe to `to`, whose host must be numeric. Never throws, because a probe that cannot be
+   * Sends a probe to `to` if its host is numeric. Never throws, because a probe that cannot be
    * sent is no different from a lost one.
    */
   readonly probe = (to: Address): void => {
+    // The socket would look up a host name by itself, bypassing the `LookupQueue`.
+    if (!isNumericHost(to.host)) return;
     try {
       const open = this.#open.get(formatAddress(to));
       if (open === undefined) this.#start(to);

@@ -498,7 +498,7 @@ test("at 80 columns, values that all nodes share are moved below the table", () 
 
 test("nodes that reject the credential are not reported as unreachable", async () => {
   const denied: StatusResult = { kind: "denied", reason: 'the key "app" has expired' };
-  const nodes = [1, 2].map((id) => ({ id, pid: null, address: { host: "db", port: id } }));
+  const nodes = [1, 2].map((id) => ({ id, pid: null, address: { host: "127.0.0.1", port: id } }));
   const detailsOf = (...answers: StatusResult[]) =>
     queryCluster({ nodes, clusterId: 0, keys: wellKnownKeys }, 1, async () => answers)
       .then((status) => throwWithoutQuorum(status, { source: "--nodes" }))

@@ -7,6 +7,7 @@ import * as statuses from "../../../src/client/status/node-status.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import * as search from "../../../src/connection/cluster-search.ts";
 import { NodeClient } from "../../../src/connection/node-client.ts";
+import { mockNameServer } from "../../support/harness/name-server.ts";
 import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
@@ -26,23 +27,19 @@ const format = (messages) =>
 function observing(ports, nodes, options = {}) {
   const seen = { asked: [], closed: [] };
   stub(statuses, "parseNodeStatus", (status) => status);
-  const open = stub(NodeClient, "open", async ({ port }) =>
-    ports[port] === null
-      ? null
-      : {
-          reachability: { kind: "refused" },
-          ...ports[port],
-          close: () => seen.closed.push(port),
-          async ask(query, timeoutMs) {
-            seen.asked.push({ port, timeoutMs, ...query });
-            if (ports[port]?.status === undefined) return null;
-            return {
-              kind: "activity",
-              activity: { startedAt: 0, now: 0, next: 4, events: [], entries: [], ...ports[port] },
-            };
-          },
-        },
-  );
+  const open = stub(NodeClient, "open", async ({ port }) => ({
+    reachability: { kind: "refused" },
+    ...ports[port],
+    close: () => seen.closed.push(port),
+    async ask(query, timeoutMs) {
+      seen.asked.push({ port, timeoutMs, ...query });
+      if (ports[port]?.status === undefined) return null;
+      return {
+        kind: "activity",
+        activity: { startedAt: 0, now: 0, next: 4, events: [], entries: [], ...ports[port] },
+      };
+    },
+  }));
   const observer = new ClusterObserver({
     nodes,
     clusterId: 7,
@@ -59,10 +56,10 @@ function observing(ports, nodes, options = {}) {
 }
 
 test("every node is reported with a status or an error, sorted by ID", async () => {
+  await using _server = mockNameServer({});
   const reachability = { kind: "other-secret" };
   const ports = {
     1: running(1),
-    3: null,
     4: { reachability },
     5: { reachability, refusal: "revoked" },
     6: { status: null },
@@ -73,7 +70,7 @@ test("every node is reported with a status or an error, sorted by ID", async () 
     node(2),
     node(null, 1),
     node(4),
-    node(3),
+    { id: 3, address: { host: "absent.test", port: 3 } },
   ]);
   expect(observer.messages).toEqual([]);
   expect(await observe()).toEqual([
@@ -119,6 +116,7 @@ test("a stopped node is dropped if the leader does not list it as a member", asy
     [1, 2, 3, 4, 5, 6, null].map((id) => node(id, id ?? 7)),
   );
   expect((await observer.observe()).map(({ node }) => node)).toEqual([1, 2, 3, 4, 5, null]);
+  await observer.observe();
   expect(closed).toEqual([6]);
 });
 
@@ -161,10 +159,13 @@ test("events are requested after eight clock probes, and again from the beginnin
 
 test("a socket that opens after `close` is closed without sending a request", async () => {
   const { observer, open, asked, closed } = observing({ 1: running(1) }, [node(1)]);
-  const observed = observer.observe();
+  const openSocket = open.getMockImplementation();
+  open.mockImplementation((to) => {
+    observer.close();
+    return openSocket(to);
+  });
+  await observer.observe();
   expect(open).toHaveBeenCalledTimes(1);
-  observer.close();
-  await observed;
   expect({ asked, closed }).toEqual({ asked: [], closed: [1] });
 });
 
@@ -201,12 +202,12 @@ test("a learned address stays while no node responds, or no other address is kno
   expect(await observe([node(2, 12)])).toEqual(["1@1 stopped", "2@2 stopped"]);
 });
 
-test("a host name's former address that never responded is dropped once all members respond", async () => {
+test("a host name's former address that never responded is dropped once a member list omits it", async () => {
   const ports = { 1: running(1, { addresses: [node(1), node(2, 12)] }) };
   const namedNodes = [address(1), { host: "db-2", port: 2 }, address(3)];
   const resolved = [1, 2, 3].map((port) => node(null, port));
   const { observe } = observing(ports, resolved, { namedNodes });
-  expect(await observe()).toContain("null@2 stopped");
+  expect(await observe()).toEqual(["1@1 ok", "2@12 stopped", "null@3 stopped"]);
   ports[12] = running(2);
   expect(await observe()).toEqual(["1@1 ok", "2@12 ok", "null@3 stopped"]);
 });

@@ -3,7 +3,6 @@
  * tests send nothing over the network.
  */
 import { afterEach, expect, onTestFinished, test } from "bun:test";
-import * as dns from "node:dns/promises";
 import { exitCodes } from "../../../src/base/error.ts";
 import {
   askGateways,
@@ -15,6 +14,7 @@ import {
 import * as localHosts from "../../../src/platform/local-hosts.ts";
 import * as hosts from "../../../src/platform/resolve-host.ts";
 import * as sockets from "../../../src/platform/websocket-network.ts";
+import { mockNameServer } from "../../support/harness/name-server.ts";
 import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
@@ -150,13 +150,14 @@ test("at least one host name must resolve", async () => {
 });
 
 test("a DNS lookup that hangs is abandoned at the caller's timeout", async () => {
-  const lookup = stub(dns, "lookup", () => new Promise(() => {}));
+  await using server = mockNameServer({ "db-2": "silent" });
   const named = { id: 2, address: { host: "db-2", port: 7101 }, pid: null };
-  const resolve = (...nodes) => resolveCluster({ nodes, gateways: [], clusterId: 7 }, 5);
+  const resolve = (...nodes) =>
+    server.time.finish(resolveCluster({ nodes, gateways: [], clusterId: 7 }, 5));
   expect(await resolve(node(1, 1), named)).toMatchObject({ nodes: [{ id: 1 }] });
-  const { details } = await resolve(named).catch((error) => error);
+  const { details } = await resolve(named);
   expect(details.reason).toBe("cannot resolve the host names db-2:7101 within 5 ms");
-  expect(lookup).toHaveBeenCalledTimes(2);
+  expect(server.seen.lookups).toHaveLength(1);
 });
 
 test("the gateway that responds supplies the node list and is tried first afterwards", async () => {

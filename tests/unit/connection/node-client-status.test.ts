@@ -9,14 +9,13 @@ import { Client } from "../../../src/connection/client.ts";
 import * as search from "../../../src/connection/cluster-search.ts";
 import {
   hasDenied,
-  NodeClient,
   queryCluster,
   queryStatus,
   runAdminRequest,
   StatusPoller,
 } from "../../../src/connection/node-client.ts";
-import * as hosts from "../../../src/platform/resolve-host.ts";
 import { systemClock } from "../../../src/platform/system.ts";
+import { mockNameServer } from "../../support/harness/name-server.ts";
 import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 import { address } from "../library/calls/support.ts";
 
@@ -87,11 +86,10 @@ test("a poller reuses one channel to a node as long as the node responds", async
 
 test("a client resolves a node's host name itself, unless it connects through a gateway", async () => {
   playNode(failed);
-  stub(hosts, "resolveAddress", async () => null);
-  expect(await NodeClient.open(address(1), {})).toBeNull();
-  expect((await NodeClient.open(address(1), { machine: {} })).reachability).toEqual({
-    kind: "not-asked",
-  });
+  await using _server = mockNameServer({});
+  const named = { ...query, nodes: [{ host: "absent.test", port: 1 }] };
+  expect(await queryStatus({ ...named, machine: undefined })).toEqual([{ kind: "unresolved" }]);
+  expect(await queryStatus(named)).toEqual([{ kind: "silent", ms: 70 }]);
 });
 
 const node = (id, port = id) => ({ id, address: address(port) });
@@ -130,13 +128,13 @@ test("gateways are asked for the nodes only if the caller provides none", async 
 });
 
 test("an upgrade is retried every 50 ms while no node is known or can be resolved", async () => {
-  const time = stubTime();
+  await using server = mockNameServer({});
+  const { time } = server;
   const { open, submitToNode } = playNode({
     ...answered,
     response: { kind: "admin", outcome: { kind: "done" } },
   });
-  stub(hosts, "resolveAddress", async (to) => (to.port === 1 ? null : to));
-  const lists = [[], [address(1)], [address(2)]];
+  const lists = [[], [{ host: "absent.test", port: 1 }], [address(2)]];
   const action = { kind: "upgrade", level: 3 };
   const result = runAdminRequest({
     action,

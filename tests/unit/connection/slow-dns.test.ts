@@ -6,9 +6,15 @@ import { Client } from "../../../src/connection/client.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import { queryCluster, runAdminRequest } from "../../../src/connection/node-client.ts";
 import { queryStatus } from "../../../src/library/status.ts";
-import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
+import { restoreStubs, settle, stub, stubTime } from "../../support/harness/stubs.ts";
 
-afterEach(restoreStubs);
+let endLookup = () => {};
+
+afterEach(async () => {
+  // A lookup that never ended would block the lookups of later tests.
+  await settle(endLookup());
+  restoreStubs();
+});
 
 const address = { host: "node1.example.test", port: 7101 };
 const cluster = { nodes: [{ id: 1, address, pid: null }], clusterId: 0, keys: {} };
@@ -16,6 +22,7 @@ const unresolved = { error: "the host name has no address" };
 
 function silentNameServer() {
   const { promise, resolve: answer } = Promise.withResolvers();
+  endLookup = () => answer([]);
   return { time: stubTime(), lookup: stub(dns, "lookup", () => promise), answer };
 }
 

@@ -4,6 +4,8 @@ import { EventEmitter, getEventListeners } from "node:events";
 import { describeFailure } from "../../../src/embedded/failure.ts";
 import { NodeThread } from "../../../src/embedded/node-thread.ts";
 import * as workers from "../../../src/embedded/start-worker.ts";
+import { HostResolver } from "../../../src/platform/resolve-host.ts";
+import { mockNameServer } from "../../support/harness/name-server.ts";
 import { restoreStubs, settle, stub, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
@@ -131,4 +133,15 @@ test("an abort stops the thread and waits for it to exit, even if the node becom
       applied: "no",
       cause: "why",
     });
+});
+
+test("the node's lookups take turns with those of the application's clients", async () => {
+  await using server = mockNameServer({ "client.test": "silent", "peer.test": ["10.0.0.2"] });
+  const { emit, worker } = await start();
+  new HostResolver().addressesOf("client.test");
+  await emit("message", { kind: "lookup", host: "peer.test" });
+  await server.time.advance(20_000);
+  expect(server.seen.runningMax).toBe(1);
+  const [[answer]] = worker.postMessage.mock.calls;
+  expect(answer).toEqual({ kind: "resolved", host: "peer.test", addresses: ["10.0.0.2"] });
 });

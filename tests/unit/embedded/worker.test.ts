@@ -14,6 +14,7 @@ import { latestLevel } from "../../../src/machine/feature-level.ts";
 import * as nodes from "../../../src/node/start-node.ts";
 import * as disks from "../../../src/platform/disk.ts";
 import * as garbage from "../../../src/platform/garbage-collector.ts";
+import * as hosts from "../../../src/platform/resolve-host.ts";
 import { thisMachine } from "../../../src/platform/secure-socket.ts";
 import * as copies from "../../../src/storage/copy-detection.ts";
 import { restoreStubs, settle, stub } from "../../support/harness/stubs.ts";
@@ -66,9 +67,10 @@ async function run({ task = {}, config = {}, members = [1], level = latestLevel,
   });
   const raise = stub(levels, "raiseLevel", async () => given.raised);
   const free = stub(garbage, "freeStartupMemory", () => {});
+  const delegateLookups = stub(hosts, "delegateLookups", () => {});
   await settle(await import(`../../../src/embedded/worker.ts?${++runCount}`));
-  const send = (kind) => settle(on.mock.calls[0][1]({ kind }));
-  return { posted, guests, claim, start, stops, raise, free, send };
+  const send = (kind, fields = {}) => settle(on.mock.calls[0][1]({ kind, ...fields }));
+  return { posted, guests, claim, start, stops, raise, free, send, delegateLookups };
 }
 
 const place = { folder: "/d", node: 1 };
@@ -225,4 +227,12 @@ test("on Bun, the package starts the worker from its own file if that file exist
   } finally {
     for (const name of Object.keys(defined)) delete globalThis[name];
   }
+});
+
+test("the application's thread runs the node's lookups", async () => {
+  const { posted, stops, send, delegateLookups } = await run();
+  const result = delegateLookups.mock.calls[0][0]("db-2");
+  expect(posted.at(-1)).toEqual({ kind: "lookup", host: "db-2" });
+  await send("resolved", { host: "db-2", addresses: ["10.0.0.2"] });
+  expect([await result, stops]).toEqual([["10.0.0.2"], []]);
 });

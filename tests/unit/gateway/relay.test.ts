@@ -8,6 +8,7 @@ import type { OnDatagram } from "../../../src/base/network.ts";
 import { Relay, type RelayedClient } from "../../../src/gateway/relay.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { encodeFrame } from "../../../src/platform/websocket-network.ts";
+import { mockNameServer } from "../../support/harness/name-server.ts";
 import { restoreStubs, stub, stubTime, track } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
@@ -137,4 +138,48 @@ test("a draining relay waits until the datagrams have stopped", async () => {
   expect(drained.isSettled).toBe(false);
   await time.advance(300);
   expect(drained.isSettled).toBe(true);
+});
+
+/** Returns a function that connects a client to a relay whose address book has the given hosts. */
+function relayOf(book: { hosts: string[] }) {
+  const node = (host) => ({ id: null, address: { host, port: 7101 } });
+  const relay = new Relay({
+    nodes: [node("10.0.0.1")],
+    findMembers: async () => [node(book.hosts[0])],
+    readAddressBook: async () => book.hosts.map(node),
+    openSocket: async () => ({}),
+  });
+  return async () => {
+    await relay.accept(new Request("http://localhost/client"), { upgrade: () => true });
+    const sent = [];
+    const udp = { send: ([{ to }]) => sent.push(to.host) };
+    const webSocket = { data: { udp, names: new Map() }, send() {} };
+    relay.handler.open(webSocket);
+    return (...hosts) => {
+      for (const host of hosts)
+        relay.handler.message(webSocket, encodeFrame(`${host}:7101`, Uint8Array.of(1)));
+      return sent.splice(0);
+    };
+  };
+}
+
+test("a client reaches the addresses in the book, and those from the time of its greeting", async () => {
+  await using server = mockNameServer({ "relayed.test": ["fd00::3", "10.0.0.3"] });
+  const book = { hosts: ["10.0.0.2"] };
+  const connectClient = relayOf(book);
+  const early = await connectClient();
+  book.hosts = ["10.0.0.3", "relayed.test"];
+  await server.time.advance(2000);
+  await connectClient();
+  await server.time.advance(2000);
+  const late = await connectClient();
+  const hosts = ["10.0.0.1", "10.0.0.2", "relayed.test", "10.0.0.9"];
+  expect(early(...hosts)).toEqual(["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+  expect(late(...hosts)).toEqual(["10.0.0.1", "10.0.0.3"]);
+});
+
+test("a silent name server does not delay a client if the members have IP addresses", async () => {
+  await using server = mockNameServer({ "r1.test": "silent", "r2.test": "silent" });
+  const send = await server.time.finish(relayOf({ hosts: ["10.0.0.2", "r1.test", "r2.test"] })());
+  expect([send("10.0.0.2"), server.time.now()]).toEqual([["10.0.0.2"], 0]);
 });

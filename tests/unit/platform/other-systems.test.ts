@@ -240,10 +240,10 @@ test("the resolver reports a name's addresses only once, and a socket can send o
   const found: unknown[] = [];
   let now = 0;
   const resolver = new HostResolver({
-    ...{ lookup: async () => ["fd00::2"], clock: { now: () => millis(2000 * now++) } },
+    ...{ lookup: async () => ["fd00::2"], clock: { now: () => millis(now) } },
     onFirstAddresses: (...words) => found.push(words),
   });
-  for (let round = 0; round < 3; round++) await Promise.resolve(resolver.addressesOf("db"));
+  for (; now < 6000; now += 2000) await resolver.resolve("db", 1000);
   expect(found).toEqual([["db", ["fd00::2"]]]);
   const hosts = ["0.0.0.0", "10.0.0.1", "fd00::1", "::", "db"];
   expect(hosts.map((host) => canSendTo(host, "fd00::2"))).toEqual([false, false, true, true, true]);

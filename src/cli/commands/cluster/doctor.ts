@@ -18,7 +18,11 @@ import {
 } from "../../../client/status/cluster-clocks.ts";
 import { clusterLevel, stuckJobLines } from "../../../client/status/cluster-level.ts";
 import { clusterSpace } from "../../../client/status/cluster-space.ts";
-import { type ClusterStatus, mostUpToDate } from "../../../client/status/cluster-status.ts";
+import {
+  type ClusterStatus,
+  mostUpToDate,
+  unresolvedError,
+} from "../../../client/status/cluster-status.ts";
 import {
   type Diagnosis,
   diagnoseCluster,
@@ -37,7 +41,7 @@ import type { NodeStatus } from "../../../client/status/node-status.ts";
 import { findSlowFollowers } from "../../../client/status/slow-followers.ts";
 import { findSlowLeader, formatSlowLeader } from "../../../client/status/slow-leader.ts";
 import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
-import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
+import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { noSuspects } from "../../../library/queue/suspects.ts";
