@@ -209,3 +209,18 @@ test("a status query keeps two nodes with the same ID if their stores differ", a
   const status = await queryCluster(targetOf(grown, [1, 2]), 100, answer);
   expect(status).toMatchObject({ leader: null, nodes: [{ id: 1 }, { id: 1 }] });
 });
+
+test.each([
+  ["a given address of no member", { origin: "configuration", id: 9 }, true],
+  ["a given address of a member", { origin: "configuration", id: 2 }, false],
+  ["a learned address of no member", { origin: "cluster", id: 9 }, false],
+])("a later member list starts a check of %s (%j): %p", (_, entry, isChecked) => {
+  const asked = [];
+  const transport = { sendNodeQuery: (node) => asked.push(node), isSameNode: Object.is };
+  const { all, check } = bareCheck({ transport });
+  for (const node of all) node.isListed = true;
+  Object.assign(all[1], entry);
+  const status = { addresses: [{ id: 1 }, { id: 2 }], revision: 1 };
+  for (const now of [0, 60_000]) check.onMemberList(all[0], status, now);
+  expect(asked.includes(all[1])).toBe(isChecked);
+});
