@@ -22,12 +22,6 @@ const markerOperation: Operation = {
   to: "\0",
 };
 
-/**
- * A write uses a marker only while the writes in flight in its lane are at most this large. The values that they
- * replace must stay in the store's history, which can be as small as 2 MiB.
- */
-export const markedBytesMax = 512 << 10;
-
 /** Creates the marker for a write. Whatever had to follow the `get` calls now follows the marker. */
 export function createMarker(write: Link, gets: readonly Call[], now: Millis): Call {
   const link = createLink("write");

@@ -230,6 +230,51 @@ describe("a get", () => {
     expect(seen).toEqual(times(12, (at) => at));
   });
 
+  test.each([
+    ["one key", 1, "expire get ".repeat(15)],
+    ["one key that it has read", 1, `get expire get ${"expire ".repeat(20)}`],
+    ["one key behind another write", 1, `miss get miss ${"expire ".repeat(20)}`],
+    ["one key that grows", 1, `shrink get grow expire get ${"expire ".repeat(20)}`],
+    ["many keys", 12, "expire get shrink"],
+  ])(
+    "does not lose its revision when `expire` copies the large values of %s",
+    async (_, count, program) => {
+      using world = await start({ nodes: 1 });
+      const { boat, other, leader } = world;
+      const store = storeOf(leader.replica).keys;
+      store.limits = { ...store.limits, historyBytesMax: 2 << 20 };
+      const value = large.subarray(0, 200_000);
+      const keys = times(count, String);
+      for (const key of keys) await other.put(key, value);
+      const steps = {
+        get: (key) => boat.get(key),
+        expire: (key) => boat.expire(key, { ttlMs: 60_000 }),
+        miss: (key) => outcomeOf(boat.put(key, "", { ifAbsent: true })),
+        shrink: (key) => boat.put(key, ""),
+        grow: (key) => boat.put(key, value),
+      };
+      const calls = program
+        .trim()
+        .split(" ")
+        .flatMap((step) => keys.map(steps[step]));
+      expect(new Set(await Promise.all(calls.map(outcomeOf)))).toEqual(new Set(["ok"]));
+    },
+  );
+
+  test("between the renewals of many sessions does not make them take turns", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    const keys = times(50, String);
+    await Promise.all(keys.map((key) => boat.put(key, "")));
+    const renew = (key) => boat.expire(key, { ttlMs: 60_000 });
+    const visit = async (key) => {
+      await boat.get(key);
+      await Promise.all([renew(key), boat.get(key), renew(key)]);
+    };
+    const aloneMs = await durationOf(cluster, visit("0"));
+    expect(await durationOf(cluster, Promise.all(keys.map(visit)))).toBeLessThan(2 * aloneMs);
+  });
+
   test("between small writes is not slowed down by an upload to other keys", async () => {
     using world = await start();
     const { cluster, boat } = world;
@@ -287,6 +332,7 @@ describe("with 1,000 calls a second on one key", () => {
     ["a put", (boat) => boat.put("k", "1")],
     ["a put that changes nothing", (boat) => outcomeOf(boat.put("k", "1", { ifAbsent: true }))],
     ["a transaction", (boat) => boat.txn({ do: [{ put: "k", value: "1" }] })],
+    ["an expire", (boat) => boat.expire("k", { ttlMs: 60_000 })],
   ])("%s takes one round trip, and a get between them at most four", async (_, write) => {
     const [writes, gets] = await measure((boat, at) =>
       at % 2 === 0 ? write(boat) : boat.get("k"),

@@ -208,7 +208,7 @@ export class OrderScenario {
     const random = this.#random;
     const key = pick(random, this.#keys);
     const always = { kind: "and", operands: [] } as const;
-    switch (random.below(12)) {
+    switch (random.below(13)) {
       case 0:
       case 1:
       case 2:
@@ -230,6 +230,10 @@ export class OrderScenario {
         const isDenied = this.#plan.trouble === "denied-writes";
         const other = putOperation(isDenied ? "forbidden" : "app/other", Uint8Array.of());
         return { kind: "txn", compare: always, success: [this.#drawWrite(), other], failure: [] };
+      }
+      case 8: {
+        const expiry = { kind: "ttl", ttlMs: 30 * 24 * 3_600_000 } as const;
+        return { kind: "update", key, value: null, condition: { kind: "always" }, expiry };
       }
       default:
         return this.#drawWrite();
