@@ -16,7 +16,7 @@ observeMaps();
  * spare blocks, which each compaction replaces.
  */
 const isIgnored = (path: string): boolean =>
-  /\.(disk|localClock|#clock|#?network|#socket|events|hooks|#?random|channels|#recorder|#spareBlocks)$/.test(
+  /\.(disk|localClock|#clock|#?network|#socket|events|hooks|#?random|channels|recorder|#spareBlocks)$/.test(
     path,
   );
 

@@ -16,23 +16,23 @@ const skipped = names(
   "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries JournalIndex CompactedTerms",
   // Statistics and estimates.
   "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
-  "Backlog HeldBackMonitor PaceMonitor FactKeeper Replica.#facts Replica.#preconditions ActivityRecorder",
+  "Backlog HeldBackMonitor PaceMonitor FactKeeper ReplicaComponents.facts ReplicaComponents.preconditions ActivityRecorder",
   // Descriptions of the cluster, the snapshots and the network.
-  "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
+  "Peers.#configured ReplicaComponents.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
 );
 
 /** Fields that may stay non-empty. Their contents are still searched. */
 const lasting = names(
   // One entry for each peer or client.
   "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
-  "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members Replica.state.role.followers Replica.state.role.votes",
+  "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members ReplicaComponents.state.role.followers ReplicaComponents.state.role.votes",
   "ChannelTable.#channels ChannelTable.#channelsById ChannelTable.#addedCount PlannedStop.#clients PlannedStop.#earlierClients",
   // A server that was removed or stays cut off never responds, but the data queued for it is
   // bounded.
   "AddressMap.#byHost[][].waiting ChannelTable.#channels[].link.waiting",
   "Initiator.#attempts Initiator.#attempts[].link.waiting Initiator.#attemptsByNonce",
   "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
-  "Replica.state.role.followers[].inflight Replica.state.role.followers[].inflightBytes Replica.state.role.followers[].inflight[].bytes",
+  "ReplicaComponents.state.role.followers[].inflight ReplicaComponents.state.role.followers[].inflightBytes ReplicaComponents.state.role.followers[].inflight[].bytes",
   // A deposed leader's writes stay pending until the log has an entry at their index.
   "RequestMemory.#total.count RequestMemory.#total.bytes RequestMemory.#byClient RequestMemory.#byClient[].count RequestMemory.#byClient[].bytes",
   "SequentialMap.#size SequentialMap.#values[].bytes SequentialMap.#values[].reads",
