@@ -1,4 +1,4 @@
-/** Waits for a replica to reach a state, since a replica has no promises of its own. */
+/** Polls a replica until it reaches a state, because its interface is synchronous. */
 import { sleep } from "../platform/deferred.ts";
 import { systemClock } from "../platform/system.ts";
 

@@ -98,12 +98,12 @@ export class Queue<Data = unknown, Result = unknown> {
    * and `added` is false. With `coalesce`, `added` is false if a waiting job received the data.
    */
   add(data: JobInput<Data>, options?: AddOptions): Promise<AddedJob>;
-  add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {
+  async add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {
     if (mayBeNameAndData(data, options, surplus)) {
       const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. To name a job, call add(data, { name })`;
       warnOnce("job-name", text);
     }
-    return addJob(this.#producer, data, options === undefined ? {} : options);
+    return await addJob(this.#producer, data, options === undefined ? {} : options);
   }
 
   /**

@@ -188,3 +188,9 @@ test("a call on a closed client names its caller even if it is not awaited", asy
   for (const { reason } of await Promise.allSettled(applicationCode()))
     expect(reason.stack).toContain("applicationCode");
 });
+
+test("`add` reports a wrong receiver as a rejection, like any async function", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const { add } = (await cluster.connect()).queue("q");
+  await expect(add(1)).rejects.toThrow(TypeError);
+});
