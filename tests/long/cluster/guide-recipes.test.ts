@@ -151,3 +151,36 @@ posixTest(
     );
   },
 );
+
+posixTest("the Compose upgrade waits for every node, but not for a full cache", async () => {
+  await using cluster = await startCluster({ size: 3 });
+  await cluster.caughtUp();
+  await run(
+    cluster,
+    `rusty-boat cluster key create cache --write cache/ --quota 1MiB
+    head -c 950000 /dev/zero | rusty-boat client put cache/1 --stdin`,
+  );
+  await eventually("doctor warns about the cache", async () => {
+    const { exit, stdout } = await shell(cluster, "rusty-boat cluster doctor");
+    return (exit === 1 && stdout.includes("cache")) || null;
+  });
+  const [recipe] = blocksIn("deploy/compose.md#Upgrading the containers");
+  // Runs `exec` on this machine and prints the other commands. The script ends where it would wait.
+  const upgrade = (filter = "") =>
+    run(
+      cluster,
+      `docker() {
+        if [ $2 != exec ]; then echo "$*"; return; fi
+        while [ $1 != rusty-boat ]; do shift; done
+        "$@" --timeout 2s ${filter}
+      }
+      sleep() { echo waiting; exit; }
+      ${recipe}`,
+    );
+  await eventually("the upgrade ends", async () => !(await upgrade()).includes("waiting") || null);
+  const catchingUp = `| sed 's/"notReady":\\[/&{"node":1,"check":"applied"}/'`;
+  expect(await upgrade(catchingUp)).toEndWith("--detach node1\nwaiting\n");
+  await cluster.runClusterCommand("stop", "3");
+  await cluster.leader(3);
+  expect(await upgrade()).toEndWith("--detach node1\nwaiting\n");
+});
