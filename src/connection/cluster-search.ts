@@ -214,11 +214,12 @@ export async function resolveCluster(
     return { ...relayed, nodes: learned, cluster, keys };
   }
   const namedNodes = nodes.map(({ address }) => address);
-  // One address is enough to start with, because the client keeps resolving the other names.
+  // One address is enough to start with, because the client keeps resolving the other names. The
+  // first name is always urgent, because an embedded node's client needs that node's own address.
   let hasAddress = false;
   const addresses = await Promise.all(
-    namedNodes.map(async (node) => {
-      const address = await resolveAddress(node, timeoutMs, () => !hasAddress);
+    namedNodes.map(async (node, at) => {
+      const address = await resolveAddress(node, timeoutMs, () => at === 0 || !hasAddress);
       hasAddress ||= address !== null;
       return address;
     }),

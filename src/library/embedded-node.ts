@@ -1,7 +1,6 @@
 /** The client's view of the embedded node that `open` started (see src/embedded.ts). */
 
 import { followSecretFile } from "#environment";
-import { isNumericHost } from "../base/address.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "../connection/client.ts";
 import { resolveCluster } from "../connection/cluster-search.ts";
@@ -44,19 +43,11 @@ export type EmbeddedNode = {
   readonly stop: () => Promise<void>;
 };
 
-/** How long to wait for the host names of the peers. The client keeps resolving them afterward. */
-const peerLookupMs = 5000;
-
 /** @internal */
 export async function targetOfEmbedded(node: EmbeddedNode): Promise<ClientTarget> {
   const { secretFile, datagramBytesMax, ways } = node;
   const keys = secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
   const nodes = node.nodes.map((address) => ({ ...address, pid: null }));
-  // The first address is the node's own, which the client cannot do without.
-  const lookupMs = isNumericHost(nodes[0]!.address.host) ? peerLookupMs : undefined;
-  const target = await resolveCluster(
-    { nodes, gateways: [], clusterId: node.cluster, keys },
-    lookupMs,
-  );
+  const target = await resolveCluster({ nodes, gateways: [], clusterId: node.cluster, keys });
   return { ...target, datagramBytesMax, machine: { ...realMachine, ...ways } };
 }

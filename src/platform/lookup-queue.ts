@@ -53,7 +53,8 @@ export class LookupQueue {
   request(host: string, wantedUntil: Millis): Promise<readonly string[]> {
     const pending = this.#pending.get(host) ?? this.#add(host);
     pending.wantedUntil = millis(Math.max(pending.wantedUntil, wantedUntil));
-    this.#startNext();
+    // A client requests its names together. The oldest of them must start, not the first in its list.
+    void Promise.resolve().then(() => this.#startNext());
     return pending.result;
   }
 
@@ -65,6 +66,10 @@ export class LookupQueue {
     const pending = this.#pending.get(host);
     if (pending === undefined || pending.state === "running" || this.timeoutsOf(host) > 0) return;
     void this.#run(host, pending, null);
+  }
+
+  isWaiting(host: string): boolean {
+    return this.#pending.get(host)?.state === "waiting";
   }
 
   /** Returns how many consecutive lookups of a name have timed out. */

@@ -33,6 +33,11 @@ const lookupTiming = {
   /** How long a caller waits for the lookups of other names. See `LookupQueue.expedite`. */
   turnMs: 200,
   /**
+   * A lookup that is not urgent is abandoned if it has not started after this long. Otherwise, the
+   * timeouts of all the silent names ahead of it would add up.
+   */
+  abandonMs: 5000,
+  /**
    * A name that is still in use is looked up again after `min`, because its address can change. The
    * delay doubles with each lookup that times out.
    */
@@ -62,7 +67,7 @@ export const lookupInTurn: Lookup = (host) => systemLookups.request(host, noDead
 
 /**
  * Returns the first numeric address of a host. Returns null if the lookup fails or takes longer than
- * `timeoutMs`. If `isUrgent` returns false, the lookup waits for its turn however long that takes.
+ * `timeoutMs`. If `isUrgent` returns false, the lookup never starts out of turn, and may be abandoned.
  */
 export async function resolveAddress(
   { host: name, port }: Address,
@@ -93,11 +98,18 @@ async function awaitLookup(
   const cancelExpedite = systemClock.scheduleAt(turnEndsAt, () => {
     if (isUrgent()) queue.expedite(host);
   });
+  const abandonAt = addMs(now, Math.min(lookupTiming.abandonMs, timeoutMs));
+  const cancelAbandon = systemClock.scheduleAt(abandonAt, () => {
+    if (!queue.isWaiting(host)) return;
+    if (isUrgent()) void queue.request(host, deadline);
+    else resolve([]);
+  });
   const cancelTimeout =
     deadline === noDeadline ? null : systemClock.scheduleAt(deadline, () => resolve([]));
-  void queue.request(host, deadline).then(resolve);
+  void queue.request(host, abandonAt).then(resolve);
   const addresses = await promise;
   cancelExpedite();
+  cancelAbandon();
   cancelTimeout?.();
   return addresses;
 }

@@ -17,6 +17,8 @@ const newNames = (count: number) => Array.from({ length: count }, () => `q${name
 const silent = (hosts) => Object.fromEntries(hosts.map((host) => [host, "silent"]));
 const nodesAt = (hosts) => hosts.map((host) => ({ id: null, address: { host, port: 7101 } }));
 const connect = (hosts) => resolveCluster({ nodes: nodesAt(hosts), gateways: [] }, 5000);
+const connectPatiently = (hosts) => resolveCluster({ nodes: nodesAt(hosts), gateways: [] });
+const openEmbedded = (hosts) => targetOfEmbedded({ nodes: nodesAt(hosts), secretFile: null });
 
 /** Uses the names twice a second, as a client does. */
 async function use({ time }, hosts, ms: number, resolvers = [new HostResolver()]) {
@@ -63,13 +65,44 @@ test("a client connects although the name server is silent about its first name"
 });
 
 test.each([
-  ["a client", connect],
-  ["an embedded node", (hosts) => targetOfEmbedded({ nodes: nodesAt(hosts), secretFile: null })],
-])("%s that has one address starts in time, with one lookup", async (_, start) => {
+  ["a client with a timeout", connect, 5000],
+  ["a client without a timeout", connectPatiently, giveUpMs],
+  ["an embedded node", openEmbedded, giveUpMs],
+])("%s that has one address waits for only one silent name", async (_, start, ms) => {
   const hosts = newNames(3);
   await using server = mockNameServer(silent(hosts));
   const { nodes } = await server.time.finish(start(["10.0.0.1", ...hosts]));
-  expect([nodes.length, server.seen.runningMax, server.time.now()]).toEqual([1, 1, 5000]);
+  expect([nodes.length, server.time.now()]).toEqual([1, ms]);
+  await server.time.advance(3 * giveUpMs);
+  expect([server.seen.lookups.length, server.time.timerCount()]).toEqual([1, 0]);
+});
+
+test("a name that was abandoned behind a silent one is the client's next lookup", async () => {
+  const hosts = newNames(2);
+  await using server = mockNameServer({ [hosts[0]]: "silent", [hosts[1]]: ["10.0.0.2"] });
+  await server.time.finish(connectPatiently(["10.0.0.1", ...hosts]));
+  const resolver = new HostResolver();
+  await use(server, hosts, 500, [resolver]);
+  expect(resolver.addressesOf(hosts[1])).toEqual(["10.0.0.2"]);
+});
+
+test("a client without a timeout or an address waits for its turn, however late", async () => {
+  const [name, other] = newNames(2);
+  await using server = mockNameServer(silent([name, other]));
+  await server.time.finish(connectPatiently([name]));
+  server.names[name] = ["10.0.0.1"];
+  new HostResolver().addressesOf(other);
+  const { nodes } = await server.time.finish(connectPatiently([name]));
+  expect([nodes, server.time.now()]).toEqual([nodesAt(["10.0.0.1"]), 2 * giveUpMs]);
+});
+
+test("an embedded node's own name is resolved while another lookup hangs", async () => {
+  const [own, other] = newNames(2);
+  await using server = mockNameServer({ [own]: ["10.0.0.1"], [other]: "silent" });
+  new HostResolver().addressesOf(other);
+  const { nodes } = await server.time.finish(openEmbedded([own, "10.0.0.2"]));
+  expect(nodes).toEqual(nodesAt(["10.0.0.1", "10.0.0.2"]));
+  expect(server.time.now()).toBeLessThan(1000);
 });
 
 test("repeated attempts to connect wait for their turn, and succeed after the outage", async () => {
@@ -89,6 +122,7 @@ test("a full queue drops only the waiting lookups that are no longer wanted", as
   let now = 0;
   const queue = new LookupQueue(() => new Promise(() => {}), { now: () => now });
   const results = newNames(256).map((host, at) => track(queue.request(host, at === 1 ? 9 : 1)));
+  await settle();
   now = 5;
   void queue.request("last.test", 9);
   await settle();
@@ -115,11 +149,13 @@ test("a delegated lookup runs locally only if it is expedited", async () => {
   const queue = new LookupQueue(async () => ["local"], { now: () => 0 });
   queue.delegateTo(() => new Promise((resolve) => answers.push(resolve)));
   const first = queue.request("a.test", 1);
+  await settle();
   queue.expedite("a.test");
   expect(await first).toEqual(["local"]);
   const second = queue.request("a.test", 1);
   await settle(answers[0](["late"]));
   void queue.request("b.test", 1);
+  await settle();
   expect(answers).toHaveLength(2);
   answers[1](["delegated"]);
   expect(await second).toEqual(["delegated"]);

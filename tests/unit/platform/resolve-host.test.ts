@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { type Millis, millis } from "../../../src/base/ids.ts";
 import { HostResolver } from "../../../src/platform/resolve-host.ts";
+import { settle } from "../../support/harness/stubs.ts";
 
 /**
  * Returns a resolver whose lookups complete immediately and whose clock advances only when the test
@@ -19,8 +20,7 @@ function fakeResolver() {
   /** Starts a lookup if one is due, waits for it, and returns the host's addresses. */
   const addressesOf = async (host: string): Promise<readonly string[]> => {
     resolver.addressesOf(host);
-    await Promise.resolve();
-    await Promise.resolve();
+    await settle();
     return resolver.addressesOf(host);
   };
   return { names, failures, addressesOf, wait: (ms: number) => (now = millis(now + ms)) };
