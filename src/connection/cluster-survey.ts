@@ -12,6 +12,7 @@ import {
   withMemberIds,
 } from "../client/status/cluster-status.ts";
 import { clientLimits } from "../client/timing.ts";
+import { isMissingLoopback } from "../platform/local-hosts.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import { type ClientMachine, realMachine } from "./client.ts";
 
@@ -50,7 +51,9 @@ export function createEndpointResolver(
   if (machine.openSocket !== realMachine.openSocket) return async (address) => [address];
   const resolver = new HostResolver();
   return async ({ host: name, port }) => {
-    const hosts = await resolver.resolve(name, Math.max(lookupMs, lookupMsMin));
+    const found = await resolver.resolve(name, Math.max(lookupMs, lookupMsMin));
+    // No socket can be opened for a missing loopback address, and that would fail the whole survey.
+    const hosts = found.filter((host) => found.length === 1 || !isMissingLoopback(host));
     return hosts.slice(0, clientLimits.nodesMax).map((host) => ({ host, port }));
   };
 }

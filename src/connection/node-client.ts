@@ -35,7 +35,12 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
-import { createEndpointResolver, onePerNode, surveyCluster } from "./cluster-survey.ts";
+import {
+  createEndpointResolver,
+  onePerNode,
+  type ResolveEndpoints,
+  surveyCluster,
+} from "./cluster-survey.ts";
 import { LinkActivity, roundTrips, timeoutFor } from "./link-activity.ts";
 import { Patience } from "./patience.ts";
 
@@ -184,6 +189,8 @@ type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly limitMs?: number | undefined;
   /** How long to wait for a node's host name to be resolved. By default, there is no limit. */
   readonly lookupMs?: number | undefined;
+  /** A caller that polls passes the same resolver each time, which remembers the names' addresses. */
+  readonly resolve?: ResolveEndpoints;
 };
 
 /** Returns whether a node in the result of `queryCluster` rejected the caller's key. */
@@ -207,7 +214,7 @@ export async function queryCluster(
   const findings = await surveyCluster<StatusResult | undefined, NodeStatusReport>({
     nodes,
     namedNodes: cluster.namedNodes,
-    resolve: createEndpointResolver(machine, lookupMs),
+    resolve: cluster.resolve ?? createEndpointResolver(machine, lookupMs),
     ask: (targets) =>
       query({ nodes: targets.map(({ endpoint }) => endpoint), keys, timeoutMs, limitMs, machine }),
     unresolved,
@@ -341,6 +348,8 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
     node == null ? [] : createEndpointResolver(options.machine, patience.remainingMs)(node);
   /** The addresses to try before the next of `options.nodes`. The first is the current target. */
   let endpoints: readonly Address[] = [];
+  /** The addresses that have redirected the request since it was last sent to `options.nodes`. */
+  let followers: readonly Address[] = [];
   let attempt = 0;
   let expected: ExpectedVersion = noVersion;
   const transfer = options.action.kind === "transfer" ? new TransferAttempts() : null;
@@ -348,7 +357,10 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
   const isAborted = (): boolean => options.signal?.aborted === true;
   while (!patience.isOver && !isAborted()) {
     const nodes = options.nodes();
-    if (endpoints.length === 0) endpoints = await resolve(nodes[attempt++ % nodes.length]);
+    if (endpoints.length === 0) {
+      endpoints = await resolve(nodes[attempt++ % nodes.length]);
+      followers = [];
+    }
     const [target, ...untried] = endpoints;
     const outcome =
       target === undefined ? null : await sendOnce(target, options, { expected, patience });
@@ -375,7 +387,11 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
         break;
       case "not-leader": {
         const leader = await resolve(parseAddress(outcome.address ?? ""));
-        const others = leader.filter((address) => !addressesEqual(address, target!));
+        // The leader's host name can also lead to followers, which would redirect to each other.
+        followers = [...followers, target!];
+        const others = leader.filter(
+          (one) => !followers.some((asked) => addressesEqual(one, asked)),
+        );
         endpoints = [...others, ...untried].slice(0, clientLimits.nodesMax);
         break;
       }

@@ -26,6 +26,13 @@ export function ownAddresses(): readonly string[] {
 export const loopbackHost = (own = ownAddresses()): string =>
   own.includes("::1") && !own.includes("127.0.0.1") ? "::1" : "127.0.0.1";
 
+/** Returns true for a numeric loopback address of an IP version that this machine lacks. */
+export function isMissingLoopback(host: string): boolean {
+  if (!isLoopback(host)) return false;
+  const own = ownAddresses();
+  return own.length > 0 && !own.includes(host.includes(":") ? "::1" : "127.0.0.1");
+}
+
 /**
  * Returns the address to bind a socket to for `host`. `::` means both IPv4 and IPv6, so it becomes
  * `0.0.0.0` on a machine without IPv6.

@@ -1,5 +1,6 @@
 /** Tests how `cluster show` prints the state of the nodes and changes to that state. */
-import { afterEach, describe, expect, setSystemTime, test } from "bun:test";
+import { afterEach, describe, expect, setSystemTime, spyOn, test } from "bun:test";
+import * as dns from "node:dns/promises";
 import { parseSexp } from "../../../src/base/sexpr.ts";
 import type { ClientContext } from "../../../src/cli/commands/client/connection.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -22,9 +23,11 @@ const follower = (id: number, extra = ""): string =>
 /** The status texts of nodes 1, 2 and 3. An item is null if that node is not running. */
 type Round = readonly (string | null)[];
 
+const firstNode = ["--nodes", "127.0.0.1:1"];
+
 /**
- * Runs `cluster show` with only node 1 on the command line. If there are several rounds, Ctrl-C is
- * simulated during the last one.
+ * Runs `cluster show`, by default with only node 1 on the command line. If there are several
+ * rounds, Ctrl-C is simulated during the last one.
  */
 async function show(words: readonly string[], ...rounds: readonly Round[]) {
   const asked = new Map<number, number>();
@@ -41,7 +44,7 @@ async function show(words: readonly string[], ...rounds: readonly Round[]) {
   const stdout = new TextSink();
   const stderr = new TextSink();
   const exit = await runCommandLine(rootCommand, {
-    argv: ["cluster", "show", "--nodes", "127.0.0.1:1", ...words],
+    argv: ["cluster", "show", ...(words.includes("--nodes") ? [] : firstNode), ...words],
     environment: {},
     isStdinTerminal: false,
     client: client as ClientContext,
@@ -177,6 +180,13 @@ describe("--follow", () => {
   (store (revision 2) (keys 1) (bytes 163)))
 `);
     expect(parseSexp(`(${stdout})`).kind).toBe("list");
+  });
+
+  test("keeps showing a node whose name can no longer be resolved", async () => {
+    using lookup = spyOn(dns, "lookup").mockRejectedValue(new Error("no answer"));
+    lookup.mockResolvedValueOnce([{ address: "127.0.0.1" }]);
+    const { stdout } = await show(["--follow", "--nodes", "first.test:1"], round, round, round);
+    expect(stdout).toBe(`${shownLeader}${shownFollower}${shownAbsent}`);
   });
 });
 

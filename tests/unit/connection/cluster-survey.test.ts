@@ -1,5 +1,6 @@
 /** Tests that every way of asking a cluster tries all addresses of a name, and lists a node once. */
 import { afterEach, describe, expect, test } from "bun:test";
+import * as os from "node:os";
 import { formatAddress } from "../../../src/base/address.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
@@ -117,6 +118,22 @@ describe.each([
     },
   );
 
+  test.each([
+    [["127.0.0.1"], ["127.0.0.1"]],
+    [["::1"], ["::1"]],
+    [
+      ["127.0.0.1", "::1"],
+      ["127.0.0.1", "::1"],
+    ],
+    [[], ["127.0.0.1", "::1"]],
+  ])("on a machine with the addresses %j, asks the loopback addresses %j", async (own, asked) => {
+    await using world = playCluster();
+    stub(os, "networkInterfaces", () => ({ lo: own.map((address) => ({ address })) }));
+    world.names["local.test"] = ["127.0.0.1", "::1"];
+    await ask([target("local.test")]);
+    expect([...new Set(world.asked)]).toEqual(asked);
+  });
+
   test("reports only what it was given if no node responds", async () => {
     await using _world = playCluster({ down: ids });
     expect(await ask([target("boat.test")])).toMatchObject([{ address: "boat.test:7101" }]);
@@ -171,6 +188,26 @@ test("an admin request tries each address of the name in a redirect", async () =
   const request = { ...access, action: { kind: "change" }, nodes: () => [at("10.0.0.1")] };
   await world.time.finish(runAdminRequest(request));
   expect(world.asked).toEqual(["10.0.0.1", "fd00::3", "10.0.0.3"]);
+});
+
+test("an admin request reaches a leader whose name also leads to its followers", async () => {
+  await using world = playCluster({ listsNames: true });
+  world.names["n3.test"] = world.names["boat.test"];
+  const request = { ...access, action: { kind: "change" }, nodes: () => [at("10.0.0.1")] };
+  expect(await world.time.finish(runAdminRequest(request))).toEqual({ kind: "done" });
+  expect(world.asked).toEqual(["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+});
+
+test("an admin request follows a redirect to a node that was a follower earlier", async () => {
+  await using world = playCluster();
+  const nodes = () => {
+    // Node 2 redirects the first attempt to node 3, which then stops.
+    world.down = world.asked.length === 0 ? [] : [3];
+    return [at("10.0.0.2"), at("10.0.0.1")];
+  };
+  const request = { ...access, action: { kind: "change" }, nodes };
+  expect(await world.time.finish(runAdminRequest(request))).toEqual({ kind: "done" });
+  expect(world.asked).toEqual(["10.0.0.2", "10.0.0.3", "10.0.0.1", "10.0.0.2"]);
 });
 
 test("an observer reports two processes that claim the same ID", async () => {

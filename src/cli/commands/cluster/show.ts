@@ -15,6 +15,7 @@ import {
   tagged,
 } from "../../../base/sexpr.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
+import { createEndpointResolver } from "../../../connection/cluster-survey.ts";
 import { queryCluster, StatusPoller } from "../../../connection/node-client.ts";
 import { flag, nodeOrLeader, optionalArgument } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
@@ -53,8 +54,10 @@ export const showCommand = command({
     const poller = new StatusPoller();
     using cleanup = new DisposableStack();
     cleanup.defer(() => poller.close());
+    const resolve = createEndpointResolver(target.machine, target.lookupMs);
+    const query = context.client?.queryStatus ?? poller.query;
     const ask = (nodes: Target["nodes"]): Promise<ClusterStatus> =>
-      queryCluster({ ...target, nodes }, args.timeout, context.client?.queryStatus ?? poller.query);
+      queryCluster({ ...target, nodes, resolve }, args.timeout, query);
     let status = await ask(target.nodes);
     let node = selectNode(args.node, status, target);
     const selected = (): readonly NodeStatusReport[] =>
