@@ -13,7 +13,7 @@ const startProcess = (secret: string, log = (error) => expect.unreachable(error)
   loadRecipe(
     "cache",
     { connect: () => t.cluster.connect({ secret }), console: { error: log } },
-    [0, 2],
+    [0, 2, 3],
   );
 
 async function overfill({ cache, cached }, valueBytes: number): Promise<void> {
@@ -71,21 +71,20 @@ test.each([null, undefined, 0, "text"])(
   },
 );
 
-test("with the lock, several processes load once, and a full cache is still a miss", async () => {
+test("with `cachedOnce`, several processes load once, or once each if the cache is full", async () => {
   const secret = await createKey();
   const processes = await Promise.all(times(3, () => startProcess(secret)));
   const value = "x".repeat(10_000);
   const load = mock(() => t.cluster.advance(50).then(() => value));
   const readAll = (key: string) =>
-    Promise.all(
-      processes.map(({ cache, cached }) =>
-        cache.lock(`cache/${key}`, () => cached(key, hourMs, load)),
-      ),
-    );
+    Promise.all(processes.flatMap((one) => times(5, () => one.cachedOnce(key, hourMs, load))));
   await readAll("first");
   expect(load).toHaveBeenCalledTimes(1);
+  await using _lock = await processes[0].cache.lock("cache/first");
+  expect(await readAll("first")).toEqual(times(15, () => value));
   await overfill(processes[0], 10_000);
-  expect(await readAll("second")).toEqual([value, value, value]);
+  expect(await readAll("second")).toEqual(times(15, () => value));
+  expect(load).toHaveBeenCalledTimes(1 + processes.length);
 });
 
 test("a failed load is not cached, a huge value is a miss, and an outage is an error", async () => {
