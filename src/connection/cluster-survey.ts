@@ -136,7 +136,10 @@ async function askTargets<Answer, Report extends NodeStatusReport>(
       via,
       endpoint,
     }));
-    const named = found.find(hasResponded) ?? found[0]!;
+    // If a name leads to several nodes, the response of another node does not explain a failure.
+    const mayBeTarget = ({ other }: Finding): boolean =>
+      other === undefined || target.id === null || other.status.id === target.id;
+    const named = found.find(hasResponded) ?? found.find(mayBeTarget) ?? found[0]!;
     // If the target has an ID, a failure at another address of its name says nothing about it.
     const others = found.filter(
       (one) => one !== named && (target.id === null || hasResponded(one)),

@@ -168,6 +168,14 @@ describe.each([
   });
 });
 
+test.each([
+  ["boat.test", "silent for 500 ms"],
+  ["n1.test", "node1 answers there"],
+])("a silent node that was last seen at %s is reported as %p", async (name, error) => {
+  await using _world = playCluster({ down: [2] });
+  expect(await status([target(name, 2)])).toContainEqual(expect.objectContaining({ id: 2, error }));
+});
+
 test("a new client's `status` finds the leader although its first address is down", async () => {
   await using _world = playCluster({ down: [1] });
   const client = { nodes: [target("10.0.0.1")], namedNodes: [at("boat.test")], cluster: 0 };
