@@ -23,11 +23,12 @@ export function fail(reason: string | Error): never {
 /**
  * Environment variables for a Bun process that runs a lot of code for a minute or less. In such a
  * process, the JIT compiler's top tier and deep inlining use a third of the CPU time for little
- * gain.
+ * gain. The thread that prepares heap blocks only helps if a core is idle.
  */
 export const shortRunEnvironment: Readonly<Record<string, string>> = {
   BUN_JSC_useFTLJIT: "0",
   BUN_JSC_maximumInliningDepth: "2",
+  BUN_JSC_useWarmUpMarkedBlocks: "0",
 };
 
 /** Returns this process's environment, without the variables that change what `bun test` prints. */

@@ -42,7 +42,7 @@ const tiers = new Set(operands.length > 0 ? operands : ["quick", "cluster"]);
 type Environment = Readonly<Record<string, string>>;
 
 /**
- * JIT options for the long tests, which start hundreds of nodes and commands that exit within
+ * JIT options for the tests with real processes, which start hundreds of nodes and commands that exit within
  * seconds. Delaying the JIT compiler's middle tier saves a third of their CPU time.
  */
 const shortProcessEnvironment: Environment = {
@@ -50,7 +50,6 @@ const shortProcessEnvironment: Environment = {
   ...jitEnvironment,
   BUN_JSC_thresholdForJITAfterWarmUp: "500",
   BUN_JSC_thresholdForOptimizeAfterWarmUp: "20000",
-  BUN_JSC_useWarmUpMarkedBlocks: "0",
 };
 
 const cores = Math.min(8, availableParallelism());
@@ -129,12 +128,12 @@ const quick: Suite = {
   environment: shortRunEnvironment,
 };
 
-/** The cluster tier. It sets no JIT options, so the executable runs with its shipped settings. */
+/** The cluster tier. With the whole sweeps, the executable runs with its shipped JIT settings. */
 const cluster: Suite = {
   name: "cluster",
   flags: withProcesses,
   paths: ["cluster/"],
-  environment: {},
+  environment: tiers.has("sweeps") ? {} : shortProcessEnvironment,
 };
 
 function hasSweeps(file: string): boolean {

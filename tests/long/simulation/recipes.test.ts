@@ -3,7 +3,6 @@
  * seeds.
  */
 import { expect, test } from "bun:test";
-import { isSoak } from "../../support/harness/real-cluster.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
 import { runCoalescing } from "../../support/model/coalescing.ts";
 import { drawOutage, runOutage } from "../../support/model/outage.ts";
@@ -18,7 +17,8 @@ import {
 } from "../../support/model/programs/released.ts";
 import { runRecipes } from "../../support/model/world.ts";
 
-test("random programs that cover every pair of features agree with the model", async () => {
+/** Plays a range of seeds. tests/simulation/model.test.ts plays those before 61. */
+async function playPrograms(firstSeed: number, lastSeed: number) {
   const used = lacksRelease(latestRelease) ? ownFeatures : features;
   if (used === features) await loadRelease();
   const pairs = new Pairs(used);
@@ -27,10 +27,17 @@ test("random programs that cover every pair of features agree with the model", a
     expect(failure, `seed ${seed}`).toBeNull();
     if (end !== "undecided") pairs.add(met);
   };
-  // tests/simulation/model.test.ts runs the earlier seeds.
-  const lastSeed = isSoak ? 300 : 120;
-  for (let seed = 61; seed <= lastSeed; seed++) playSeed(seed);
-  for (let seed = lastSeed + 1; seed < 5000 && pairs.neverMet.length > 0; seed++)
+  for (let seed = firstSeed; seed <= lastSeed; seed++) playSeed(seed);
+  return { used, pairs, playSeed };
+}
+
+test("random programs, some with the latest release, agree with the model", async () => {
+  await playPrograms(61, 120);
+});
+
+test("random programs that cover every pair of features agree with the model [soak]", async () => {
+  const { used, pairs, playSeed } = await playPrograms(121, 300);
+  for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
     if (pairs.lacksPairOf(featuresIn([drawProgram(seed, used)]))) playSeed(seed);
   expect(pairs.neverMet).toEqual([]);
 });

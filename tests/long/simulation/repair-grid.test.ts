@@ -1,7 +1,7 @@
 /**
  * Runs the corruption grid with servers that repair their journals. It covers every combination of
  * damage to 4 entries on 3 servers, and to 2 entries on 5 servers. Outside a soak run, the 3
- * servers have only 3 entries, and the 5 servers only 1.
+ * servers have only 2 entries, and the 5 servers only 1.
  */
 import { expect, test } from "bun:test";
 import { writeJournals } from "../../simulation/corruption-grid.ts";
@@ -18,7 +18,7 @@ function tallyOf(size: RepairSize): Record<string, number> {
   return tally;
 }
 
-const entries = isSoak ? 4 : 3;
+const entries = isSoak ? 4 : 2;
 
 test(`three servers repair themselves if every entry has an intact copy (${8 ** entries} combinations)`, () => {
   // Each entry has a good copy in 7 of 8 combinations.
@@ -37,9 +37,9 @@ test(`five servers repair themselves if every entry has an intact copy (${32 ** 
   });
 });
 
-test("two of three servers wait for the third only if it may have the only intact copy (256 combinations)", () => {
-  expect(tallyOf({ servers: 3, present: 2, entries: 4 })).toEqual({
-    repaired: 3 ** 4,
-    waiting: 4 ** 4 - 3 ** 4,
+test(`two of three servers wait for the third only if it may have the only intact copy (${4 ** entries} combinations)`, () => {
+  expect(tallyOf({ servers: 3, present: 2, entries })).toEqual({
+    repaired: 3 ** entries,
+    waiting: 4 ** entries - 3 ** entries,
   });
 });

@@ -3,6 +3,7 @@
  * with all faults and all checkers, and seeds that once found a bug.
  */
 import { expect, test } from "bun:test";
+import { gateSample } from "../../support/harness/soak.ts";
 import { Coverage, type CoverageName } from "../../support/simulator/coverage.ts";
 import { runAndVerify, runSeed, type SimulationResult } from "../../support/simulator/run.ts";
 import type { World } from "../../support/simulator/world.ts";
@@ -49,7 +50,10 @@ test(`${seeds} seeds with all common faults violate no invariant and converge`, 
   }
 });
 
-/** Seeds that once found a bug. `was` describes the bug. */
+/**
+ * Seeds that once found a bug. `was` describes the bug. A change to the source can change what a seed
+ * does, so the gate runs only a sample, and spends its time on new seeds.
+ */
 const regressionSeeds = [
   {
     seed: 5,
@@ -141,7 +145,7 @@ const regressionSeeds = [
   { seed: 234101226, was: "a paused leader read a promotion after the healed majority was chosen" },
 ];
 
-test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {
+test.each(gateSample(regressionSeeds, 4))("seed $seed violates no invariant ($was)", ({ seed }) => {
   expect(runSeed(seed).failure).toBeNull();
 });
 

@@ -10,6 +10,7 @@ import { findSplit } from "../../../src/client/stores/store-facts.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { GrownCluster } from "../../support/harness/grown-cluster.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 
 function split() {
   const grown = new GrownCluster();
@@ -19,7 +20,7 @@ function split() {
 
 const textOf = ({ cluster }, id) => cluster.server(id).replica.describe();
 
-test.each([[[1, 2, 3]], [[1, 2]], [[1, 3]]])(
+test.each(sampled([[[1, 2, 3]], [[1, 2]], [[1, 3]]], 3))(
   "a new client of the nodes %p never uses the store of the wiped node",
   (ids) => {
     const grown = split();

@@ -7,6 +7,7 @@ import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { founderId, Site, trialId } from "../../support/simulator/stores/site.ts";
 
 /** A cluster that grew from node 1 to three nodes. */
@@ -227,24 +228,27 @@ test("a client that has seen a successor takes no lock in the predecessor", () =
   expect(explainNewStore(client.store)).toContain("from which another one was restored");
 });
 
-test.each([[[1, 2, 3]], [[1]]])("a client of the nodes %j waits for its recovered store", (ids) => {
-  const grown = new Grown();
-  grown.site.cluster.network.reportsClosedPorts = true;
-  const client = grown.client(ids);
-  grown.put(client);
-  grown.wait(1500);
-  grown.put(client);
-  grown.recover();
-  grown.put(client);
-  expect(grown.put(client)).toBe("recovered");
-  grown.stop(1);
-  grown.start(2, 3);
-  grown.put(client);
-  grown.wait(60_000);
-  expect(times(2, () => grown.put(client))).not.toContain("original");
-  grown.start(1);
-  expect(grown.put(client)).toBe("recovered");
-});
+test.each(sampled([[[1, 2, 3]], [[1]]], 2))(
+  "a client of the nodes %j waits for its recovered store",
+  (ids) => {
+    const grown = new Grown();
+    grown.site.cluster.network.reportsClosedPorts = true;
+    const client = grown.client(ids);
+    grown.put(client);
+    grown.wait(1500);
+    grown.put(client);
+    grown.recover();
+    grown.put(client);
+    expect(grown.put(client)).toBe("recovered");
+    grown.stop(1);
+    grown.start(2, 3);
+    grown.put(client);
+    grown.wait(60_000);
+    expect(times(2, () => grown.put(client))).not.toContain("original");
+    grown.start(1);
+    expect(grown.put(client)).toBe("recovered");
+  },
+);
 
 test("a client follows a trial restore if the original has stopped, but not if it stalls", () => {
   const grown = new Grown();

@@ -199,7 +199,7 @@ test("the worker thread's bundle uses no APIs that are missing in Node.js 20 [sl
   expect((await outputs[0]!.text()).match(missing)).toBeNull();
 });
 
-test("a small write does not overtake a burst of values of up to 16 KiB", async () => {
+test("a small write does not overtake a burst of values of up to 16 KiB [slow]", async () => {
   await using boat = await open({ data: at("order") });
   for (const key of ["a", "b", "c"]) await boat.put(key, "", { timeoutMs });
   const value = new Uint8Array(16_000);

@@ -36,7 +36,7 @@ async function oldFolder(name: string, recording: Recording) {
 const older = recordings.filter(({ level }) => level < latestLevel);
 
 test.each(sweep({ sample: older.slice(0, 1), whole: older }))(
-  "a folder at level $level is upgraded once, before `open` returns to any caller",
+  "a folder at level $level is upgraded once, before `open` returns to any caller [slow]",
   async (recording) => {
     const { options, warnings, raised } = await oldFolder(`level-${recording.level}`, recording);
     const start = async (): Promise<void> => {

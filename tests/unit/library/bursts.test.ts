@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { clusterBehindLink, durationOf } from "../../support/harness/linked-cluster.ts";
-import { sweep } from "../../support/harness/sweep.ts";
+import { sampled, sweep } from "../../support/harness/sweep.ts";
 
 const times = (length, make) => Array.from({ length }, (_, at) => make(at));
 const outcomeOf = (call) =>
@@ -39,7 +39,7 @@ async function start({ nodes = 1, value = "", ...options } = {}) {
 }
 
 test.each(sweep({ sample: [1], whole: [1, 2, 3] }))(
-  "a burst completes through a failover, with 50 ms of delay and syncs of 300 ms (seed %i)",
+  "a burst completes through a failover, with 50 ms of delay and syncs of 300 ms (seed %i) [slow]",
   async (seed) => {
     await using cluster = await clusterBehindLink(0, { seed });
     const { network, servers } = cluster.simulation;
@@ -247,18 +247,21 @@ describe("a call with a shorter timeout than a burst", () => {
     expect(await durationOf(cluster, call(boat, own))).toBeLessThan(3000);
   });
 
-  test.each(quickCalls)("can be a %s in a job with `runTimeoutMs`", async (_, value, call) => {
-    using world = await start({ value });
-    const { boat, other, burst, rows } = world;
-    const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
-    const handler = async () => {
-      outcomesOf(burst());
-      await call(boat, {});
-      return await rows();
-    };
-    await boat.queue("q").work(handler, { runTimeoutMs: 3000, attempts: 1 });
-    expect(await other.queue("q").result(id)).toBeLessThan(200);
-  });
+  test.each(sampled(quickCalls, 3))(
+    "can be a %s in a job with `runTimeoutMs`",
+    async (_, value, call) => {
+      using world = await start({ value });
+      const { boat, other, burst, rows } = world;
+      const { id } = await other.queue("q").add(1, { keepIdMs: 60_000 });
+      const handler = async () => {
+        outcomesOf(burst());
+        await call(boat, {});
+        return await rows();
+      };
+      await boat.queue("q").work(handler, { runTimeoutMs: 3000, attempts: 1 });
+      expect(await other.queue("q").result(id)).toBeLessThan(200);
+    },
+  );
 
   test("waits for small writes and for the writes to its key, unless it reads a range", async () => {
     using world = await start();
@@ -307,7 +310,7 @@ describe("with default options", () => {
     expect(await rows()).toBe(200);
   });
 
-  test("a small job overtakes large jobs in its queue", async () => {
+  test("a small job overtakes large jobs in its queue [slow]", async () => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const boat = await cluster.connect();
     for (const key of ["a", "b", "c"]) await boat.put(key, "");
@@ -328,7 +331,7 @@ describe("with default options", () => {
 describe("large values with a timeout", () => {
   const value = new Uint8Array(200_000);
 
-  test.each(["call", "client"])("on the %s hold up no small call", async (where) => {
+  test.each(sampled(["call", "client"], 2))("on the %s hold up no small call", async (where) => {
     await using cluster = await clusterBehindLink(20, { nodes: 1 });
     const limits = { timeoutMs: 60_000 };
     const boat = await cluster.connect(where === "client" ? limits : {});

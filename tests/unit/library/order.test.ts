@@ -275,7 +275,7 @@ describe("a get", () => {
     expect(await durationOf(cluster, Promise.all(keys.map(visit)))).toBeLessThan(2 * aloneMs);
   });
 
-  test("between small writes is not slowed down by an upload to other keys", async () => {
+  test("between small writes is not slowed down by an upload to other keys [slow]", async () => {
     using world = await start();
     const { cluster, boat } = world;
     const upload = Promise.all(times(10, (at) => boat.put(`file/${at}`, large)));

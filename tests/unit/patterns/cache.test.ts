@@ -35,7 +35,7 @@ test("a full cache leaves space for sessions and jobs, and stores again after th
   expect(await recipe.cached("new", hourMs, () => "missed")).toBe(large);
 });
 
-test("an embedded cache serves hits", async () => {
+test("an embedded cache serves hits [slow]", async () => {
   const { cached } = await loadRecipe("cache", { open: openTemporary }, [1, 2]);
   for (const value of [1, 2]) expect(await cached("k", hourMs, () => value)).toBe(1);
 });

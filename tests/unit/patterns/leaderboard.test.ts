@@ -1,12 +1,13 @@
 /** Runs docs/patterns/leaderboard.md, and checks its claims. */
 import { expect, test } from "bun:test";
+import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, restartWithQuota, setupsOf } from "./support.ts";
 
 const t = useBench();
 const { addPoints, top, rankOf } = await loadRecipe("leaderboard");
 
-test.each(setupsOf(t, "board/"))(
+test.each(sampled(setupsOf(t, "board/"), 2))(
   "%s, players are sorted by score, and ties share a rank",
   async (_, connect) => {
     const boat = await connect();

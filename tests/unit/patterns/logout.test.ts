@@ -7,6 +7,7 @@ import express from "express";
 import session from "express-session";
 import fastify from "fastify";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
+import { sampled } from "../../support/harness/sweep.ts";
 import { call } from "../adapters/session-support.ts";
 import { requestsOf, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, restartWithQuota, setupsOf } from "./support.ts";
@@ -63,7 +64,7 @@ describe.each(Object.entries(frameworks))("%s", (_, listen) => {
     return browsers;
   }
 
-  test.each(setupsOf(t, ["express-session/", "login/"]))(
+  test.each(sampled(setupsOf(t, ["express-session/", "login/"]), 2))(
     "%s, one request logs out only that user",
     async (_, connect) => {
       const boat = await connect();

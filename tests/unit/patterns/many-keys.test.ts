@@ -1,5 +1,6 @@
 /** Runs docs/patterns/many-keys.md, and checks its claims. */
 import { expect, test } from "bun:test";
+import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, restartWithQuota, setupsOf } from "./support.ts";
 
@@ -7,12 +8,15 @@ const t = useBench();
 const { getMany, getTogether, putTogether } = await loadRecipe("many-keys");
 const valuesOf = (entries) => entries.map((entry) => (entry === null ? null : entry.json()));
 
-test.each(setupsOf(t, "k/"))("%s, entries are in the order of the keys", async (_, connect) => {
-  const boat = await connect();
-  await putTogether(boat, { "k/a": 1, "k/b": 2 });
-  for (const read of [getMany, getTogether])
-    expect(valuesOf(await read(boat, ["k/b", "k/missing", "k/a"]))).toEqual([2, null, 1]);
-});
+test.each(sampled(setupsOf(t, "k/"), 2))(
+  "%s, entries are in the order of the keys",
+  async (_, connect) => {
+    const boat = await connect();
+    await putTogether(boat, { "k/a": 1, "k/b": 2 });
+    for (const read of [getMany, getTogether])
+      expect(valuesOf(await read(boat, ["k/b", "k/missing", "k/a"]))).toEqual([2, null, 1]);
+  },
+);
 
 test.each([
   ["getMany", getMany, [1, 2]],

@@ -1,5 +1,6 @@
 /** Runs docs/patterns/notifications.md, and checks its claims. */
 import { expect, test } from "bun:test";
+import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, restartWithQuota, setupsOf } from "./support.ts";
 
@@ -15,7 +16,7 @@ async function listen(boat) {
   return { ended };
 }
 
-test.each(setupsOf(t, "channel/"))(
+test.each(sampled(setupsOf(t, "channel/"), 2))(
   "%s, a subscriber gets its channel's new messages in order",
   async (_, connect) => {
     const boat = await connect();

@@ -30,13 +30,16 @@ export async function openTemporary(options: object = {}): Promise<Boat> {
   return boat;
 }
 
-/** Returns the ways to get a client. The named key can write only under `prefix`. */
+/**
+ * Returns the ways to get a client. The named key can write only under `prefix`. A sample of every
+ * second one leaves out the embedded node, which takes most of a second to start.
+ */
 export const setupsOf = (t: Bench, prefix: string | readonly string[]) =>
   Object.entries({
     "with a role key": async () => t.boat,
+    "with an embedded node": () => openTemporary(),
     "with a named key": async () =>
       t.cluster.connect({ secret: await t.boat.createKey("app", { write: prefix }) }),
-    "with an embedded node": () => openTemporary(),
   });
 
 export async function restartWithQuota(t: Bench, memoryBytes: number = 200_000): Promise<void> {

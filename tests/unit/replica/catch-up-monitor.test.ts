@@ -75,7 +75,9 @@ test("a leader stays ready when it becomes a follower", () => {
 });
 
 test("a leader warns once if writes are blocked until a follower has received a snapshot", () => {
-  const { cluster, leader, restarted, other, submit, warnings } = restartFollower();
+  const { cluster, leader, restarted, other, submit, warnings } = restartFollower({
+    valueBytes: 8000,
+  });
   cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
   submit();
   cluster.clock.advance(heartbeatMs);

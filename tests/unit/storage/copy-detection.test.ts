@@ -9,6 +9,7 @@ import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { PowerCut, SimDisk } from "../../../src/simulator/disk.ts";
 import { acceptCopy, checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
 import type { FileIdentity } from "../../../src/storage/disk.ts";
+import { sweep } from "../../support/harness/sweep.ts";
 import { me, newDisk, open, Workbench } from "./workbench.ts";
 
 /**
@@ -99,7 +100,7 @@ describe("an original journal", () => {
   });
 
   test("is never rejected after a power cut, no matter when it happens", () => {
-    for (let seed = 1; seed <= 80; seed++) {
+    for (let seed = 1; seed <= sweep({ sample: 30, whole: 80 }); seed++) {
       const random = seededRandom(seed);
       const disk = newDisk();
       for (let run = 0; run < 8; run++) {

@@ -301,7 +301,7 @@ describe("a conversion that is interrupted at any disk operation", () => {
     expect(count).toBeGreaterThan(100);
   });
 
-  test("never lets a copy of the folder pass as the original", () => {
+  test("never lets a copy of the folder pass as the original [slow]", () => {
     const fault = { kind: "power-cut" } as const;
     let count = 1;
     for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { backlogLimits } from "../../../../src/client/window/backlog.ts";
 import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { sampled } from "../../../support/harness/sweep.ts";
 import { isProbe, play } from "../../../support/harness/window-model.ts";
 
 const put = putOperation("k", new Uint8Array(1));
@@ -293,7 +294,7 @@ for (const [ahead, write, count, passing] of [
   ["small writes", put, 30_000, scan],
   ["uploads", largePut, 1000, otherPut],
 ])
-  test.each([0, 300, 1000, 2500])(
+  test.each(sampled([0, 300, 1000, 2500], 3))(
     `expensive calls that overtake ${ahead} after %i ms fail none`,
     (ms) => {
       const { burst, clock, cluster, finish, host, warmUp } = play();

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { type Boat, SnoozeError } from "../../../../src/index.ts";
 import { examplesIn } from "../../../support/harness/examples.ts";
+import { sweep } from "../../../support/harness/sweep.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
@@ -41,7 +42,7 @@ test("each batch gets one summary, after the last retry of its own rows", async 
   ]);
 });
 
-test.each([0, 15, 30])(
+test.each(sweep({ sample: [15], whole: [0, 15, 30] }))(
   "if the process dies after adding %d of 30 rows, each row counts once",
   async (added) => {
     const batch = await upload(30);

@@ -2,6 +2,7 @@
  * Tests schedules and `runAt` times after the cluster's clocks were wrong and have been corrected.
  */
 import { expect, test } from "bun:test";
+import { sweep } from "../../../support/harness/sweep.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { collect, useWarnings } from "./support.ts";
 
@@ -14,7 +15,7 @@ const at = (text) => (text === null ? null : Date.parse(`2030-${text}Z`));
 
 const nightly = { cron: "0 3 * * *" };
 
-test.each([yearMs, -yearMs])(
+test.each(sweep({ sample: [-yearMs], whole: [yearMs, -yearMs] }))(
   "schedules keep firing during and after a clock error of %d ms",
   async (ms) => {
     const queue = t.boat.queue("q");

@@ -83,7 +83,7 @@ test.each([{ all: true }, { state: "failed" }, { olderThanMs: 0 }] as const)(
   },
 );
 
-test("`client queue retry --all` keeps the order", async () => {
+test("`client queue retry --all` keeps the order [slow]", async () => {
   const q = await outage();
   expect((await (await queueCommands(t))("retry q --all")).stdout).toBe("ok  18 jobs retried\n");
   expect(await ordersOf(q)).toEqual(["012"]);

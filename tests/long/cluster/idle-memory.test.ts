@@ -1,4 +1,7 @@
-/** Checks what a client keeps in memory once all its calls have ended. */
+/**
+ * Checks what a client keeps in memory once all its calls have ended. The heap snapshots need a
+ * process that has not run other test files, so this is not among the unit tests.
+ */
 import { expect, test } from "bun:test";
 import { testCluster } from "../../../src/testing.ts";
 import { heldObjects, observeMaps } from "../../support/harness/heap.ts";
