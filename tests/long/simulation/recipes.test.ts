@@ -17,8 +17,8 @@ import {
 } from "../../support/model/programs/released.ts";
 import { runRecipes } from "../../support/model/world.ts";
 
-/** Plays a range of seeds. tests/simulation/model.test.ts plays those before 61. */
-async function playPrograms(firstSeed: number, lastSeed: number) {
+/** Plays the seeds up to `lastSeed`, except for the 60 that tests/simulation/model.test.ts plays. */
+async function playPrograms(lastSeed: number) {
   const used = lacksRelease(latestRelease) ? ownFeatures : features;
   if (used === features) await loadRelease();
   const pairs = new Pairs(used);
@@ -27,16 +27,16 @@ async function playPrograms(firstSeed: number, lastSeed: number) {
     expect(failure, `seed ${seed}`).toBeNull();
     if (end !== "undecided") pairs.add(met);
   };
-  for (let seed = firstSeed; seed <= lastSeed; seed++) playSeed(seed);
+  for (let seed = 61; seed <= lastSeed; seed++) playSeed(seed);
   return { used, pairs, playSeed };
 }
 
 test("random programs, some with the latest release, agree with the model", async () => {
-  await playPrograms(61, 120);
+  await playPrograms(120);
 });
 
 test("random programs that cover every pair of features agree with the model [soak]", async () => {
-  const { used, pairs, playSeed } = await playPrograms(121, 300);
+  const { used, pairs, playSeed } = await playPrograms(300);
   for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
     if (pairs.lacksPairOf(featuresIn([drawProgram(seed, used)]))) playSeed(seed);
   expect(pairs.neverMet).toEqual([]);
