@@ -129,9 +129,17 @@ describe.each([
   ])("on a machine with the addresses %j, asks the loopback addresses %j", async (own, asked) => {
     await using world = playCluster();
     stub(os, "networkInterfaces", () => ({ lo: own.map((address) => ({ address })) }));
-    world.names["local.test"] = ["127.0.0.1", "::1"];
+    world.names["local.test"] = ["127.0.0.1", "::1", "fd00::9"];
     await ask([target("local.test")]);
-    expect([...new Set(world.asked)]).toEqual(asked);
+    expect([...new Set(world.asked)]).toEqual([...asked, "fd00::9"]);
+  });
+
+  test("asks a name's only address, even if the machine seems to lack it", async () => {
+    await using world = playCluster();
+    stub(os, "networkInterfaces", () => ({ lo: [{ address: "127.0.0.1" }] }));
+    world.names["local.test"] = ["::1"];
+    await ask([target("local.test")]);
+    expect(world.asked).toContain("::1");
   });
 
   test("reports only what it was given if no node responds", async () => {
@@ -174,6 +182,16 @@ test.each([
 ])("a silent node that was last seen at %s is reported as %p", async (name, error) => {
   await using _world = playCluster({ down: [2] });
   expect(await status([target(name, 2)])).toContainEqual(expect.objectContaining({ id: 2, error }));
+});
+
+test.each([1, null])("another cluster at the name of node %p is reported", async (id) => {
+  await using world = playCluster();
+  world.names["n1.test"] = ["10.0.0.1", "fd00::1"];
+  const { nodes } = await queryCluster(
+    { ...access, clusterId: 8, nodes: [target("n1.test", id)] },
+    500,
+  );
+  expect(nodes[0]).toMatchObject({ address: at("n1.test"), other: { cluster: 7 } });
 });
 
 test("a new client's `status` finds the leader although its first address is down", async () => {
