@@ -23,7 +23,7 @@ export function fail(reason: string | Error): never {
 /**
  * Environment variables for a Bun process that runs a lot of code for a minute or less. In such a
  * process, the JIT compiler's top tier and deep inlining use a third of the CPU time for little
- * gain. The thread that prepares heap blocks only helps if a core is idle.
+ * gain. The thread that prepares heap blocks uses another 2 %.
  */
 export const shortRunEnvironment: Readonly<Record<string, string>> = {
   BUN_JSC_useFTLJIT: "0",

@@ -42,8 +42,8 @@ const tiers = new Set(operands.length > 0 ? operands : ["quick", "cluster"]);
 type Environment = Readonly<Record<string, string>>;
 
 /**
- * JIT options for the tests with real processes, which start hundreds of nodes and commands that exit within
- * seconds. Delaying the JIT compiler's middle tier saves a third of their CPU time.
+ * JIT options for the tests with real processes, which start hundreds of nodes and commands that
+ * exit within seconds. Delaying the JIT compiler's middle tier saves a third of their CPU time.
  */
 const shortProcessEnvironment: Environment = {
   ...shortRunEnvironment,

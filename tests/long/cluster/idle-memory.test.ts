@@ -1,6 +1,6 @@
 /**
- * Checks what a client keeps in memory once all its calls have ended. The heap snapshots need a
- * process that has not run other test files, so this is not among the unit tests.
+ * Checks what a client keeps in memory once all its calls have ended. Heap snapshots are slow in
+ * a process that has run other test files, so this is not among the unit tests.
  */
 import { expect, test } from "bun:test";
 import { testCluster } from "../../../src/testing.ts";

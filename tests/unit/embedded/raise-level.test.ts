@@ -16,7 +16,6 @@ import { type Recording, recordings } from "../../support/harness/application-da
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
-import { oldestAndNewest } from "../../support/harness/soak.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
@@ -35,7 +34,7 @@ async function oldFolder(name: string, recording: Recording) {
 
 const older = recordings.filter(({ level }) => level < latestLevel);
 
-test.each(oldestAndNewest(older))(
+test.each(older)(
   "a folder at level $level is upgraded once, before `open` returns to any caller [slow]",
   async (recording) => {
     const { options, warnings, raised } = await oldFolder(`level-${recording.level}`, recording);
