@@ -9,12 +9,18 @@ const outcomesOf = (plan) =>
     .map(({ result }) => result?.reason?.kind ?? result?.reason);
 
 test.each([
-  [["loss", "busy", "slow-disk", "timeouts"], "none", "deadline"],
-  [["failover", "loss"], "denied-writes", "denied"],
-  [["ended-sessions", "timeouts"], "none", "session-expired"],
-  [["slow-disk"], "replaced-store", "store-replaced"],
-])("calls keep their order with %j and %s", (faults, trouble, expected) => {
-  expect(outcomesOf({ faults, trouble })).toContain(expected);
+  [["loss", "busy", "slow-disk", "timeouts"], "none", "deadline", 1],
+  [["failover", "loss"], "denied-writes", "denied", 1],
+  [["ended-sessions", "timeouts"], "none", "session-expired", 1],
+  [["slow-disk"], "replaced-store", "store-replaced", 6],
+])("calls keep their order with %j and %s", (faults, trouble, expected, seed) => {
+  expect(outcomesOf({ faults, trouble, seed })).toContain(expected);
+});
+
+test("a get needs no history unless its marker read is lost or refused", () => {
+  const plan = { trouble: "none", historyChangesMax: 0 };
+  expect(outcomesOf({ ...plan, faults: ["slow-disk"] })).not.toContain("overwritten");
+  expect(outcomesOf({ ...plan, faults: ["busy", "loss"] })).toContain("overwritten");
 });
 
 test("the check fails if the leader proposes writes whose predecessors are missing", () => {

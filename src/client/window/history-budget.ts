@@ -1,6 +1,6 @@
 /**
  * Keeps a client's writes from pushing a revision out of the store's history while one of its `get`
- * calls still has to read there (marker.ts). A write that exceeds the budget waits for that `get`.
+ * calls may have to read there (marker.ts). A write that exceeds the budget waits for that `get`.
  *
  * A write counts with its own size. An `expire` is small, but makes a new version of a value that
  * may be large, so it counts with the size that a recent `get` or `put` of its key has shown.

@@ -3,8 +3,9 @@
  * If the write waited for them instead, alternating reads and writes would take two round trips each.
  *
  * The marker is a write that changes nothing, and goes into the log right before the passing write.
- * Its reply names the store's revision at that point, and the `get` calls read at that revision. A
- * read in the log would not do, because its reply is not cached, so a retry would see later writes.
+ * Its reply names the store's revision at that point, even after a retry. The `get` calls usually
+ * receive their values from reads that travel with the marker (marker-read.ts). If such a read is
+ * lost or refused, they read at the marker's revision.
  */
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";

@@ -52,7 +52,8 @@ export function play(settings) {
           const isAnswered = answerAt <= deadline;
           if (!isAnswered && extendDeadline?.(deadline, request) > deadline)
             return waitUntil(extendDeadline(deadline, request));
-          onResult(isAnswered ? answer : timeout, request);
+          Object.assign(request, { state: "completed", result: isAnswered ? answer : timeout });
+          onResult(request.result, request);
           clock.defer(onDelivered);
         });
       waitUntil(request.deadline);

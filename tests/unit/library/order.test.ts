@@ -286,14 +286,72 @@ describe("a get", () => {
     expect(besideMs).toBeLessThan(3 * (await durationOf(cluster, pairs())));
   });
 
-  test("fails instead of returning a later value if its revision has been compacted", async () => {
+  /** Makes two `get` calls between writes, in a store that compacts its history at every write. */
+  async function getWithoutHistory({ cluster, boat }, write) {
+    await boat.put("k", "");
+    for (const { replica } of cluster.simulation.servers.values()) {
+      const { keys } = storeOf(replica);
+      keys.limits = { ...keys.limits, historyChangesMax: 0 };
+    }
+    const calls = [write(), boat.get("k"), boat.get("k"), boat.put("k", "new"), boat.put("k", "")];
+    return (await Promise.allSettled(calls))
+      .slice(1, 3)
+      .map(({ value, reason }) => reason ?? value);
+  }
+
+  test.each([
+    ["a small value", "old"],
+    ["a large value", "x".repeat(300_000)],
+    ["a deleted key", null],
+  ])("between two writes survives a compaction: %s", async (_, value) => {
     using world = await start();
     const { boat } = world;
-    const { revision } = await boat.put("k", "");
-    const calls = [boat.put("k", "old"), boat.get("k"), boat.put("k", "new")];
-    const error = calls[1].catch((error) => error);
-    await Promise.all([calls[2], boat.compact(revision + 2)]);
-    expect(await error).toMatchObject({
+    await boat.put("k0", "neighbor");
+    const write = () => (value === null ? boat.delete("k") : boat.put("k", value));
+    const entries = await getWithoutHistory(world, write);
+    expect(entries.map((entry) => entry?.text() ?? null)).toEqual([value, value]);
+    entries[0]?.bytes.fill(0);
+    expect(entries[1]?.text() ?? null).toBe(value);
+  });
+
+  test.each([16, 17])("of %i keys survives a delete that overflows the history", async (count) => {
+    using world = await start({ nodes: 1 });
+    const { boat, other, leader } = world;
+    const { keys } = storeOf(leader.replica);
+    keys.limits = { ...keys.limits, historyBytesMax: 2 << 20 };
+    for (const at of times(5, String)) await other.put(`row/large/${at}`, large);
+    const names = times(count, (at) => `row/${at}`);
+    const puts = names.map((name) => boat.put(name, name));
+    const gets = Promise.all(names.map((name) => textOf(boat.get(name))));
+    await Promise.all([puts, boat.delete({ prefix: "row/" }), boat.put("done", ""), gets].flat());
+    expect(await gets).toEqual(names);
+  });
+
+  /** Lets the leader refuse every read that goes through the log, or only the first one. */
+  function refuseLoggedReads({ replica }, countMax = Infinity) {
+    const { admission } = replica.clientService;
+    const passesThrottle = admission.passesThrottle.bind(admission);
+    let count = 0;
+    admission.passesThrottle = (write, proposal) =>
+      !(proposal.decoded?.operation?.kind === "list" && count++ < countMax) &&
+      passesThrottle(write, proposal);
+  }
+
+  test("between two deletes does not wait while the leader throttles other writes", async () => {
+    using world = await start();
+    const { cluster, boat, leader } = world;
+    refuseLoggedReads(leader);
+    const calls = Promise.all([boat.delete("k"), boat.get("k"), boat.delete("k")]);
+    expect(await durationOf(cluster, calls)).toBeLessThan(100);
+    expect(await calls).toEqual([0, null, 0]);
+  });
+
+  test("fails instead of returning a later value if it is refused, and then compacted", async () => {
+    using world = await start();
+    const { boat, leader } = world;
+    refuseLoggedReads(leader, 1);
+    const [error] = await getWithoutHistory(world, () => boat.put("k", "old"));
+    expect(error).toMatchObject({
       code: "revision-unavailable",
       applied: "no",
       message: expect.stringContaining("wait for the result of the `get`"),

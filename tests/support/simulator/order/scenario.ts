@@ -1,7 +1,8 @@
 /**
  * One client makes random calls on a few keys without awaiting them, while faults occur. The calls
  * must keep their order (I34), and none may wait forever. A call with the default timeout may only
- * fail during a failover, or if its session or its store has ended (L11).
+ * fail during a failover, or if its session or its store has ended (L11). If the store keeps no
+ * history, a `get` may also fail once its marker read has been lost or refused.
  */
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
 import { denialIn } from "../../../../src/client/request.ts";
@@ -47,6 +48,7 @@ export function drawOrderPlan(seed: number) {
     faults: faultKinds.filter(() => random.below(4) < faultChance) as readonly OrderFault[],
     /** A named key would not survive the replacement of its store. */
     trouble: pick(random, ["none", "none", "denied-writes", "replaced-store"] as const),
+    historyChangesMax: pick(random, [0, storeLimits.historyChangesMax]),
   };
 }
 
@@ -62,6 +64,9 @@ const hasFailedUnexpectedly = ({ result, record }: CheckedCall): boolean =>
   denialIn(result) === null &&
   record?.timeoutMs === undefined;
 
+const isOverwritten = ({ result }: CheckedCall): boolean =>
+  result?.kind === "rejected" && result.reason.kind === "overwritten";
+
 export class OrderScenario {
   readonly cluster: SimCluster;
   readonly #plan: OrderPlan;
@@ -73,10 +78,10 @@ export class OrderScenario {
   #isCalm = true;
 
   constructor(plan: OrderPlan) {
-    const { seed, servers, datagramBytesMax, sessionWindow, keyCount } = plan;
+    const { seed, servers, datagramBytesMax, sessionWindow, keyCount, historyChangesMax } = plan;
     this.#plan = plan;
     this.#random = seededRandom(seed + 2 ** 45);
-    const limits = { ...storeLimits, sessionWindow, sessionsMax };
+    const limits = { ...storeLimits, sessionWindow, sessionsMax, historyChangesMax };
     this.cluster = new SimCluster({
       seed,
       servers,
@@ -125,8 +130,10 @@ export class OrderScenario {
     // A write that has escaped the order may still be on its way.
     cluster.clock.advance(1000);
     checker.check();
+    const losesReads = faults.includes("loss") || faults.includes("busy");
+    const mayBeOverwritten = losesReads && this.#plan.historyChangesMax === 0;
     for (const call of checker.calls.slice(firstSafe))
-      if (hasFailedUnexpectedly(call))
+      if (hasFailedUnexpectedly(call) && !(mayBeOverwritten && isOverwritten(call)))
         throw new Violation("L11", `${describe(call)} failed: ${JSON.stringify(call.result)}`);
     return checker.calls;
   }
