@@ -47,8 +47,11 @@ async function takeLastSnapshot({ replica: { snapshots }, push }: ServingNode): 
  * Waits for the last fsync and for the journal's trailer. The trailer is a marker proving that the
  * last write was synced. Without the trailer, later corruption of that write could be mistaken for
  * a torn write.
+ *
+ * If nothing is left to write, the promise is already resolved. It thus wins against a failure of
+ * the last turn, so that deleting an idle node's folder and then stopping the node is not an error.
  */
-async function completeWrites({ served, journal, locationRecorder }: ServingNode): Promise<void> {
+function completeWrites({ served, journal, locationRecorder }: ServingNode): Promise<void> {
   served.driver.prepareStop();
-  await pollUntil(() => journal.hasTrailer && !locationRecorder.isSyncing, lastSyncTiming);
+  return pollUntil(() => journal.hasTrailer && !locationRecorder.isSyncing, lastSyncTiming);
 }

@@ -20,12 +20,16 @@ async function stop({ mode = "transfer", needsSnapshot = true, failsAt = never, 
   };
   const failed = deferred<never>();
   if (failsAt !== never) setTimeout(() => failed.reject("failed"), failsAt);
+  const prepareStop = (): void => {
+    record("prepare-stop");
+    if (changes.failsInLastTurn) failed.reject("failed");
+  };
   stub(drain, "startDrain", () => () => time.now() >= doneAt.drained);
   const node = {
     failed,
     push: ({ kind }) => record(kind),
     keeper: { prepareStop: async () => record("check-files") },
-    served: { driver: { prepareStop: () => record("prepare-stop") } },
+    served: { driver: { prepareStop } },
     replica: {
       get hasHandedOver() {
         return time.now() >= doneAt.handedOver;
@@ -88,4 +92,11 @@ test.each([5, 15, 25, 37])("a failure after %d ms ends the shutdown at once", as
   const steps = await stop({ failsAt });
   expect(steps.failed).toBe(failsAt);
   expect(steps).not.toContainKey("record-location");
+});
+
+test.each([
+  ["stopped", 0],
+  ["failed", usual.trailer],
+])("if the last turn finds the folder deleted, the node has %s", async (outcome, trailer) => {
+  expect(await stop({ failsInLastTurn: true, trailer, location: 0 })).toContainKey(outcome);
 });
