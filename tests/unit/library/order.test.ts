@@ -314,6 +314,26 @@ describe("a get", () => {
     expect(entries[1]?.text() ?? null).toBe(value);
   });
 
+  test("between two writes survives a compaction, however slow the disk is", async () => {
+    using world = await start({ nodes: 1 });
+    const boat = await world.cluster.connect({ timeoutMs: 60_000 });
+    const entries = await getWithoutHistory({ ...world, boat }, () => {
+      world.leader.nextSyncMs = () => 7000;
+      return boat.put("k", "old");
+    });
+    expect(entries.map((entry) => entry.text())).toEqual(["old", "old"]);
+  });
+
+  test("between two writes fails with them if the store is replaced", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    const calls = [boat.put("k", "old"), boat.get("k"), boat.put("k", "new")].map(outcomeOf);
+    await cluster.advance(6);
+    cluster.simulation.reinstall();
+    const unknown = "outcome-unknown unknown";
+    expect(await Promise.all(calls)).toEqual([unknown, "replaced no", unknown]);
+  });
+
   test.each([16, 17])("of %i keys survives a delete that overflows the history", async (count) => {
     using world = await start({ nodes: 1 });
     const { boat, other, leader } = world;

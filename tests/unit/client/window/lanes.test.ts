@@ -191,3 +191,19 @@ test("writes that alternate with gets of their key all take one round trip", () 
   finish();
   expect(pairs.map(([write, get]) => [write.ms, get.ms])).toEqual(Array(10).fill([100, 200]));
 });
+
+test.each([
+  [16, 100],
+  [17, 300],
+])("a delete behind puts and gets of %i keys takes %i ms", (count, ms) => {
+  const { call, finish, warmUp } = play({ latencyMs: 100 });
+  warmUp();
+  // The repetitions show that the reads of a marker give their space in the window back.
+  for (let round = 0; round < 100; round++) {
+    for (let at = 0; at < count; at++) call(putOf(`row/${at}`));
+    for (let at = 0; at < count; at++) call(getOperation(`row/${at}`));
+    const deleted = call(deleteOf("row/"));
+    finish();
+    expect(deleted.ms).toBe(ms);
+  }
+});
