@@ -9,7 +9,7 @@ const outcomesOf = (plan) =>
     .map(({ result }) => result?.reason?.kind ?? result?.reason);
 
 test.each([
-  [["loss", "busy", "slow-disk", "timeouts"], "none", "deadline", 1],
+  [["loss", "busy", "slow-disk", "timeouts"], "none", "deadline", 2],
   [["failover", "loss"], "denied-writes", "denied", 1],
   [["ended-sessions", "timeouts"], "none", "session-expired", 1],
   [["slow-disk"], "replaced-store", "store-replaced", 6],

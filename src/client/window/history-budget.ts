@@ -1,12 +1,15 @@
 /**
- * Keeps a client's writes from pushing a revision out of the store's history while one of its `get`
- * calls may have to read there (marker.ts). A write that exceeds the budget waits for that `get`.
+ * Keeps the values of the `get` calls that writes have passed (marker.ts) within reach. The node must
+ * have space for the replies to their marker reads, and the client's writes must leave their revisions
+ * in the history. A write that exceeds either budget waits for the `get`.
  *
  * A write counts with its own size. An `expire` is small, but makes a new version of a value that
  * may be large, so it counts with the size that a recent `get` or `put` of its key has shown.
  */
+import { streamBudgets } from "../../protocol/stream/streams.ts";
 import { storeLimits } from "../../store/operations/command.ts";
 import type { Call, WriteLane } from "../call.ts";
+import { noLinks, predecessorsOf } from "../link.ts";
 import type { RequestResult } from "../request.ts";
 
 /** The budget of each lane. A store's history can be as small as 2 MiB. */
@@ -14,6 +17,9 @@ const bytesMax = 512 << 10;
 
 /** A whole window of writes of this size fits into the budget. */
 const negligibleBytes = bytesMax / storeLimits.sessionWindow;
+
+/** A node drops the replies that exceed its limit for the client. A quarter is left for other calls. */
+const replyBytesMax = 0.75 * streamBudgets.pendingBytesMax.client;
 
 const rememberedKeysMax = 10_000;
 
@@ -30,13 +36,24 @@ const keyOf = ({ operation }: Call): string => ("key" in operation ? operation.k
 const keepsValue = ({ operation }: Call): boolean =>
   operation.kind === "update" && operation.value === null;
 
+/** Returns true if no earlier value of the key is left after the write. */
+function replacesValue(write: Call | null): boolean {
+  if (write === null || keepsValue(write)) return false;
+  const { operation } = write;
+  if ("condition" in operation) return operation.condition.kind === "always";
+  return ["delete", "delete-range", "incr"].includes(operation.kind);
+}
+
 export class HistoryBudget {
   readonly #lanes: Readonly<Record<WriteLane, LaneUse>> = {
     small: { inFlightBytes: 0, sentBytes: 0, passed: new Map() },
     large: { inFlightBytes: 0, sentBytes: 0, passed: new Map() },
   };
-  /** The sizes of recent values. Null means that an `expire` has kept a value of unknown size. */
-  readonly #valueBytes = new Map<string, number | null>();
+  /** The sizes of recent values. */
+  readonly #valueBytes = new Map<string, number>();
+  /** The expected size of each marker read's reply, by one of its `get` calls, and their sum. */
+  readonly #replies = new Map<Call, number>();
+  #replyBytes = 0;
 
   /** Returns whether a write may leave before the `get` calls that earlier writes have passed. */
   hasSpace(write: Call, lane: WriteLane): boolean {
@@ -54,17 +71,22 @@ export class HistoryBudget {
    */
   tryToPass(write: Call, gets: readonly Call[], lane: WriteLane): boolean {
     const { inFlightBytes, sentBytes, passed } = this.#lanes[lane];
-    if (this.#hasUnknownSize(write)) return false;
-    if (gets.some((get) => this.#valueBytes.get(keyOf(get)) === null)) return false;
     if (inFlightBytes + this.#bytesOf(write) > bytesMax) return false;
+    const onePerKey = [...new Map(gets.map((get) => [keyOf(get), get])).values()];
+    const addedBytes = onePerKey.reduce((sum, get) => sum + this.#replyBytesOf(get), 0);
+    if (this.#replyBytes + addedBytes > replyBytesMax) return false;
+    this.#replyBytes += addedBytes;
+    for (const get of onePerKey) this.#replies.set(get, this.#replyBytesOf(get));
     for (const get of gets) passed.set(get, sentBytes);
     return true;
   }
 
   onSent(write: Call, lane: WriteLane): void {
-    if (this.#hasUnknownSize(write)) this.#remember(write, null);
-    else if (write.bytes > negligibleBytes && !keepsValue(write))
-      this.#remember(write, write.bytes);
+    if (write.bytes > negligibleBytes && !keepsValue(write)) {
+      // If a condition fails, the earlier value stays.
+      const keptBytes = replacesValue(write) ? 0 : this.#valueBytes.get(keyOf(write));
+      if (keptBytes !== undefined) this.#remember(write, Math.max(keptBytes, write.bytes));
+    }
     write.bytes = this.#bytesOf(write);
     this.#lanes[lane].inFlightBytes += write.bytes;
     this.#lanes[lane].sentBytes += write.bytes;
@@ -77,6 +99,10 @@ export class HistoryBudget {
     if (operation.kind !== "get" || role !== "keyed-read") return;
     const wasPassed =
       this.#lanes.small.passed.delete(call) || this.#lanes.large.passed.delete(call);
+    if (wasPassed) {
+      this.#replyBytes -= this.#replies.get(call) ?? 0;
+      this.#replies.delete(call);
+    }
     if (result?.kind !== "committed") return;
     const readBytes = result.reply.kind === "found" ? result.reply.value.length : 0;
     // A write that has passed the `get` may have made the value larger.
@@ -93,13 +119,21 @@ export class HistoryBudget {
     if (this.#valueBytes.size > 0) this.#valueBytes.clear();
   }
 
-  #remember({ operation }: Call, bytes: number | null): void {
+  #remember({ operation }: Call, bytes: number): void {
     if (this.#valueBytes.size >= rememberedKeysMax) this.forgetValues();
     if ("key" in operation) this.#valueBytes.set(operation.key, bytes);
   }
 
   #hasUnknownSize(write: Call): boolean {
-    return keepsValue(write) && typeof this.#valueBytes.get(keyOf(write)) !== "number";
+    return keepsValue(write) && !this.#valueBytes.has(keyOf(write));
+  }
+
+  /** A value that the client has neither read nor written may have the largest size. */
+  #replyBytesOf(get: Call): number {
+    const writes = get.link === null ? noLinks : predecessorsOf(get.link);
+    const isNew =
+      writes.length > 0 && writes.every(({ request }) => replacesValue(request as Call | null));
+    return this.#valueBytes.get(keyOf(get)) ?? (isNew ? 0 : storeLimits.valueBytesMax);
   }
 
   #bytesOf(write: Call): number {

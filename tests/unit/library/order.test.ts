@@ -324,6 +324,19 @@ describe("a get", () => {
     expect(entries.map((entry) => entry.text())).toEqual(["old", "old"]);
   });
 
+  test("of large values that its client has not written survives a compaction", async () => {
+    using world = await start({ nodes: 1 });
+    const { boat, other, leader } = world;
+    const names = times(12, String);
+    for (const name of names) await other.put(name, large);
+    const { keys } = storeOf(leader.replica);
+    keys.limits = { ...keys.limits, historyChangesMax: 0 };
+    const miss = (name) => outcomeOf(boat.put(name, "", { ifAbsent: true }));
+    const calls = names.map((name) => Promise.all([miss(name), boat.get(name), boat.delete(name)]));
+    const sizes = (await Promise.all(calls)).map(([, { bytes }]) => bytes.length);
+    expect(sizes).toEqual(names.map(() => large.length));
+  });
+
   test("between two writes fails with them if the store is replaced", async () => {
     using world = await start();
     const { cluster, boat } = world;
