@@ -97,7 +97,8 @@ export class PendingRequests {
     assert(pending.state === "sent", "a request is queued once");
     pending.state = "queued";
     this.queue.push(pending);
-    if (pending.link?.kind === "write") this.isQueueUnsorted = true;
+    // A read has a lane if it must stay ahead of its marker (window/marker-read.ts).
+    if (pending.link?.kind === "write" || pending.lane !== undefined) this.isQueueUnsorted = true;
   }
 
   /** Schedules the request to be sent again at `until`, unless a response arrives first. */

@@ -23,6 +23,12 @@ test("a get needs no history unless its marker read is lost or refused", () => {
   expect(outcomesOf({ ...plan, faults: ["busy", "loss"] })).toContain("overwritten");
 });
 
+test("a marker read that has come too early stays ahead of its marker", () => {
+  const plan = drawOrderPlan(135001455);
+  expect(plan).toMatchObject({ faults: [], trouble: "denied-writes", historyChangesMax: 0 });
+  expect(outcomesOf(plan)).not.toContain("overwritten");
+});
+
 test("the check fails if the leader proposes writes whose predecessors are missing", () => {
   using _ = spyOn(StoreMachine.prototype, "isSettled").mockReturnValue(true);
   expect(() => outcomesOf({ faults: ["busy"], trouble: "none" })).toThrow(

@@ -130,7 +130,9 @@ export class OrderScenario {
     // A write that has escaped the order may still be on its way.
     cluster.clock.advance(1000);
     checker.check();
-    const losesReads = faults.includes("loss") || faults.includes("busy");
+    // The leader also refuses a read that follows a denied write, because it comes too early.
+    const losesReads =
+      faults.includes("loss") || faults.includes("busy") || trouble === "denied-writes";
     const mayBeOverwritten = losesReads && this.#plan.historyChangesMax === 0;
     for (const call of checker.calls.slice(firstSafe))
       if (hasFailedUnexpectedly(call) && !(mayBeOverwritten && isOverwritten(call)))
