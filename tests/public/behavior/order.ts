@@ -16,6 +16,8 @@ test("calls on one key take effect in order, even if they are not awaited", asyn
   const boat = t.boat.namespace("app/");
   const read = () => boat.get("k").then((entry) => entry?.text().slice(0, 5) ?? null);
   const write = (call: Promise<unknown>) => call.then(() => "ok");
+  // If a release lacks `expire`, throwing at once would leave the earlier calls without a handler.
+  const expire = async () => boat.expire("k", { ttlMs: 600_000 });
   const results = await Promise.all([
     read(),
     write(boat.put("k", large)),
@@ -27,7 +29,7 @@ test("calls on one key take effect in order, even if they are not awaited", asyn
     read(),
     boat.put("k", "other", { ifAbsent: true }).catch(({ code }) => code),
     read(),
-    boat.expire("k", { ttlMs: 600_000 }),
+    expire(),
     boat.delete("k"),
     read(),
   ]);
