@@ -26,8 +26,9 @@ import {
   type Sender,
 } from "../protocol/datagram.ts";
 import { ownFeatures } from "../protocol/peer-features.ts";
+import { streamLimits } from "../protocol/stream/packets.ts";
 import type { Route } from "../protocol/stream/status.ts";
-import { streamBudgets, unusedStreams } from "../protocol/stream/streams.ts";
+import { unusedStreams } from "../protocol/stream/streams.ts";
 
 /**
  * The information that clients need to use the direct route. The node's thread sends it to the
@@ -93,7 +94,7 @@ class Link {
    * thread already has too much unread data.
    */
   send(datagrams: readonly DatagramToSend[], clientOf: (to: Address) => number): void {
-    const room = streamBudgets.pendingBytesMax.client - this.#pendingBytes();
+    const room = streamLimits.pendingBytesMax.client - this.#pendingBytes();
     const accepted: DatagramToSend[] = [];
     let size = 1;
     for (const datagram of datagrams) {

@@ -6,7 +6,7 @@
  * A write counts with its own size. An `expire` is small, but makes a new version of a value that
  * may be large, so it counts with the size that a recent `get` or `put` of its key has shown.
  */
-import { streamBudgets } from "../../protocol/stream/streams.ts";
+import { streamLimits } from "../../protocol/stream/packets.ts";
 import { storeLimits } from "../../store/operations/command.ts";
 import type { Call, WriteLane } from "../call.ts";
 import { noLinks, predecessorsOf } from "../link.ts";
@@ -19,7 +19,7 @@ const bytesMax = 512 << 10;
 const negligibleBytes = bytesMax / storeLimits.sessionWindow;
 
 /** A node drops the replies that exceed its limit for the client. A quarter is left for other calls. */
-const replyBytesMax = 0.75 * streamBudgets.pendingBytesMax.client;
+const replyBytesMax = 0.75 * streamLimits.pendingBytesMax.client;
 
 const rememberedKeysMax = 10_000;
 

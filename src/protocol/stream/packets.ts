@@ -31,6 +31,8 @@ export const streamLimits = {
    * still missing.
    */
   windowBytes: 8 << 20,
+  /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
+  pendingBytesMax: { peer: 16 << 20, client: 8 << 20 },
   ackRangesMax: 16,
   /**
    * How long a receiver may delay an acknowledgement in order to acknowledge several packets at

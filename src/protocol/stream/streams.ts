@@ -20,8 +20,6 @@ export const streamBudgets = {
    * while a large log entry is being sent. These channels are also few and long-lived.
    */
   initialWindowBytes: { peer: 512 << 10, client: 128 << 10 },
-  /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
-  pendingBytesMax: { peer: 16 << 20, client: 8 << 20 },
   /**
    * Memory limit for all client streams combined, in each direction. A node with little memory uses
    * a lower limit.
@@ -61,8 +59,8 @@ export type StreamHost<Channel> = {
  * overshoot the window, and some messages ignore the window altogether.
  */
 export const unusedStreams = {
-  peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
-  client: idleRoute(streamBudgets.pendingBytesMax.client / 2),
+  peer: idleRoute(streamLimits.pendingBytesMax.peer / 2),
+  client: idleRoute(streamLimits.pendingBytesMax.client / 2),
 } as const;
 
 export class Stream<Channel> implements Route {
@@ -179,7 +177,7 @@ export class Streams<Channel> {
     const isShared = group === "client" && sender.heldBytes + body.length > smallBatchBytes;
     const isFull =
       body.length > streamLimits.messageBytesMax ||
-      sender.pendingBytes + body.length > streamBudgets.pendingBytesMax[group] ||
+      sender.pendingBytes + body.length > streamLimits.pendingBytesMax[group] ||
       (isShared && !this.#makeRoom(at, "pending", stream));
     if (isFull) return false;
     sender.enqueue(at, codeOfKind(kind), body);
