@@ -9,33 +9,37 @@ import type { Operation, TxnOperation } from "../store/operations/command.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
 
+type Txn = Extract<Operation, { kind: "txn" }>;
+
+const mayBeCausedByTrace = (error: unknown): boolean =>
+  error instanceof BoatError && ["transaction-too-large", "not-permitted"].includes(error.code);
+
 /**
- * @internal Sends a transaction whose jobs include a trace context. Returns null if the caller
- * should retry without the trace contexts. A retry is needed in two cases:
+ * @internal Sends a transaction whose jobs include a trace context, or else `plain`, which has none.
+ * The first request is made at once, so that later calls cannot pass it.
  *
- * - The cluster is known not to support tracing.
- * - The transaction was rejected, and tracing may be the cause. Tracing makes the transaction
- *   larger and adds a step that checks the feature level. However, if the store has refused it and a
- *   later write shares one of its keys, a retry would take effect out of order.
+ * Tracing makes the transaction larger and adds a step that checks the feature level, so it may be
+ * the cause of a rejection. `plain` is then sent as a new call, unless the store has refused the
+ * transaction and a later write shares one of its keys. It would take effect out of order.
  */
 export async function sendTraced(
   calls: Requests,
-  encode: () => Operation,
+  { plain, encode }: { readonly plain: Txn; readonly encode: () => Txn },
   options: CallOptions,
-): Promise<Committed | null> {
-  if (calls.supports?.("job-traces") === false) return null;
+): Promise<Committed> {
+  if (calls.supports?.("job-traces") === false) return sendAtBestLevel(calls, plain, options);
   try {
     let isFollowed = false;
     const onFollowed = (): void => {
       isFollowed = true;
     };
-    const committed = await calls.send(encode(), options, { onFollowed });
-    return committed.reply.kind === "transacted" || isFollowed ? committed : null;
+    const fallbacks = (): readonly Txn[] => [plain, inClusterTime(plain)];
+    const committed = await calls.send(encode(), options, { onFollowed, fallbacks });
+    if (committed.reply.kind === "transacted" || isFollowed) return committed;
   } catch (error) {
-    const codes = ["level-too-low", "transaction-too-large", "not-permitted"];
-    if (error instanceof BoatError && codes.includes(error.code)) return null;
-    throw error;
+    if (!mayBeCausedByTrace(error)) throw error;
   }
+  return sendAtBestLevel(calls, plain, options);
 }
 
 /**
@@ -49,19 +53,21 @@ const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: 
 /** @internal */
 export function sendAtBestLevel(
   calls: Requests,
-  operation: Extract<Operation, { kind: "txn" }>,
+  operation: Txn,
   options: CallOptions,
 ): Promise<Committed> {
   if (!operation.success.some(hasFallback)) return calls.send(operation, options);
   if (calls.supports?.("time-of-day") === false)
     return calls.send(inClusterTime(operation), options);
-  return calls.send(operation, options).catch((error: unknown) => {
+  const fallbacks = (): readonly Txn[] => [inClusterTime(operation)];
+  return calls.send(operation, options, { fallbacks }).catch((error: unknown) => {
     if (!isLevelTooLow(error)) throw error;
+    // The command line and the web UI have no order to keep, and ignore `fallbacks`.
     return calls.send(inClusterTime(operation), options);
   });
 }
 
-function inClusterTime(operation: Extract<Operation, { kind: "txn" }>): Operation {
+function inClusterTime(operation: Txn): Txn {
   const success = operation.success.map((step) =>
     hasFallback(step) ? { ...step, time: undefined } : step,
   );

@@ -251,8 +251,9 @@ export async function transact(
   const operation = encodeTransaction(transaction);
   const traced = withTracedValues(transaction);
   try {
-    const committed = traced && (await sendTraced(calls, () => encodeTransaction(traced), options));
-    const { reply } = committed ?? (await sendAtBestLevel(calls, operation, options));
+    const { reply } = await (traced === null
+      ? sendAtBestLevel(calls, operation, options)
+      : sendTraced(calls, { plain: operation, encode: () => encodeTransaction(traced) }, options));
     return toTxnResult(operation, reply);
   } catch (error) {
     throw withStackOfCall(error);

@@ -1,7 +1,7 @@
 /**
  * Tests the spans created for jobs and calls, using the OpenTelemetry SDK and a simulated cluster.
  */
-import { afterEach, beforeEach, expect, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import {
   context,
@@ -19,6 +19,7 @@ import {
 } from "@opentelemetry/sdk-trace";
 import { instrument } from "../../../src/adapters/opentelemetry.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
+import { Nodes } from "../../../src/client/nodes.ts";
 import { PermanentError, SnoozeError } from "../../../src/index.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { earlierRelease, useWarnings } from "../library/jobs/support.ts";
@@ -285,8 +286,11 @@ test.each([0, 1])(
 test("below feature level 4, jobs are added without trace context, and only the first request is rejected", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
   const queue = t.boat.queue("q");
-  expect(await requestsOf(() => queue.add(0))).toEqual(["txn", "txn"]);
-  expect(await requestsOf(() => queue.add(1))).toEqual(["txn"]);
+  using rejections = spyOn(Nodes.prototype, "onLevelTooLow");
+  for (const data of [0, 1]) {
+    expect(await requestsOf(() => queue.add(data))).toEqual(["txn"]);
+    expect(rejections).toHaveBeenCalledTimes(1);
+  }
   await t.other.transact((tx) => tx.add(queue, 2));
   expect(await storedTraces()).toEqual([undefined, undefined, undefined]);
   await work();

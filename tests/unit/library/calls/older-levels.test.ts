@@ -13,24 +13,39 @@ afterEach(restoreStubs);
 const lacking = (feature) => (asked) => asked !== feature;
 
 test("trace context is dropped after any rejection that it could have caused", async () => {
-  const send = (result, supports?) =>
-    sendTraced(
-      { supports, send: async () => ("code" in result ? Promise.reject(result) : result) },
-      () => {},
-      {},
-    );
+  const [plain, traced] = [{ success: [] }, { success: [], isTraced: true }];
+  const withoutTrace = { reply: { kind: "transacted" } };
+  function send(result, supports?) {
+    const answer = async (operation) => {
+      if (operation === plain) return withoutTrace;
+      return "code" in result ? Promise.reject(result) : result;
+    };
+    return sendTraced({ supports, send: answer }, { plain, encode: () => traced }, {});
+  }
   const committed = { reply: { kind: "transacted" } };
-  expect([await send(committed), await send(committed, lacking("job-traces"))]).toEqual([
-    committed,
-    null,
-  ]);
+  expect(await send(committed)).toBe(committed);
+  expect(await send(committed, lacking("job-traces"))).toBe(withoutTrace);
   for (const refusal of [
     { reply: { kind: "store-full" } },
-    ...["level-too-low", "transaction-too-large", "not-permitted"].map(failure),
+    ...["transaction-too-large", "not-permitted"].map(failure),
   ])
-    expect(await send(refusal)).toBeNull();
-  for (const error of [failure("busy"), { code: "level-too-low" }])
+    expect(await send(refusal)).toBe(withoutTrace);
+  for (const error of [failure("busy"), { code: "not-permitted" }])
     await expect(send(error)).rejects.toBe(error);
+});
+
+test.each([
+  ["the level is known to be too low", lacking("job-traces")],
+  ["the trace makes it too large", () => true],
+])("a transaction is sent at once without its trace if %s", async (_, supports) => {
+  const plain = { success: [] };
+  const encode = () => {
+    throw failure("transaction-too-large");
+  };
+  const send = mock(async () => {});
+  const sending = sendTraced({ supports, send }, { plain, encode }, {});
+  expect(send.mock.calls).toEqual([[plain, {}]]);
+  await sending;
 });
 
 test("only a delayed schedule step with a clock key falls back to cluster time", async () => {
