@@ -4,6 +4,7 @@ import { expect, test } from "bun:test";
 import { type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { createCall, noOperation } from "../../../src/client/call.ts";
+import { createLink } from "../../../src/client/link.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { hasUnknownOutcome, PendingRequests } from "../../../src/client/pending-requests.ts";
 import { clientLimits } from "../../../src/client/timing.ts";
@@ -31,4 +32,16 @@ test("a response resets the request's backoff", () => {
   pending.timeouts = 2;
   requests.finishAttempt(attempt.id);
   expect(pending.timeouts).toBe(0);
+});
+
+test.each([
+  ["a write without a lane", { link: createLink("write") }, true],
+  ["a marker read", { link: createLink("read"), lane: "small" }, true],
+  ["another read", { link: createLink("read") }, false],
+])("%s returns to its position for a retry only if it has an order", (_, fields, isSorted) => {
+  const requests = new PendingRequests(seededRandom(1));
+  const pending = requests.add({ ...createCall(noOperation, at(1000)), ...fields }, at(0));
+  requests.scheduleRetry(pending, at(10));
+  requests.enqueue(pending);
+  expect(requests.isQueueUnsorted).toBe(isSorted);
 });

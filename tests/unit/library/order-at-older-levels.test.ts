@@ -1,6 +1,7 @@
 /** A write that needs a fallback for a lower feature level keeps its place among the client's calls. */
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
+import { Nodes } from "../../../src/client/nodes.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { clusterBehindLink } from "../../support/harness/linked-cluster.ts";
 
@@ -71,4 +72,20 @@ test("the late refusal of an earlier attempt does not count against the fallback
   const queue = boat.queue("q");
   await Promise.all([queue.add(0, { id: "i", delayMs: 60_000 }), queue.add(1, { id: "i" })]);
   expect((await queue.get("i")).data).toBe(0);
+});
+
+test.each([
+  ["no fallback", (boat) => boat.namespace("shop/").put("k", "", { expiresAt: 4e12 })],
+  [
+    "a fallback that is also too new",
+    (boat) => boat.queue("q").add(0, { id: "i", delayMs: 60_000, priority: 1 }),
+  ],
+])("a write with %s fails at once, and the client remembers the level", async (_, write) => {
+  using world = await start(2);
+  const { cluster, boat } = world;
+  using rejections = spyOn(Nodes.prototype, "onLevelTooLow");
+  const startedAt = cluster.now;
+  expect(await write(boat).catch((error) => error)).toMatchObject({ code: "level-too-low" });
+  expect(cluster.now - startedAt).toBeLessThan(100);
+  expect(rejections.mock.contexts[0].levelMax).toBe(2);
 });

@@ -22,11 +22,17 @@ test("a write passes no `get` while the values that it may replace fill the budg
   expect(budget.tryToPass(put("k", 200_000), [get("k")], "large")).toBe(true);
 });
 
-/** Returns how many `get` calls behind the operation can be passed at once, up to ten. */
-function countPasses(budget, operation) {
+/**
+ * Returns how many `get` calls behind the operations can be passed at once, up to ten. Null stands
+ * for a write that has not reached the core.
+ */
+function countPasses(budget, ...operations) {
   const gets = Array.from({ length: 10 }, () => {
-    const write = { ...createLink("write"), request: createCall(operation, 0) };
-    return { ...get("k"), link: { ...createLink("read"), after: [write] } };
+    const after = operations.map((operation) => ({
+      ...createLink("write"),
+      request: operation && createCall(operation, 0),
+    }));
+    return { ...get("k"), link: { ...createLink("read"), after } };
   });
   const passed = gets.filter((one) => budget.tryToPass(put("k", 1), [one, { ...one }], "small"));
   return passed.length;
@@ -42,6 +48,21 @@ test.each([
   ["a transaction", { kind: "txn" }, 4],
 ])("behind %s, the replies for an unread key fit into the node's limit", (_, operation, count) => {
   expect(countPasses(new HistoryBudget(), operation)).toBe(count);
+});
+
+test.each([
+  ["no write", []],
+  ["an unsent write", [null]],
+  ["a delete and a transaction", [{ kind: "delete", key: "k" }, { kind: "txn" }]],
+])("behind %s, an unread key may have the largest value", (_, operations) => {
+  expect(countPasses(new HistoryBudget(), ...operations)).toBe(4);
+});
+
+test("a small write is not remembered", () => {
+  const budget = new HistoryBudget();
+  const operation = { kind: "put", key: "k", condition: { kind: "always" } };
+  budget.onSent({ ...put("k", 10), operation }, "small");
+  expect(budget.valueCount).toBe(0);
 });
 
 test.each([
