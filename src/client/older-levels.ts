@@ -6,6 +6,7 @@
 import type { Millis } from "../base/ids.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
+import type { Operation } from "../store/operations/command.ts";
 import { levelOfOperation } from "../store/operations/levels.ts";
 import { isEtcdCaller } from "../store/operations/rights.ts";
 import type { Call, RequestSpec } from "./call.ts";
@@ -55,6 +56,13 @@ export function checkLargeCommand(leader: Node, pending: Call): Verdict {
   if (!hasStatus && leader.unreadableStatusAt < pending.submittedAt) return "ask-status";
   if (hasUnknownOutcome(pending)) return "send";
   return hasStatus ? rejectionOf(pending.spec, "level-too-low") : unreadableStatus;
+}
+
+/** Returns the best replacement for a write that needs more than `levelMax`, if there is one. */
+export function fallbackOf({ spec, settings }: Call, levelMax: number): Operation | null {
+  if (levelMax >= latestLevel || spec.kind !== "command") return null;
+  const fits = (operation: Operation): boolean => levelOfOperation(operation) <= levelMax;
+  return fits(spec.operation) ? null : (settings.fallbacks?.().find(fits) ?? null);
 }
 
 /**

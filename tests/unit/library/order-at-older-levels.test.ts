@@ -3,6 +3,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { StoreMachine } from "../../../src/store/machine.ts";
 import { clusterBehindLink } from "../../support/harness/linked-cluster.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -88,4 +89,15 @@ test.each([
   expect(await write(boat).catch((error) => error)).toMatchObject({ code: "level-too-low" });
   expect(cluster.now - startedAt).toBeLessThan(100);
   expect(rejections.mock.contexts[0].levelMax).toBe(2);
+});
+
+test("if the leader does not check the order, writes that it refuses together stay in order", async () => {
+  using _ = spyOn(StoreMachine.prototype, "isSettled").mockReturnValue(true);
+  using world = await start(2);
+  const queue = world.boat.queue("q");
+  adds.subscribe(tracer);
+  const traced = queue.add("first", { id: "i" });
+  adds.unsubscribe(tracer);
+  await Promise.all([traced, queue.add("second", { id: "i" })]);
+  expect((await queue.get("i")).data).toBe("first");
 });
