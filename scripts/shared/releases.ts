@@ -25,6 +25,7 @@ export const releaseNames = [
   "d64cebbd",
   "8238368c",
   "af227e35",
+  "5338acee",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -40,6 +41,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   d64cebbd: "d64cebbdcb08170784dfb44dae46b3f1774fcd98",
   "8238368c": "8238368cf380c1f1dab8593afe8a16aa927c4ada",
   af227e35: "af227e357783cccdf500841d459f58b93a43d607",
+  "5338acee": "5338acee11c57ea3bffc95381b3b1947e5d2782f",
 };
 
 export type Release = {

@@ -45,6 +45,7 @@ const releases = [
   { commit: "d64cebbd", version: "0.7.0", level: 7 },
   { commit: "8238368c", version: "0.8.0", level: 7 },
   { commit: "af227e35", version: "0.9.0", level: 8 },
+  { commit: "5338acee", version: "0.10.0", level: 8 },
 ] as const;
 
 for (const { commit, version, level } of oldestAndNewest(releases))
