@@ -161,9 +161,28 @@ export async function explainFullStore(
   error: unknown,
 ): Promise<void> {
   if (!isFullError(error)) return;
+  explainedErrors.set(error, { queue: keys.name, message: error.message });
   const advice = await describeFillingQueue(calls, keys);
   const text = formatAdvice(advice, calls.clusterFlags);
   error.message += toSafeMessage(withFlags(text, calls.clusterFlags?.() ?? []));
+}
+
+/** The queue whose write was rejected, and the message before `explainFullStore` extended it. */
+const explainedErrors = new WeakMap<Error, Readonly<Record<"queue" | "message", string>>>();
+
+/** @internal Returns whether the store has rejected a write to this queue with the error. */
+export const isRejectedIn = (keys: QueueKeys, error: Error): boolean =>
+  explainedErrors.get(error)?.queue === keys.name;
+
+/**
+ * @internal Like `explainFullStore`, for a job that adds jobs to its own queue. The usual advice for
+ * a backlog is replaced, because more workers would only get the same error.
+ */
+export function explainFollowUps(error: Error): void {
+  error.message =
+    `${explainedErrors.get(error)?.message ?? error.message}. The job adds follow-up jobs to its own queue, ` +
+    "where they wait behind the jobs that cannot finish. Free some space to resume. To prevent this, add " +
+    "follow-up jobs with `tx.add`, either to a second queue or with a higher priority, such as `priority: -1`";
 }
 
 /**

@@ -14,7 +14,7 @@ import { resultStep } from "../job-result.ts";
 import { runMessage, runs } from "../job-tracing.ts";
 import type { Job } from "../job-types.ts";
 import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
-import { explainFullStore } from "../queue-groups.ts";
+import { explainFollowUps, explainFullStore, isRejectedIn } from "../queue-groups.ts";
 import { chooseBackoffMs } from "./backoff.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
@@ -307,7 +307,7 @@ export class JobRun {
         (await unlessFull(complete(encodeBare(record, kept.end)))) ??
         (await unlessFull(complete(smallest)));
       if (smaller === null && fullStore.count === 0)
-        void explainFullStore(host, keys, error).then(() =>
+        void this.#explainRejectedCommit(error, steps).then(() =>
           reports.onSetback(
             error,
             taken,
@@ -334,6 +334,15 @@ export class JobRun {
     return outcome !== "conflict";
   }
 
+  async #explainRejectedCommit(error: BoatError, steps: readonly AnyTxnStep[]): Promise<void> {
+    const { host, keys } = this.#runner;
+    const addsToOwnQueue = steps.some(
+      (step) => "schedule" in step && step.schedule.startsWith(keys.all),
+    );
+    if (addsToOwnQueue) explainFollowUps(error);
+    else await explainFullStore(host, keys, error);
+  }
+
   async #onConflict({ count, error }: Conflict): Promise<void> {
     const { host, reports } = this.#runner;
     const taken = this.#taken;
@@ -351,7 +360,7 @@ export class JobRun {
   }
 
   async #onThrown(thrown: unknown): Promise<void> {
-    const { host, settings, reports } = this.#runner;
+    const { host, keys, settings, reports } = this.#runner;
     const taken = this.#taken;
     if (taken.loss === "cancelled") return;
     if (taken.isCut) return await taken.giveBack();
@@ -365,6 +374,7 @@ export class JobRun {
       return await taken.giveBack();
     }
     if (isFullError(thrown)) {
+      if (isRejectedIn(keys, thrown)) explainFollowUps(thrown);
       reports.onSetback(thrown, taken, "was delayed without using up an attempt");
       return await taken.retryAfter(fullStoreDelayMs);
     }

@@ -2,11 +2,14 @@
  * Waits until one of a queue's schedules is due, and then adds a job for that schedule (see
  * schedules.ts). If the queue has no schedules, the scheduler performs only two reads.
  */
+import { toSafeMessage } from "../../../base/safe-message.ts";
 import { parseTrigger } from "../../../store/operations/queues/queue-keys.ts";
+import { quote } from "../../errors.ts";
+import type { KeyCalls } from "../../key-calls.ts";
 import { Alarm } from "../../recipes/alarm.ts";
 import { type Host, retryMs } from "../../recipes/host.ts";
 import { Retries } from "../../recipes/retries.ts";
-import type { QueueKeys } from "../jobs.ts";
+import { isFullError, type QueueKeys } from "../jobs.ts";
 import { setBackMsMax } from "../schedule-times.ts";
 import { rewindSchedules, runTrigger } from "../schedules.ts";
 import { waitMsMax } from "./due-jobs.ts";
@@ -93,7 +96,7 @@ export class Scheduler {
         if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
         // If another process has reserved the schedule, poll again later. That process normally
         // signals the workers when it commits, but it might die first.
-        return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
+        return (await this.#runTrigger(root, trigger.key, now)) ? 0 : retryMs;
       }),
     );
     let waitMs = waitMsMax;
@@ -102,5 +105,18 @@ export class Scheduler {
       waitMs = Math.min(waitMs, outcome.value);
     }
     return waitMs;
+  }
+
+  /** Like `runTrigger`, but a "store-full" error names the schedule. */
+  async #runTrigger(root: KeyCalls, key: string, now: number): Promise<boolean> {
+    const keys = this.#keys;
+    try {
+      return await runTrigger(root, keys, { key, now });
+    } catch (error) {
+      if (!isFullError(error)) throw error;
+      const schedule = `schedule ${quote(parseTrigger(keys, key).name)} in queue ${quote(keys.name)}`;
+      error.message = toSafeMessage(`${schedule} cannot add its job: ${error.message}`);
+      throw error;
+    }
   }
 }

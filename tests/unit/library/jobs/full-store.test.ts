@@ -4,6 +4,7 @@ import { BoatError, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
 import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
 import { sampled } from "../../../support/harness/sweep.ts";
+import { fillStore, restartWithQuota } from "../../patterns/support.ts";
 import { times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
 
@@ -139,4 +140,71 @@ describe("in a store whose jobs have used up their reserve", () => {
     await t.cluster.advance("5s");
     expect(await queue.counts()).toEqual({ ...none, failed: 3 });
   });
+});
+
+describe("jobs that add follow-up jobs in a full store", () => {
+  const advice = "either to a second queue or with a higher priority, such as `priority: -1`";
+  const followUp = "x".repeat(3000);
+
+  /** Returns the messages of the errors that a worker with this handler reports. */
+  async function runInFullStore(handler, jobs: number): Promise<string[]> {
+    await restartWithQuota(t, 200_000 + 500 * jobs);
+    const queue = t.boat.queue("q");
+    await queue.addMany(times(jobs, () => ({ data: "parent", keepIdMs: 0 })));
+    await queue.add("x".repeat(100_000), { delayMs: 3_600_000 });
+    for (let at = 0; await unlessFull(t.boat.put(`filler/${at}`, "x".repeat(100_000))); ) at += 1;
+    await fillStore(t.boat);
+    const messages: string[] = [];
+    await t.boat.queue("second").work(() => undefined);
+    await queue.work((job, context) => (job.data === "parent" ? handler(context.tx) : undefined), {
+      onError: ({ message }) => void messages.push(message),
+    });
+    await t.cluster.advance("5s");
+    return messages;
+  }
+
+  test.each([
+    ["`tx.add`", (tx) => tx.add(t.boat.queue("q"), followUp.repeat(30))],
+    ["`add`", () => t.boat.queue("q").add(followUp)],
+  ])("with %s to their own queue, the error names what helps", async (_, handler) => {
+    const [message] = await runInFullStore(handler, 1);
+    expect(message).toStartWith("the store would exceed its quota");
+    expect(message).toEndWith(advice);
+    expect(message).not.toContain("more workers");
+  });
+
+  test.each([
+    ["`tx.add`", (tx) => tx.add(t.boat.queue("q2"), followUp.repeat(30))],
+    ["`add`", () => t.boat.queue("q2").add(followUp)],
+  ])("with %s to another queue, the error names the largest queue", async (_, handler) => {
+    const [message] = await runInFullStore(handler, 1);
+    expect(message).toContain('Queue "q" uses');
+    expect(message).not.toContain(advice);
+  });
+
+  test.each([
+    ["a second queue", "second", {}],
+    ["a higher priority", "q", { priority: -1 }],
+  ])("%s keeps the work moving [slow]", async (_, name, options) => {
+    await runInFullStore(
+      (tx) => tx.add(t.boat.queue(name), followUp, { ...options, keepIdMs: 0 }),
+      1100,
+    );
+    await t.cluster.advance("10m");
+    expect(await t.boat.queue("q").counts()).toEqual({ ...none, delayed: 1 });
+  });
+});
+
+test("if a full store rejects a scheduled run, the error names the schedule", async () => {
+  await restartWithQuota(t);
+  const queue = t.boat.queue("q");
+  await queue.repeat("purge", "x".repeat(60_000), { everyMs: 2000 });
+  await fillStore(t.boat);
+  const errors = [];
+  await queue.work(() => undefined, { onError: (error) => void errors.push(error) });
+  await t.cluster.advance("3s");
+  expect(errors[0].code).toBe("store-full");
+  expect(errors[0].message).toStartWith(
+    'schedule "purge" in queue "q" cannot add its job: the store would exceed its quota',
+  );
 });
