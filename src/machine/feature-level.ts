@@ -36,5 +36,8 @@ export const noiseLevel: FeatureLevel = featureLevel(6);
 /** The first level at which a store records how it began, and where its members have run. */
 export const lineageLevel: FeatureLevel = featureLevel(7);
 
+/** The first level at which a store has caches, whose entries it may evict. */
+export const cacheLevel: FeatureLevel = featureLevel(9);
+
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(8);
+export const latestLevel: FeatureLevel = featureLevel(9);

@@ -24,6 +24,9 @@
  * 7. No new operations. Lower charges for groups, a surcharge that yields to them, and restores
  *    beyond the quota (size-rules.ts). No quota refuses moving a job (queues/job-moves.ts).
  * 8. `coalesce` in "schedule" (queues/coalesce.ts).
+ * 9. No new operations. The keys under a reserved prefix are cache entries (cache-keys.ts), which
+ *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
+ *    waiting run may use the reserve (keys/reserve.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -65,6 +68,7 @@ export type LevelTable = {
 export const levelTable: LevelTable = {
   limits: [
     firstLevelLimits,
+    secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,

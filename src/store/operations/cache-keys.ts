@@ -1,0 +1,21 @@
+/**
+ * Defines the format of a cache's keys. An entry's key is `~boat-cache/NAME/:KEY`. As with queues, a
+ * name cannot contain `/:`, so one cache's keys never fall into another cache's range.
+ *
+ * At feature level 9 and above, every key under the prefix is an entry, which the store may evict
+ * (store/caches/). Below that level, these keys are ordinary.
+ */
+import { nameEnd } from "./queues/queue-keys.ts";
+
+export const cachesPrefix = "~boat-cache/";
+
+/** Returns the prefix that all of a cache's keys share. */
+export const cachePrefixOf = (name: string): string => cachesPrefix + name + nameEnd;
+
+export const isCacheKey = (key: string): boolean => key.startsWith(cachesPrefix);
+
+/** Returns the name of the cache that a key belongs to, or undefined if it is outside all caches. */
+export function cacheNameOf(key: string): string | undefined {
+  const end = isCacheKey(key) ? key.indexOf(nameEnd, cachesPrefix.length + 1) : -1;
+  return end < 0 ? undefined : key.slice(cachesPrefix.length, end);
+}
