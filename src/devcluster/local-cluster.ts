@@ -54,7 +54,7 @@ export type ClusterEvent =
    */
   | { readonly kind: "page"; readonly page: string }
   /** The cluster stays at `level`, because the latest level would nearly fill the store. */
-  | { readonly kind: "level-held-back"; readonly level: number }
+  | { readonly kind: "level-held-back"; readonly level: number; readonly lacksSpace: boolean }
   /** The etcd gateway has started. */
   | { readonly kind: "etcd"; readonly address: string };
 
@@ -100,7 +100,7 @@ const failedNodeLogLines = 5;
 export class LocalCluster {
   readonly #options: LocalClusterOptions;
   /** Whether the last status said that the store has no space for the latest feature level. */
-  #lacksSpace = false;
+  #isLevelHeldBack = false;
   readonly #supervisor: Supervisor;
   readonly #token = randomBytes(24).toString("base64url");
   readonly #startedAt = performance.now();
@@ -364,8 +364,10 @@ export class LocalCluster {
     const status = clusterLevel(nodes.flatMap((node) => node.status ?? []));
     if (quorum !== "yes" || status === null) return;
     const { level, lacksSpace } = status;
-    if (lacksSpace && !this.#lacksSpace) this.#options.onEvent({ kind: "level-held-back", level });
-    this.#lacksSpace = lacksSpace;
+    const isHeldBack = lacksSpace || (status.hasReservedKeys && status.possible === level);
+    if (isHeldBack && !this.#isLevelHeldBack)
+      this.#options.onEvent({ kind: "level-held-back", level, lacksSpace });
+    this.#isLevelHeldBack = isHeldBack;
     if (status.possible === level) return;
     const { plan, keys } = this.#options;
     // If this fails, the next poll tries again.

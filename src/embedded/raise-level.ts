@@ -6,14 +6,17 @@
  * node may be running an earlier release. If the level were raised, that process would be unable to
  * take over the node. The level is therefore only raised while no such process is connected.
  *
- * The node refuses a raise that would nearly fill the store (replica/level-keeper.ts).
+ * The node refuses a raise that would nearly fill the store, or turn existing keys into cache
+ * entries (replica/level-keeper.ts).
  */
+
 import type { FeatureLevel } from "../base/ids.ts";
-import { latestLevel } from "../machine/feature-level.ts";
+import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import type { Logger } from "../node/logger.ts";
 import type { Admission } from "../node/start-node.ts";
 import { deferred } from "../platform/deferred.ts";
 import { systemClock } from "../platform/system.ts";
+import { cachesPrefix } from "../store/operations/cache-keys.ts";
 import { pause } from "./sharing/greeting.ts";
 import type { Guests } from "./sharing/guests.ts";
 
@@ -74,6 +77,7 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
     const messages = {
       raised: `raised the feature level of ${folder} from ${level} to ${latestLevel}: earlier releases can no longer open it`,
       "no-space": `${stays}: the store would be nearly full at the new level, which also counts queues and job groups. Increase \`memoryBytes\`, or restart once the store is smaller`,
+      "reserved-keys": `${folder} stays below feature level ${cacheLevel}, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}", which that level reserves for caches. Move or delete these keys, and restart`,
       "timed-out": `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`,
     };
     log.warn(messages[await node.raiseLevel()]);

@@ -37,7 +37,7 @@ import { findBuildOutput } from "./surroundings.ts";
  */
 const levelTiming = { waitMs: 30_000, pollMs: 10 } as const;
 
-type RaiseOutcome = "raised" | "no-space" | "timed-out";
+type RaiseOutcome = "raised" | "no-space" | "reserved-keys" | "timed-out";
 
 /** Information about the cluster, available once the node is a member. */
 export type Admission = {
@@ -187,10 +187,10 @@ function becomeMember(node: OpenNode, listener: NodeListener, signal: AbortSigna
 }
 
 async function raiseLevel({ replica, push }: OpenNode, signal: AbortSignal): Promise<RaiseOutcome> {
-  const isRaised = (): boolean => replica.applier.level >= latestLevel;
+  const isRaised = (): boolean => replica.applier.level >= replica.highestLevel;
   const isDone = (): boolean => isRaised() || replica.isRaiseRefused || signal.aborted;
   await pollUntil(isDone, levelTiming, () => push({ kind: "raise-level" }));
-  if (isRaised()) return "raised";
+  if (isRaised()) return replica.applier.level < latestLevel ? "reserved-keys" : "raised";
   return replica.isRaiseRefused ? "no-space" : "timed-out";
 }
 

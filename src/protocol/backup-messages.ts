@@ -38,14 +38,22 @@ const backupQuery = union({
    * support feature level 3.
    */
   ttls: [4, { leases: array(uint, ttlQueryLeasesMax) }],
+  /**
+   * Like `changes`, but leaves out all keys under the caches' prefix. They do not count toward `skip`
+   * either. The node must support feature level 9.
+   */
+  "changes-without-caches": [5, { from: revision, to: revision, skip: uint }],
 });
 export type BackupQuery = ValueOf<typeof backupQuery>;
 
 /** The backup queries that are answered by the state machine. */
-export type ChangesQuery = Extract<BackupQuery, { kind: "changes" | "ttls" }>;
+export type ChangesQuery = Extract<
+  BackupQuery,
+  { kind: "changes" | "changes-without-caches" | "ttls" }
+>;
 
 export const isChangesQuery = (query: BackupQuery): query is ChangesQuery =>
-  query.kind === "changes" || query.kind === "ttls";
+  query.kind === "changes" || query.kind === "changes-without-caches" || query.kind === "ttls";
 
 const backupAnswer = union({
   /** The node does not have the requested data yet. */

@@ -87,6 +87,7 @@ export class BackupServer {
         );
       }
       case "changes":
+      case "changes-without-caches":
       case "ttls":
         return respond(readChanges(query, from));
       case "stored":

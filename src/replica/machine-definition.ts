@@ -51,6 +51,11 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
     machine: Machine,
     raise: { readonly level: FeatureLevel; readonly isAlone: boolean },
   ): boolean;
+  /**
+   * Returns the highest feature level that does not change the meaning of existing data, including
+   * any that the `unapplied` commands may write.
+   */
+  highestSafeLevel?(machine: Machine, unapplied: Iterable<Uint8Array>): FeatureLevel;
   /** Returns the fields to add to the node's status. */
   describe?(machine: Machine): readonly Sexp[];
   /** Returns further fields, which are left out of the short status that clients poll. */

@@ -240,10 +240,15 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     step(state, now, { kind: "transfer-leadership", target: transferee });
   }
 
+  /** The level that the "raise-level" input aims for. */
+  get highestLevel(): FeatureLevel {
+    return this.#components.levels.highestLevel;
+  }
+
   #raiseOwnLevel(): void {
-    const { now, supportedLevel, adminHandler } = this.#components;
+    const { now, adminHandler } = this.#components;
     if (this.#components.otherMembers().length > 0) return;
-    const upgrade = { kind: "upgrade", level: supportedLevel } as const;
+    const upgrade = { kind: "upgrade", level: this.highestLevel } as const;
     this.isRaiseRefused = adminHandler.handle(now, upgrade).kind === "refused";
   }
 

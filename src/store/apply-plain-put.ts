@@ -15,7 +15,7 @@ import { decodePutKey, decodePutValue, type EncodedPut } from "./operations/plai
 import { queuesPrefix } from "./operations/queues/queue-keys.ts";
 import { coversKeyBytes } from "./operations/rights.ts";
 import { itemBytes } from "./operations/sizes/size-rules.ts";
-import { makeSpace } from "./queues/make-space.ts";
+import { excessOf, makeSpace, refuseEntry, trimCaches } from "./queues/make-space.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 
@@ -63,9 +63,16 @@ export function applyPlainPut(
   store.keyQuota = actor?.quota ?? null;
   markTime(store);
   limitHistory(store);
-  const lookup = lookupRequest(store.sessions, put, time);
-  if (lookup.kind === "reply") return lookup.reply;
   const revision = nextRevision(store.keys.revision);
+  const excess = excessOf(store);
+  const reply = applyOnce(store, put, revision);
+  trimCaches(store, excess, revision);
+  return reply;
+}
+
+function applyOnce(store: Store, put: EncodedPut, revision: Revision): Reply {
+  const lookup = lookupRequest(store.sessions, put, store.time);
+  if (lookup.kind === "reply") return lookup.reply;
   const reply = refusePlainPut(store, put, revision) ?? writePlainPut(store, put, revision);
   cacheReply(store.sessions, lookup, put.sequence, reply);
   return reply;
@@ -77,6 +84,10 @@ export function applyPlainPut(
  * also counts the space freed by overwriting the old value.
  */
 function refusePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply | null {
+  if (store.keys.isEntryBytes({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo })) {
+    const entry = { key: decodePutKey(put), value: decodePutValue(put), hasTtl: false };
+    return refuseEntry(store, entry, revision);
+  }
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
   if (!mayBeQueueKey(put) && fitsQuotas(store, bytes)) return null;
   const write = { value: decodePutValue(put), lease: noLease };

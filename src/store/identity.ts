@@ -14,10 +14,11 @@ import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "
 import { lineageLevel } from "../machine/feature-level.ts";
 import { removeSessions, type Sessions } from "../machine/sessions.ts";
 import type { Configuration } from "../raft/types.ts";
-import type { Keyspace } from "./keys/keyspace.ts";
+import { deleteUnboundedRange, type Keyspace } from "./keys/keyspace.ts";
 import { resumeQuota } from "./keys/quota.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { removeLease } from "./leases/leases.ts";
+import { cachesPrefix } from "./operations/cache-keys.ts";
 import { emptyRevision, type Reply } from "./operations/command.ts";
 import {
   type IdentityOperation,
@@ -85,7 +86,7 @@ export function applyRestoreStep(
   const successor = operation.kind === "restore-begin" && !isSame ? operation.successor : null;
   const isReplaced = "replaces" in operation && operation.replaces === identity.restoreMark;
   const isMarkedByOther = identity.restoreMark !== null && !isSame && !isReplaced;
-  if (successor === null ? isMarkedByOther : keys.size > 0) {
+  if (successor === null ? isMarkedByOther : keys.size > keys.caches.entries) {
     const reason = isMarkedByOther ? "other-restore" : "not-empty";
     return { kind: "restore-refused", reason, identity };
   }
@@ -105,7 +106,12 @@ export function applyRestoreStep(
     const { id, parent, revision } = successor;
     setIdentity(store, { id, parent, unnamedUntil: noRevision, restoreMark });
     recordOrigin(store, "restored", revision);
-    applyJump(store, context, { kind: "jump", revision, compactsAlways: true });
+    // A store that has only cache entries counts as empty.
+    const caches = { prefix: cachesPrefix, from: "", to: "" };
+    deleteUnboundedRange(store, caches, { count: keys.caches.entries, revision: context.revision });
+    store.slices.add(1, () =>
+      applyJump(store, context, { kind: "jump", revision, compactsAlways: true }),
+    );
     for (const lease of leases.byId.values()) removeLease(leases, lease);
     // The session that sent this request is kept, because the reply must be cached in that session
     // for retries.

@@ -5,13 +5,16 @@
  */
 
 import { must } from "../base/assert.ts";
-import { addToIndex } from "../base/ids.ts";
+import { addToIndex, type FeatureLevel } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import { latestLevel } from "../machine/feature-level.ts";
+import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import type { Entry } from "../raft/types.ts";
+import { highestSafeLevel } from "./caches/reserved-prefix.ts";
+import { createKeyspace, type Keyspace } from "./keys/keyspace.ts";
 import { hasAuthor } from "./operations/author-header.ts";
 import type { Operation, StoreCommand } from "./operations/command.ts";
 import { decodeCommand, encodeCommand } from "./operations/encoding.ts";
+import { storeLimits } from "./operations/limits.ts";
 import { viewPlainPut } from "./operations/plain-put.ts";
 import { chooseJump, randomStoreId } from "./operations/revision-jump.ts";
 
@@ -20,21 +23,30 @@ type Recovery = {
   /** The value of `Leases.idOffset` in the snapshot. */
   readonly snapshotLeaseOffset?: number;
   readonly snapshotHasKeys?: boolean;
+  /** The keys in the snapshot, if there is one. */
+  readonly snapshot?: Keyspace | undefined;
   readonly unixMs: number;
   readonly random: Random;
 };
 
 /**
  * Returns the entries to append to a recovered log. They upgrade the cluster to the latest feature
- * level, assign a new store ID, register a session, and jump to a higher revision.
+ * level that is safe for its keys, assign a new store ID, register a session, and jump to a higher revision.
  *
  * If the cluster has ever had named keys, a final entry revokes them all. The lost log entries may
  * have contained revocations, and there is no way to tell which keys were affected.
  */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
-  { snapshotRevision, snapshotLeaseOffset = 0, snapshotHasKeys = false, unixMs, random }: Recovery,
+  recovery: Recovery,
 ): readonly Entry[] {
+  const {
+    snapshotRevision,
+    snapshotLeaseOffset = 0,
+    snapshotHasKeys = false,
+    unixMs,
+    random,
+  } = recovery;
   const { index, term, time } = must(entries.at(-1), "a recovered log ends with its members");
   const highest = entries.reduce(
     (max, entry) => Math.max(max, jumpTarget(entry)),
@@ -59,7 +71,13 @@ export function recoveryJumpEntries(
     ),
   ];
   return [
-    { index: addToIndex(index, 1), term, time, kind: "level", body: latestLevel },
+    {
+      index: addToIndex(index, 1),
+      term,
+      time,
+      kind: "level",
+      body: recoveredLevel(entries, recovery),
+    },
     ...commands.map(
       (command, at): Entry => ({
         index: addToIndex(index, 2 + at),
@@ -70,6 +88,13 @@ export function recoveryJumpEntries(
       }),
     ),
   ];
+}
+
+function recoveredLevel(entries: readonly Entry[], { snapshot }: Recovery): FeatureLevel {
+  if (entries.some((entry) => entry.kind === "level" && entry.body >= cacheLevel))
+    return latestLevel;
+  const commands = entries.flatMap((entry) => (entry.kind === "command" ? [entry.body] : []));
+  return highestSafeLevel(snapshot ?? createKeyspace(storeLimits), commands);
 }
 
 /**

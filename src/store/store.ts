@@ -14,6 +14,7 @@ import {
   nextRevision,
   noRevision,
   previousRevision,
+  type Revision,
 } from "../base/ids.ts";
 import { firstLevel, momentsLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
@@ -38,6 +39,7 @@ import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
 import { countKeys } from "./keys/count.ts";
 import {
+  createDeletionBudget,
   createKeyspace,
   deleteKey,
   deleteKeys,
@@ -48,6 +50,7 @@ import {
   keysToDelete,
   listKeys,
   listKeysReversed,
+  planUnboundedDeletion,
   putValue,
   viewAt,
 } from "./keys/keyspace.ts";
@@ -59,6 +62,7 @@ import {
   type StoreFull,
   shortageOfGrowth,
 } from "./keys/quota.ts";
+import { cacheIntervals } from "./keys/range-sizes.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
 import {
@@ -73,8 +77,10 @@ import type { TimeCommand } from "./operations/clock-operations.ts";
 import {
   type HistoryItem,
   isConditionMet,
+  isInRange,
   isReversedList,
   type KeyExpiry,
+  type KeyRange,
   type LeaseId,
   noLease,
   type Operation,
@@ -82,6 +88,7 @@ import {
   type ReadOperation,
   type Reply,
   type StoreCommand,
+  type StoredValue,
   type StoreLimits,
   type UpdateOperation,
   type WriteOperation,
@@ -96,7 +103,13 @@ import { affectsSlots } from "./operations/queues/queue-keys.ts";
 import { queueRulesAt } from "./operations/queues/queue-rules.ts";
 import { sizeRulesAt } from "./operations/sizes/size-rules.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
-import { makeSpace } from "./queues/make-space.ts";
+import {
+  evictForDeletion,
+  excessOf,
+  makeSpace,
+  refuseEntry,
+  trimCaches,
+} from "./queues/make-space.ts";
 import { dropPayloads, reportedKeyBytes } from "./queues/payloads.ts";
 import { answerQueueQuery, listTurns } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
@@ -185,10 +198,21 @@ export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimit
   const before = keys.sizeRules;
   const after = sizeRulesAt(level);
   keys.sizeRules = after;
+  if (after.hasCaches && !before.hasCaches) openCaches(store);
   if (after.keyOverheadBytes === before.keyOverheadBytes && after.keyCopies === before.keyCopies)
-    return;
+    return keys.sizes.count(keys, slices);
   keys.sizes.recount(keys, slices);
   queues.recount(before, slices);
+}
+
+function openCaches({ keys, access, slices }: Store): void {
+  keys.sizes.track(cacheIntervals);
+  access.coverCaches();
+  // The leader does not raise the level while the prefix holds keys. Applying a log must not depend
+  // on that check, though.
+  const { from, to } = cacheIntervals[0]!;
+  const remaining = keys.keysFrom(from);
+  slices.add(keys.countBetween(from, to), () => keys.adoptEntry(remaining.next().value!));
 }
 
 export function setQuota(store: Store, quota: Capacity): void {
@@ -240,6 +264,19 @@ export function beginCommand(
     revision: nextRevision(store.keys.revision),
     owner: actor?.owner,
   };
+  const excess = excessOf(store);
+  const reply = runCommand(store, context, command, actor);
+  trimCaches(store, excess, context.revision);
+  return reply;
+}
+
+function runCommand(
+  store: Store,
+  context: EntryContext,
+  command: StoreCommand,
+  actor: Actor | null,
+): Reply {
+  const { index, time } = context;
   switch (command.kind) {
     case "register": {
       const session = registerSession(store.sessions, index, time);
@@ -311,8 +348,14 @@ function applyRequest(
 function applyWrite(store: Store, context: EntryContext, operation: WriteOperation): Reply {
   const { revision } = context;
   const { keys } = store;
-  const refuseGrowth = (key: string, bytes: number): StoreFull | null =>
-    makeSpace(store, shortageOfGrowth(store, key, bytes), revision);
+  const refuseChange = (key: string, stored: StoredValue, value: Uint8Array): StoreFull | null =>
+    keys.isEntry(key)
+      ? refuseEntry(store, { key, value, hasTtl: stored.lease !== noLease }, revision)
+      : makeSpace(
+          store,
+          shortageOfGrowth(store, key, value.length - stored.value.length),
+          revision,
+        );
   switch (operation.kind) {
     case "put":
       return applyConditionalPut(store, context, operation);
@@ -326,11 +369,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     case "delete-range": {
       if (needsIndexUpdate(store, firstKey(operation)))
         return applyAsStep(store, context, operation);
-      if (operation.isUnbounded) {
-        const count = deleteUnboundedRange(store, operation, revision);
-        if (count === null) return { kind: "range-too-large" };
-        return { kind: "range-deleted", revision: keys.revision, keys: count };
-      }
+      if (operation.isUnbounded) return applyUnboundedDelete(store, operation, revision);
       const deleted = keysToDelete(keys, operation, null);
       if (deleted === null) return { kind: "range-too-large" };
       deleteKeys(store, deleted, revision);
@@ -344,7 +383,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         return { kind: "condition-failed", revision: stored.revision };
       }
       const { lease } = stored;
-      const full = refuseGrowth(key, value.length - stored.value.length);
+      const full = refuseChange(key, stored, value);
       if (full !== null) return full;
       putValue(store, key, value, { revision, lease });
       return { kind: "written", revision, lease };
@@ -364,7 +403,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       const lease =
         stored === undefined
           ? leaseForPut(store, context, { key, value, expiry })
-          : (refuseGrowth(key, value.length - stored.value.length) ?? stored.lease);
+          : (refuseChange(key, stored, value) ?? stored.lease);
       if (typeof lease !== "number") return lease;
       putValue(store, key, value, { revision, lease });
       return { ...result, revision };
@@ -421,6 +460,15 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     default:
       return unreachable(operation);
   }
+}
+
+function applyUnboundedDelete(store: Store, range: KeyRange, revision: Revision): Reply {
+  const budget = createDeletionBudget(store);
+  const count = planUnboundedDeletion(store, range, budget);
+  if (count === null) return { kind: "range-too-large" };
+  evictForDeletion(store, budget, { revision, isSpared: (key) => isInRange(range, key) });
+  deleteUnboundedRange(store, range, { count, revision });
+  return { kind: "range-deleted", revision: store.keys.revision, keys: count };
 }
 
 /**

@@ -11,8 +11,10 @@ import { unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
+import { EntrySpace } from "./caches/entry-space.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import {
+  createDeletionBudget,
   type DeletionBudget,
   deleteKey,
   firstKey,
@@ -24,12 +26,7 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import {
-  refuseAdmissions,
-  shortageOfWrites,
-  unboundedDeletionBytesMax,
-  usedBytes,
-} from "./keys/quota.ts";
+import { growthOfWrites, refuseAdmissions, shortageOfWrites, usedBytes } from "./keys/quota.ts";
 import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
@@ -68,7 +65,7 @@ import { Coalescer } from "./queues/coalesce.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { updateQueues } from "./queues/level-4/group-index.ts";
-import { planDrops } from "./queues/make-space.ts";
+import { evictForDeletion, planDrops } from "./queues/make-space.ts";
 import { dropData, dropPayloadsOfAuthor } from "./queues/payloads.ts";
 import type { QueueTable } from "./queues/queue-table.ts";
 import type { QueueView } from "./queues/queue-view.ts";
@@ -99,7 +96,7 @@ export function applyTransaction(
 ): Reply {
   const view = new TransactionView(store, transaction.isUnbounded === true);
   if (store.quota !== null) view.roomBytes = quotaBytesOf(store.quota) - usedBytes(store);
-  if (view.isUnbounded) view.deletionBudget = { bytes: unboundedDeletionBytesMax(store) };
+  if (view.isUnbounded) view.deletionBudget = createDeletionBudget(store);
   const leases = new TransactionLeases(store.leases, entry);
   const selected = selectBranch(view, transaction);
   if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
@@ -112,6 +109,13 @@ export function applyTransaction(
   if (view.rules.groupIndex === "stored") updateQueues(view);
   else finishJobChanges(view, entry.clock);
   if (view.hasOversizedWrite) return { kind: "range-too-large" };
+  const otherWrites = view.hasEntry
+    ? new Map([...view.writes].filter(([key]) => !store.keys.isEntry(key)))
+    : view.writes;
+  if (view.hasEntry) {
+    if (attachesEntry(store, view)) return { kind: "lease-limit", of: "keys" };
+    dropUnfitEntries(view, new EntrySpace(store, growthOfWrites(store, otherWrites)));
+  }
   const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
   for (const [id, keys] of attached) {
     // Only existing leases are checked against the per-lease key limits. A new lease starts out
@@ -121,18 +125,44 @@ export function applyTransaction(
       return { kind: "lease-limit", of: "keys" };
   }
   const full = view.hasPut ? refuseAdmissions(store, view.admissions) : null;
-  const restartedJobs = view.coalescer?.restartedJobs;
+  const origins = {
+    restartedJobs: view.coalescer?.restartedJobs,
+    isRateLimit: view.admissions.size === view.writes.size,
+  };
   const drops =
-    full ??
-    planDrops(store, view.hasPut ? shortageOfWrites(store, view.writes, restartedJobs) : null);
+    full ?? planDrops(store, view.hasPut ? shortageOfWrites(store, otherWrites, origins) : null);
   if (drops.kind === "store-full") return drops;
   if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
   dropPayloadsOfAuthor(store, view);
   for (const [queue, count] of view.crashes ?? []) addCrashes(view, queue, count);
   const revision = view.writeRevision;
-  commit(store, view);
+  if (view.deletionBudget !== null)
+    evictForDeletion(store, view.deletionBudget, {
+      revision,
+      isSpared: (key) => view.writes.has(key),
+    });
+  commit(store, view, revision);
   dropData(store, drops.keys, revision);
   return reply;
+}
+
+/** Returns true if the transaction attaches a cache entry to a lease. A TTL is allowed. */
+function attachesEntry({ keys, leases }: Keyspace, { writes }: TransactionView): boolean {
+  for (const [key, write] of writes)
+    if (write !== null && keys.isEntry(key) && leases.byId.has(write.lease)) return true;
+  return false;
+}
+
+/**
+ * Turns the puts of cache entries that cannot be stored into deletes, as if they were evicted at
+ * once. An entry must not cause the transaction's other writes to be refused.
+ */
+function dropUnfitEntries(view: TransactionView, space: EntrySpace): void {
+  for (const [key, write] of view.writes) {
+    if (write === null || !view.committed.isEntry(key)) continue;
+    const entry = { key, value: write.value, hasTtl: write.lease !== noLease };
+    if (space.take(entry) !== null) view.delete(key);
+  }
 }
 
 /** A view of the store with the transaction's buffered writes applied on top. */
@@ -178,6 +208,8 @@ class TransactionView implements QueueView {
   hasWritten = false;
   hasPut = false;
   hasLease = false;
+  /** Whether the transaction writes or deletes a cache entry. */
+  hasEntry = false;
   /** Maximum number of keys that the transaction may visit in ranges (`#rangeKeys`). */
   rangeKeysMax: number;
   /** Number of keys visited in ranges so far. */
@@ -219,7 +251,10 @@ class TransactionView implements QueueView {
 
   peek(key: string): StoredValue | undefined {
     const written = this.writes.get(key);
-    return written === undefined ? this.committed.peek(key) : (written ?? undefined);
+    if (written !== undefined) return written ?? undefined;
+    // An entry's value is copied, because it is freed as soon as the commit changes the entry. A step
+    // such as "take" writes the value to another key after that.
+    return this.committed.isEntry(key) ? this.committed.get(key) : this.committed.peek(key);
   }
 
   /** Returns true if the key exists. Unlike `peek`, it never copies the value. */
@@ -264,6 +299,7 @@ class TransactionView implements QueueView {
 
   #onChanged(key: string): void {
     this.hasWritten = true;
+    this.hasEntry ||= this.committed.isEntry(key);
     if (this.rules.enforcesLimits && affectsSlots(key)) this.jobKeys.push(key);
   }
 
@@ -506,7 +542,11 @@ function attachedKeys(writes: Writes): ReadonlyMap<LeaseId, readonly string[]> {
   return attached;
 }
 
-function commit(store: Keyspace, { writes, writeRevision, commitCalls }: TransactionView): void {
+function commit(
+  store: Keyspace,
+  { writes, commitCalls }: TransactionView,
+  writeRevision: Revision,
+): void {
   store.keys.advanceTo(writeRevision);
   const remaining = writes.entries();
   store.slices.add(writes.size, () => {

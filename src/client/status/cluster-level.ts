@@ -2,8 +2,10 @@
  * Determines a cluster's feature level, and what prevents it from being raised. Shown by `status`,
  * `doctor`, `upgrade` and the web UI.
  */
+
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
-import { latestLevel } from "../../machine/feature-level.ts";
+import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";
+import { cachesPrefix } from "../../store/operations/cache-keys.ts";
 import { queueRulesAt } from "../../store/operations/queues/queue-rules.ts";
 import type { ClusterSpace } from "./cluster-space.ts";
 import { mostUpToDate } from "./cluster-status.ts";
@@ -22,12 +24,16 @@ export type ClusterLevel = {
   readonly silent: readonly number[];
   /** True if all members support a higher level, but it would nearly fill the store. */
   readonly lacksSpace: boolean;
+  /** True if all members support caches, but the store has keys under the caches' prefix. */
+  readonly hasReservedKeys: boolean;
 };
 
 export const noSpaceReason =
   "the new level also counts queues and job groups toward the quota, so the store would be nearly full";
 export const noSpaceRemedy =
   "delete keys or jobs, or raise --memory-max (`memoryBytes` if embedded) on every node";
+export const reservedKeysReason = `the store has keys under "${cachesPrefix}", which level ${cacheLevel} reserves for caches and would evict`;
+export const reservedKeysRemedy = "move these keys to another prefix, or delete them";
 
 /**
  * Computes the cluster's feature level from the statuses of the nodes that responded. Returns null
@@ -44,10 +50,14 @@ export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | nu
   const silent = ids.filter((id) => level < latest && members.every((member) => member.id !== id));
   const supportedByAll =
     silent.length > 0 ? level : featureLevel(Math.max(level, Math.min(...supported)));
-  const lacksSpace = mostUpToDate(members)?.space?.fillsUpAt === supportedByAll;
-  const possible = lacksSpace ? level : supportedByAll;
+  const newest = mostUpToDate(members);
+  const lacksSpace = newest?.space?.fillsUpAt === supportedByAll;
+  const hasReservedKeys =
+    newest?.hasReservedKeys === true && level < cacheLevel && supportedByAll >= cacheLevel;
+  const safe = hasReservedKeys ? featureLevel(cacheLevel - 1) : supportedByAll;
+  const possible = lacksSpace ? level : safe;
   const older = members.filter(({ supportedLevel }) => supportedLevel < latest);
-  return { level, latest, possible, older, silent, lacksSpace };
+  return { level, latest, possible, older, silent, lacksSpace, hasReservedKeys };
 }
 
 /** Returns the IDs of the members that prevent the cluster from being raised to `latest`. */
@@ -82,6 +92,8 @@ export function formatLevelNote(status: ClusterLevel): string | null {
   if (possible > level)
     return `The feature level is ${level}. All members support level ${possible}; run \`cluster upgrade\` to raise it.`;
   if (level === latest) return null;
+  if (status.hasReservedKeys)
+    return `The feature level is ${level}. Level ${latest} is held back: ${reservedKeysReason}. To raise it, ${reservedKeysRemedy}.`;
   return `The feature level is ${level}. Level ${latest} is held back: ${formatHeldBack(status)}.`;
 }
 

@@ -145,6 +145,8 @@ export type NodeStatus = {
   readonly backup: { readonly revision: number; readonly ageMs: number } | null;
   /** Set if the node is embedded in an application with the `backup` option. Reported since 0.7.0. */
   readonly offersBackup?: true;
+  /** Set if the store is below feature level 9, and has keys under the caches' prefix. */
+  readonly hasReservedKeys?: true;
 };
 
 export type NodeSpace = {
@@ -288,6 +290,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     limits: (getField(value, "limits") ?? []).flatMap((use) => limitUseOfSexp(use) ?? []),
     backup: backupOf(getListField(value, "backup")),
     ...(getField(value, "offers-backup") !== null && { offersBackup: true }),
+    ...(getField(value, "reserved-keys") !== null && { hasReservedKeys: true }),
   };
 }
 

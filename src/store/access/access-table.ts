@@ -63,6 +63,7 @@ export class AccessTable {
    * ranges that it may write are tracked.
    */
   readonly sizes: RangeSizes;
+  #hasCaches = false;
 
   constructor(sizes = new RangeSizes(), authors: string[] = []) {
     this.authors = authors;
@@ -71,14 +72,15 @@ export class AccessTable {
 
   /**
    * Adds a principal or replaces an existing one. A replacement must have the same name, serial and
-   * rights.
+   * grants.
    */
   set({ name, grants, key, quotaBytes }: PrincipalRecord, serial: number): void {
-    const rights = rightsOf(grants);
+    const rights = rightsOf(grants, { hasCaches: this.#hasCaches });
     const quota = quotaBytes === undefined ? null : { bytes: quotaBytes, intervals: rights.write };
-    const hadQuota = this.bySerial.get(serial)?.quota != null;
-    if (quota !== null && !hadQuota) this.sizes.track(rights.write);
-    if (quota === null && hadQuota) this.sizes.untrack(rights.write);
+    const oldQuota = this.bySerial.get(serial)?.quota ?? null;
+    // The new ranges are tracked first, so that the ranges that stay need no recount.
+    if (quota !== null) this.sizes.track(quota.intervals);
+    if (oldQuota !== null) this.sizes.untrack(oldQuota.intervals);
     const principal: Principal = {
       name,
       grants,
@@ -94,6 +96,14 @@ export class AccessTable {
     this.byName.set(name, principal);
     this.bySerial.set(serial, principal);
     if (key !== null) this.byKeyId.set(key.id, principal);
+  }
+
+  /**
+   * Extends the rights of all present and future principals to caches. Call `sizes.count` afterward.
+   */
+  coverCaches(): void {
+    this.#hasCaches = true;
+    for (const principal of this.bySerial.values()) this.set(principal, principal.serial);
   }
 
   delete({ name, serial, key, quota }: Principal): void {

@@ -10,7 +10,7 @@ import type { Author } from "../operations/author-header.ts";
 import type { Denial } from "../operations/denial.ts";
 import { keysDenial } from "../operations/denial.ts";
 import { restoringCaller } from "../operations/identity.ts";
-import { findExcess, isEtcdCaller, rightsOf } from "../operations/rights.ts";
+import { findExcess, intersect, isEtcdCaller, rightsOf } from "../operations/rights.ts";
 import type { AccessTable, Actor, Principal } from "./access-table.ts";
 import type { UserRights } from "./user-table.ts";
 
@@ -112,5 +112,11 @@ function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
   if (excess !== null) return keysDenial(name, excess, "child");
   const owner = `${parent.owner}/${toHex(childDigest(bytes))}`;
   const expiresAt = Math.min(child.expiresAt, parent.expiresAt ?? child.expiresAt);
-  return { name, grants, serial, rights: rightsOf(grants), owner, author, expiresAt, quota };
+  // The child's grants cover caches only as far as the parent's do, which depends on the level.
+  const { read, write } = rightsOf(grants, { hasCaches: true });
+  const rights = {
+    read: intersect(read, parent.rights.read),
+    write: intersect(write, parent.rights.write),
+  };
+  return { name, grants, serial, rights, owner, author, expiresAt, quota };
 }

@@ -21,7 +21,7 @@ import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
 import { fillsUpAt } from "../keys/level-room.ts";
-import { type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
+import { cacheBytes, type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
 import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
@@ -134,17 +134,18 @@ export function capacityFact(
  * table runs out of addresses. The size is rounded down, so that the quota rarely changes.
  */
 function asFull(capacity: Capacity, store: Store): Capacity {
-  const usedBytes = Math.floor(storedBytes(store) / 2 ** 30) * 2 ** 30;
+  const usedBytes = Math.floor((storedBytes(store) + cacheBytes(store)) / 2 ** 30) * 2 ** 30;
   const memoryBytes = Math.min(capacity.memoryBytes, usedBytes);
   return { ...capacity, memoryBytes, diskBytes: Math.min(capacity.diskBytes, memoryBytes) };
 }
 
-/** Describes the parts of the store's size, if that size is more than a simple sum. */
+/** Describes the parts of the store's size, if that size is more than a simple sum. Caches are
+ * not among these parts, because a restore or an import can use their space. */
 function describeBreakdown(store: SizedKeys): readonly Sexp[] {
   const { indexBytes, droppable, droppableIndexBytes } = store.queues;
   const savings = surcharge(store) === 0 ? [] : [tagged("savings", savedBytes(store))];
-  if (savings.length === 0 && (indexBytes === 0 || !sizeRulesAt(store.level).chargesIndex))
-    return [];
+  const hasIndex = indexBytes > 0 && sizeRulesAt(store.level).chargesIndex;
+  if (savings.length === 0 && !hasIndex && cacheBytes(store) === 0) return [];
   return [
     tagged(
       "breakdown",

@@ -3,10 +3,13 @@
  * an earlier revision, that count is adjusted by the keys created or deleted since then. If there
  * are too many such changes, the keys are scanned page by page instead.
  */
+
 import type { CountOperation, KeyRange, Reply } from "../operations/command.ts";
 import { isInRange } from "../operations/command.ts";
+import { intersect, rangeInterval } from "../operations/rights.ts";
 import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
+import { cacheIntervals } from "./range-sizes.ts";
 
 /**
  * The relative cost of a key lookup. One lookup takes about as long as scanning this many changes
@@ -33,7 +36,8 @@ export function countKeys(table: KeyTable, view: KeyView, operation: CountOperat
 
 /**
  * Returns the net number of keys added to the range since the view's revision. Returns null if
- * computing it would cost more than `lookupsMax` key lookups.
+ * computing it would cost more than `lookupsMax` key lookups. A cache entry that has changed since
+ * then reads as absent at that revision, so it counts as added if it exists now.
  */
 function addedSince(
   table: KeyTable,
@@ -45,8 +49,14 @@ function addedSince(
   const end = table.changesEnd;
   let lookups = (end - first) / changesPerKey;
   let added = 0;
+  const hasEntries =
+    table.sizeRules.hasCaches && intersect([rangeInterval(range)], cacheIntervals).length > 0;
   for (let at = first; at < end && lookups <= lookupsMax; at++) {
-    const growth = table.growthAt(at);
+    const isEntry = hasEntries && table.isCacheKeyAt(at);
+    if (isEntry) lookups += 1;
+    const growth = isEntry
+      ? Number(!table.isDeletionAt(at) && !table.isStubAt(at))
+      : table.growthAt(at);
     if (growth === 0) continue;
     lookups += 1;
     if (isInRange(range, table.keyAt(at))) added += growth;

@@ -100,25 +100,36 @@ const isAttached = ({ keys, leases }: Keyspace, key: string): boolean =>
 const deletionBatchKeys = 256;
 
 /**
- * Deletes all keys in a range and returns their number. Returns null, and deletes nothing, if their
- * tombstones would not fit in memory. The keys are listed in batches, because a list of all of them
- * would need as much memory again.
+ * Returns the number of keys in a range, and takes the memory for their tombstones from `budget`.
+ * Returns null if they would not fit. A cache entry needs none, because deleting it frees as much.
+ */
+export function planUnboundedDeletion(
+  store: Keyspace,
+  range: KeyRange,
+  budget: DeletionBudget,
+): number | null {
+  const { keys } = store;
+  let count = 0;
+  for (const key of keys.keysFrom(firstKey(range))) {
+    if (!isInRange(range, key)) break;
+    count += 1;
+    if (!budget.isEntry(key)) budget.bytes -= tombstoneBytes(key.length);
+    if (isAttached(store, key)) budget.bytes += attachedKeyBytes(key.length);
+    if (budget.bytes < 0) return null;
+  }
+  return count;
+}
+
+/**
+ * Deletes all keys in a range, which has `count` of them. The keys are listed in batches, because a
+ * list of all of them would need as much memory again.
  */
 export function deleteUnboundedRange(
   store: Keyspace,
   range: KeyRange,
-  revision: Revision,
-): number | null {
+  { count, revision }: { readonly count: number; readonly revision: Revision },
+): void {
   const { keys } = store;
-  let count = 0;
-  let leftBytes = unboundedDeletionBytesMax(store);
-  for (const key of keys.keysFrom(firstKey(range))) {
-    if (!isInRange(range, key)) break;
-    count += 1;
-    leftBytes -= tombstoneBytes(key.length);
-    if (isAttached(store, key)) leftBytes += attachedKeyBytes(key.length);
-    if (leftBytes < 0) return null;
-  }
   if (count > 0) keys.advanceTo(revision);
   const batch: string[] = [];
   store.slices.add(count, (at) => {
@@ -129,7 +140,6 @@ export function deleteUnboundedRange(
     }
     deleteKey(store, must(batch[at % deletionBatchKeys], "every counted key exists"), revision);
   });
-  return count;
 }
 
 /**
@@ -226,8 +236,13 @@ function fillPage(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
-/** The memory that the deletes of one unbounded transaction may still use. */
-export type DeletionBudget = { bytes: number };
+/** The memory that the deletes of one unbounded request may still use. */
+export type DeletionBudget = { bytes: number; isEntry(key: string): boolean };
+
+export const createDeletionBudget = (store: Keyspace): DeletionBudget => ({
+  bytes: unboundedDeletionBytesMax(store),
+  isEntry: (key) => store.keys.isEntry(key),
+});
 
 /**
  * Returns the keys in a range, or null if the range contains more keys than a single log entry may
@@ -248,6 +263,7 @@ export function keysToDelete(
     bytes += key.length;
     if (budget !== null) {
       budget.bytes -= deletionBytes(key.length);
+      if (budget.isEntry(key)) budget.bytes += tombstoneBytes(key.length);
       if (budget.bytes < 0) return null;
     }
     if (budget !== null || keys.length === 1) continue;

@@ -3,7 +3,9 @@
  * sizes, so a quota on a range can be enforced without a scan. The sizes are derived from the keys
  * and are not stored in snapshots.
  */
+
 import type { ByteRange } from "../../base/bytes.ts";
+import { cachesPrefix } from "../operations/cache-keys.ts";
 import { lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
 import { droppableBytesOf } from "../operations/queues/job-record.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
@@ -39,6 +41,7 @@ const afterAllKeys = "\u0100";
 
 export const lockIntervals: Intervals = lockPrefixes.toSorted().map(prefixInterval);
 export const rateLimitIntervals: Intervals = [prefixInterval(rateLimitPrefix)];
+export const cacheIntervals: Intervals = [prefixInterval(cachesPrefix)];
 
 export class RangeSizes {
   readonly #segments: Segment[] = [{ from: "", bytes: 0, droppableBytes: 0, covers: 0, bounds: 1 }];

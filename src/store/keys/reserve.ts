@@ -17,6 +17,11 @@ import { isControlKey, jobStateOfKey, queueRulesAt } from "../operations/queues/
 import { itemBytes } from "../operations/sizes/size-rules.ts";
 
 export const reserveShares = {
+  /**
+   * Share of the reserve for rate limits, and for a schedule's one waiting run
+   * (queues/scheduled-runs.ts), at feature level 9 and above.
+   */
+  routine: 1 / 8,
   /** Share of the reserve for completing a job, including the writes made by the job's handler. */
   "job-result": 1 / 4,
   /**

@@ -6,7 +6,7 @@
  */
 import type { Millis, Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
-import { type SizedKeys, usedBytes } from "./quota.ts";
+import { type SizedKeys, usedBytesWithCaches } from "./quota.ts";
 
 /** Records the revision that the store had at a given cluster time. */
 export type RevisionMark = { readonly time: Millis; readonly revision: Revision };
@@ -48,7 +48,8 @@ export function limitHistory(store: RetainingStore): void {
   // The history may use the free part of the quota. Deleting a key frees part of the quota, which
   // makes space in the history for the key's old version. Watches and `prev_kv` can therefore still
   // read that version.
-  const freeBytes = quota === null ? Infinity : Math.max(0, quotaBytesOf(quota) - usedBytes(store));
+  const freeBytes =
+    quota === null ? Infinity : Math.max(0, quotaBytesOf(quota) - usedBytesWithCaches(store));
   const { historyBytesMax, retainedBytesMax } = keys.limits;
   keys.limitHistoryBytes(Math.min(retainedBytesMax, historyBytesMax + freeBytes));
 }

@@ -13,7 +13,7 @@ import {
 } from "../operations/command.ts";
 import { isLockKey } from "../operations/limits.ts";
 import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
-import { makeSpace } from "../queues/make-space.ts";
+import { makeSpace, refuseEntry } from "../queues/make-space.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
 import type { StoreClock } from "../time/clock.ts";
 import { realTime, wallClockTimeOf } from "../time/clock.ts";
@@ -123,12 +123,15 @@ export function leaseForPut(
   const { leases } = store;
   const { index, time, owner } = context;
   const { key, value, expiry } = put;
+  const isEntry = store.keys.isEntry(key);
   const refuseWith = (lease: LeaseId, expiresAt?: number) =>
-    makeSpace(
-      store,
-      shortageOfWrites(store, [[key, { value, lease, expiresAt }]]),
-      context.revision,
-    );
+    isEntry
+      ? refuseEntry(store, { key, value, hasTtl: lease !== noLease }, context.revision)
+      : makeSpace(
+          store,
+          shortageOfWrites(store, [[key, { value, lease, expiresAt }]]),
+          context.revision,
+        );
   if (expiry === null) return refuseWith(noLease) ?? noLease;
   const ttl = expiry.kind === "lease" ? null : ttlFor(key, expiry, context);
   if (ttl !== null) {
@@ -149,7 +152,7 @@ export function leaseForPut(
   const lease = leases.byId.get(expiry.lease);
   if (lease === undefined)
     return refuseWith(expiry.lease, store.keys.expiryOf(expiry.lease)) ?? expiry.lease;
-  if (!hasRoomForKeys(leases, lease, [key])) return { kind: "lease-limit", of: "keys" };
+  if (isEntry || !hasRoomForKeys(leases, lease, [key])) return { kind: "lease-limit", of: "keys" };
   return refuseWith(lease.id) ?? lease.id;
 }
 

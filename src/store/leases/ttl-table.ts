@@ -9,9 +9,11 @@
  * sorted by the first two columns. The hashes and the block boundaries differ between nodes, but
  * neither affects any result.
  */
+
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
 import { addToHash, hashTtl, removeFromHash } from "../keys/content-hash.ts";
+import { isCacheKey } from "../operations/cache-keys.ts";
 import { realTimeMin } from "../operations/clock-operations.ts";
 import type { LeaseId } from "../operations/command.ts";
 
@@ -77,6 +79,8 @@ type Block = {
 export class TtlTable {
   /** The number of keys with a TTL. */
   size = 0;
+  /** How many of these keys are under the caches' prefix. */
+  cacheKeys = 0;
   /** The sum of `hashTtl` over all keys with a TTL. */
   hash = 0;
   readonly #keys: HashedKeys;
@@ -156,6 +160,7 @@ export class TtlTable {
     }
     if (isHeld) this.#heldRows -= 1;
     this.size += 1;
+    if (isCacheKey(key)) this.cacheKeys += 1;
     this.hash = addToHash(this.hash, hashTtl(lease, ttl));
   }
 
@@ -170,6 +175,7 @@ export class TtlTable {
     const ttl = unpackTtl(this.#cell(atDeadline), this.#cell(atTtl));
     this.#removeRow();
     this.size -= 1;
+    if (isCacheKey(key)) this.cacheKeys -= 1;
     this.hash = removeFromHash(this.hash, hashTtl(lease, ttl));
     return this.has(lease) ? null : ttl;
   }

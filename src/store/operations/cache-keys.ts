@@ -3,8 +3,9 @@
  * name cannot contain `/:`, so one cache's keys never fall into another cache's range.
  *
  * At feature level 9 and above, every key under the prefix is an entry, which the store may evict
- * (store/caches/). Below that level, these keys are ordinary.
+ * (queues/make-space.ts). Below that level, these keys are ordinary.
  */
+import type { ByteRange } from "../../base/bytes.ts";
 import { nameEnd } from "./queues/queue-keys.ts";
 
 export const cachesPrefix = "~boat-cache/";
@@ -13,6 +14,14 @@ export const cachesPrefix = "~boat-cache/";
 export const cachePrefixOf = (name: string): string => cachesPrefix + name + nameEnd;
 
 export const isCacheKey = (key: string): boolean => key.startsWith(cachesPrefix);
+
+/** Like `isCacheKey` for a key given as bytes, which avoids allocating a string. */
+export function isCacheKeyBytes({ bytes, from, to }: ByteRange): boolean {
+  if (to - from < cachesPrefix.length) return false;
+  for (let at = 0; at < cachesPrefix.length; at++)
+    if (bytes[from + at] !== cachesPrefix.charCodeAt(at)) return false;
+  return true;
+}
 
 /** Returns the name of the cache that a key belongs to, or undefined if it is outside all caches. */
 export function cacheNameOf(key: string): string | undefined {

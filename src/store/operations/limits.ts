@@ -194,6 +194,9 @@ export const lockLeasesShare = 1 / 10;
  */
 export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 
+/** The fraction of the store's quota that all caches together may use. */
+export const cacheShare = 3 / 4;
+
 export const rateLimitPrefix = "rate-limit/";
 export const lockPrefixes: readonly string[] = ["lock/", "elect/", "semaphore/"];
 

@@ -2,12 +2,11 @@
  * The index of the completed jobs whose data the store may drop when it needs space. It is derived
  * from the keys and is not stored in snapshots.
  */
+import { KeysByAge } from "../keys/keys-by-age.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
 import type { RangeSizes } from "../keys/range-sizes.ts";
-import { accessLimits } from "../operations/access-commands.ts";
 import { finishedAtOf, type RecordFields } from "../operations/queues/job-record.ts";
-import { digits, formatDue } from "../operations/queues/timed-steps.ts";
-import { covers, type Intervals, keyInterval } from "../operations/rights.ts";
+import { digits } from "../operations/queues/timed-steps.ts";
 
 const finishedAtMax = 16 ** digits - 1;
 
@@ -24,15 +23,8 @@ export class DroppableJobs {
    * higher levels.
    */
   byKey: OrderedKeys | null = new OrderedKeys();
-  /** One entry for each job, made of its finish time and its `id/ID` key. */
-  readonly #byAge = new OrderedKeys();
-  /**
-   * For the key ranges of a named key, an entry of `#byAge` before which no job is in these ranges.
-   * Without this cache, every search for the named key's oldest job would pass the older jobs of
-   * all other applications again.
-   */
-  readonly #cursors = new Map<Intervals, string>();
-  #highestCursor = "";
+  /** The same keys, ordered by the jobs' finish times. */
+  readonly byAge = new KeysByAge();
   readonly #sizes: RangeSizes;
 
   constructor(sizes: RangeSizes) {
@@ -45,43 +37,15 @@ export class DroppableJobs {
     by: 1 | -1,
   ): void {
     // A job without a finish time was completed by an older release, so it counts as the oldest.
-    const entry = formatDue(Math.min(finishedAtOf(record) ?? 0, finishedAtMax)) + key;
+    const finishedAt = Math.min(finishedAtOf(record) ?? 0, finishedAtMax);
     this.bytes += by * bytes;
     this.#sizes.addDroppable(key, by * bytes);
     if (by < 0) {
-      this.#byAge.remove(entry);
+      this.byAge.remove(key, finishedAt);
       this.byKey?.remove(key);
-      return;
+    } else {
+      this.byAge.add(key, finishedAt);
+      this.byKey?.add(key);
     }
-    this.#byAge.add(entry);
-    this.byKey?.add(key);
-    if (entry >= this.#highestCursor) return;
-    this.#highestCursor = entry;
-    for (const [intervals, cursor] of this.#cursors)
-      if (cursor > entry) this.#cursors.set(intervals, entry);
-  }
-
-  /** Yields the jobs' `id/ID` keys, starting with the job that finished first. */
-  *oldest(): Generator<string, undefined> {
-    for (const entry of this.#byAge.keysFrom("")) yield entry.slice(digits);
-  }
-
-  /** Like `oldest`, but yields only the keys in `intervals`. */
-  *oldestIn(intervals: Intervals): Generator<string, undefined> {
-    let isFirst = true;
-    for (const entry of this.#byAge.keysFrom(this.#cursors.get(intervals) ?? "")) {
-      const key = entry.slice(digits);
-      if (!covers(intervals, keyInterval(key))) continue;
-      if (isFirst) this.#setCursor(intervals, entry);
-      isFirst = false;
-      yield key;
-    }
-  }
-
-  #setCursor(intervals: Intervals, entry: string): void {
-    // The cursors of revoked and changed named keys are removed only here.
-    if (this.#cursors.size > accessLimits.principalsMax) this.#cursors.clear();
-    this.#cursors.set(intervals, entry);
-    if (entry > this.#highestCursor) this.#highestCursor = entry;
   }
 }

@@ -1,7 +1,8 @@
 /**
  * Gives watchers access to the store's changes. The store compacts old changes as part of `apply`
  * and cannot wait for a slow watcher. Just before a compaction, the change log therefore copies any
- * changes that a watcher still needs.
+ * changes that a watcher still needs. A put of a cache entry is omitted once its value has left the
+ * history. The change that replaced it follows in a later revision.
  */
 import { nextRevision, previousRevision, type Revision } from "../../base/ids.ts";
 import type { KeyTable } from "../keys/key-table.ts";
@@ -138,6 +139,7 @@ export class ChangeLog {
       if (count >= part.changesMax || bytes >= part.bytesMax)
         return { changes, bytes, next: kept?.positions[at] ?? at - first };
       if (!isWanted(kept?.changes[at]?.key ?? table.keyAt(at))) continue;
+      if (kept === null && table.isStubAt(at)) continue;
       const change = kept?.changes[at] ?? table.changeAt(at);
       changes.push(change);
       bytes += watchEventBytesMax(change);
@@ -159,7 +161,7 @@ export class ChangeLog {
       // A watcher cannot use an incomplete revision. If the first changes of a revision have
       // already been dropped, skip the rest of that revision too.
       if (revision < this.#first || !this.#options.isNeeded(table.keyAt(at), revision)) continue;
-      this.#add(table.changeAt(at), at - first);
+      if (!table.isStubAt(at)) this.#add(table.changeAt(at), at - first);
       while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();
     }
   }

@@ -4,12 +4,12 @@
  * Second, watch events do not include lease TTLs.
  */
 
-import { minRevision, previousRevision } from "../../base/ids.ts";
+import { minRevision, noRevision, previousRevision } from "../../base/ids.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
 import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
-import { type KeyVersion, storeLimits } from "../operations/command.ts";
+import { type KeyVersion, noLease, storeLimits } from "../operations/command.ts";
 import { withoutTimes } from "../operations/key-timestamps.ts";
 import { changePageSchema } from "../operations/watch-messages.ts";
 
@@ -33,13 +33,15 @@ export function readChangePage(
   if (to < query.from) return { kind: "pending" };
   const items: KeyVersion[] = [];
   let bytes = 0;
-  for (
-    let at = keys.findChange(previousRevision(query.from)) + query.skip;
-    at < keys.changesEnd;
-    at++
-  ) {
-    const change = keys.changeAt(at);
-    if (change.revision > to) break;
+  const omitsCaches = query.kind === "changes-without-caches";
+  const isOmitted = (at: number): boolean => omitsCaches && keys.isCacheKeyAt(at);
+  let at = keys.findChange(previousRevision(query.from));
+  if (!omitsCaches) at += query.skip;
+  else
+    for (let left = query.skip; left > 0 && at < keys.changesEnd; at++) if (!isOmitted(at)) left--;
+  for (; at < keys.changesEnd && keys.revisionAt(at) <= to; at++) {
+    if (isOmitted(at)) continue;
+    const change = keys.isStubAt(at) ? asDeletion(keys.changeAt(at)) : keys.changeAt(at);
     bytes += storeLimits.changeHeaderBytes + change.key.length + (change.value?.length ?? 0);
     const isFull = bytes > pageLimits.bytesMax || items.length >= pageLimits.changesMax;
     if (isFull && items.length > 0) {
@@ -56,3 +58,16 @@ export function readChangePage(
   );
   return { kind: "data", bytes: changePageSchema.encode({ to, leases: ttls, items }) };
 }
+
+/**
+ * Stands in for a put whose value has left the history. The put cannot be omitted, because a backup
+ * counts the changes that it has read, and must not keep the entry's older value either.
+ */
+const asDeletion = ({ key, revision }: KeyVersion): KeyVersion => ({
+  key,
+  value: null,
+  revision,
+  created: noRevision,
+  version: 0,
+  lease: noLease,
+});

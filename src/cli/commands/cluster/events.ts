@@ -5,7 +5,12 @@
 
 import { unreachable } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
-import { noSpaceReason, noSpaceRemedy } from "../../../client/status/cluster-level.ts";
+import {
+  noSpaceReason,
+  noSpaceRemedy,
+  reservedKeysReason,
+  reservedKeysRemedy,
+} from "../../../client/status/cluster-level.ts";
 import type { ClusterReady } from "../../../devcluster/control.ts";
 import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
 import { describeExit } from "../../../platform/child-process.ts";
@@ -76,7 +81,9 @@ export function formatEvent(event: DisplayedEvent): string {
     case "etcd":
       return `etcd's API on ${event.address}`;
     case "level-held-back":
-      return `the cluster stays at feature level ${event.level}: ${noSpaceReason}; ${noSpaceRemedy}`;
+      return event.lacksSpace
+        ? `the cluster stays at feature level ${event.level}: ${noSpaceReason}; ${noSpaceRemedy}`
+        : `the cluster stays at feature level ${event.level}: ${reservedKeysReason}; ${reservedKeysRemedy}`;
     case "leader-lost":
       return `the cluster has no leader (term ${event.term})`;
     case "started":

@@ -183,6 +183,7 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
       snapshotRevision: store?.keys.revision ?? emptyRevision,
       snapshotLeaseOffset: store?.leases.idOffset ?? 0,
       snapshotHasKeys: (store?.access.byKeyId.size ?? 0) > 0,
+      snapshot: store,
     });
   };
   const journal = planJournal(old);

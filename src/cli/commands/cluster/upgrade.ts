@@ -2,6 +2,7 @@
  * `cluster upgrade`: raises the feature level to the highest one that all members support
  * (docs/reference/compatibility.md).
  */
+
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import {
@@ -9,9 +10,12 @@ import {
   formatHeldBack,
   noSpaceReason,
   noSpaceRemedy,
+  reservedKeysReason,
+  reservedKeysRemedy,
 } from "../../../client/status/cluster-level.ts";
 import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { queryPatiently } from "../../../connection/node-client.ts";
+import { cachesPrefix } from "../../../store/operations/cache-keys.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { levelOf } from "../../output/status-table.ts";
@@ -37,6 +41,7 @@ export const upgradeCommand = command({
     const before = must(levelOf(status), "a leader is a member");
     const { level: from, possible: level, latest } = before;
     if (before.lacksSpace) throw noSpaceError(before);
+    if (level === from && before.hasReservedKeys) throw reservedKeysError(before);
     if (level === from && level < latest) throw heldBackError(before);
     call.patience.restart();
     if (level > from) await requestChange(call, { kind: "upgrade", level });
@@ -82,6 +87,16 @@ const noSpaceError = (status: ClusterLevel): OperatorError =>
     message: `cannot raise the feature level from ${status.level} to ${status.latest}`,
     reason: noSpaceReason,
     suggestions: [noSpaceRemedy, { command: "client du" }],
+    exitCode: exitCodes.negative,
+    effect: "nothing was changed",
+  });
+
+const reservedKeysError = (status: ClusterLevel): OperatorError =>
+  new OperatorError({
+    code: "level-held-back",
+    message: `cannot raise the feature level from ${status.level} to ${status.latest}`,
+    reason: reservedKeysReason,
+    suggestions: [reservedKeysRemedy, { command: `client list '${cachesPrefix}'` }],
     exitCode: exitCodes.negative,
     effect: "nothing was changed",
   });

@@ -42,6 +42,10 @@ export type SizeRules = {
   readonly limitsTombstones: boolean;
   /** Whether nodes offer their larger quota, and may ask for a surcharge (node/budgets.ts). */
   readonly hasLargerQuota: boolean;
+  /** Whether the keys under `cachesPrefix` are cache entries (cache-keys.ts). */
+  readonly hasCaches: boolean;
+  /** Whether rate limits and a schedule's waiting run may use the reserve. */
+  readonly hasRoutineReserve: boolean;
 };
 
 const firstLevelRules: SizeRules = {
@@ -57,6 +61,8 @@ const firstLevelRules: SizeRules = {
   hasReserve: false,
   limitsTombstones: false,
   hasLargerQuota: false,
+  hasCaches: false,
+  hasRoutineReserve: false,
 };
 
 const thirdLevelRules: SizeRules = { ...firstLevelRules, hasReserve: true };
@@ -87,6 +93,12 @@ const seventhLevelRules: SizeRules = {
   restoresBeyondQuota: true,
 };
 
+const ninthLevelRules: SizeRules = {
+  ...seventhLevelRules,
+  hasCaches: true,
+  hasRoutineReserve: true,
+};
+
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly SizeRules[] = [
   firstLevelRules,
@@ -97,6 +109,7 @@ const rulesByLevel: readonly SizeRules[] = [
   sixthLevelRules,
   seventhLevelRules,
   seventhLevelRules,
+  ninthLevelRules,
 ];
 
 /** Returns a level's rules. A level that is not listed has the rules of the last listed level. */
@@ -126,6 +139,20 @@ export const itemBytes = (keyLength: number, valueLength: number): number =>
  */
 export const attachedKeyBytes = (keyLength: number): number =>
   itemBytes(keyLength, 0) - itemBytesBy(sixthLevelRules, keyLength, 0);
+
+/**
+ * Returns what a cache entry counts toward the store's quota. Its key has the first level's charges,
+ * which also cover the entry's place in the order of eviction, or its remains in the history once it
+ * is deleted. An entry therefore has no savings, and adds nothing to a surcharge.
+ */
+export const entryBytesBy = (
+  rules: SizeRules,
+  entry: Readonly<{ keyLength: number; valueLength: number; hasTtl: boolean }>,
+): number => itemBytes(entry.keyLength, entry.valueLength) + (entry.hasTtl ? rules.ttlBytes : 0);
+
+/** Returns the sum of `entryBytesBy` over the entries with these totals. */
+export const entriesBytesOf = (totals: SizeTotals, rules: SizeRules): number =>
+  itemsBytesOf(totals, firstLevelRules) + totals.ttls * rules.ttlBytes;
 
 /**
  * The numbers that determine the size of a store without the queues' index. They are the same at

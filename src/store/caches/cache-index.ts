@@ -1,0 +1,31 @@
+/**
+ * The totals of all cache entries, and their order by last write. The index is derived from the keys
+ * and is not stored in snapshots. The key table keeps it up to date.
+ */
+import type { Revision } from "../../base/ids.ts";
+import { KeysByAge } from "../keys/keys-by-age.ts";
+
+export class CacheIndex {
+  entries = 0;
+  keyLengths = 0;
+  valueLengths = 0;
+  /** The entries that were evicted since the store was loaded. This counter is not replicated. */
+  evictions = 0;
+  readonly byAge = new KeysByAge();
+
+  /** Adds (`by` is 1) or removes (`by` is -1) an entry. */
+  count(
+    {
+      key,
+      revision,
+      valueLength,
+    }: Readonly<{ key: string; revision: Revision; valueLength: number }>,
+    by: 1 | -1,
+  ): void {
+    this.entries += by;
+    this.keyLengths += by * key.length;
+    this.valueLengths += by * valueLength;
+    if (by > 0) this.byAge.add(key, revision);
+    else this.byAge.remove(key, revision);
+  }
+}
