@@ -58,6 +58,21 @@ export function checkLargeCommand(leader: Node, pending: Call): Verdict {
   return hasStatus ? rejectionOf(pending.spec, "level-too-low") : unreadableStatus;
 }
 
+/**
+ * Decides whether a request with a `levelMin` can be sent to the presumed leader. A high level in any
+ * status is proof, but a low level counts only if the node's release is too old or the leader says
+ * that the level is settled.
+ */
+export function checkLevelMin(leader: Node, pending: Call): Verdict {
+  const { levelMin: level } = pending.settings;
+  // A write that may have been applied has already passed this check.
+  if (level === undefined || level <= leader.level || hasUnknownOutcome(pending)) return "send";
+  if (leader.statusAt < pending.submittedAt)
+    return leader.unreadableStatusAt < pending.submittedAt ? "ask-status" : unreadableStatus;
+  const isTooLow = leader.isLevelSettled || (leader.supportedLevel ?? firstLevel) < level;
+  return isTooLow ? { kind: "level-too-low", level } : "ask-status";
+}
+
 /** Returns the best replacement for a write that needs more than `levelMax`, if there is one. */
 export function fallbackOf({ spec, settings }: Call, levelMax: number): Operation | null {
   if (levelMax >= latestLevel || spec.kind !== "command") return null;

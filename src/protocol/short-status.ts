@@ -31,6 +31,11 @@ export type ShortStatus = {
   readonly supportedLevel: number;
   /** The cluster's feature level, as of the last entry that the node has applied. */
   readonly level: number;
+  /**
+   * Set by a leader that supports the next level, but would refuse its commands. Other nodes may not
+   * have applied the cluster's level yet, and a new cluster may still be choosing it.
+   */
+  readonly isLevelSettled?: boolean;
   /** Why writes are being throttled. Null unless the node is a leader that is throttling them. */
   readonly slowdown: Slowdown | null;
   /**
@@ -48,7 +53,7 @@ export const replayingRole = "replaying";
  */
 export function formatShortStatus(
   status: ShortStatus,
-): Record<"addresses" | "software" | "level" | "slowdown", readonly Sexp[]> {
+): Record<"addresses" | "software" | "level" | "settled" | "slowdown", readonly Sexp[]> {
   const { addresses, release, supportedLevel, level, slowdown, unheard = [] } = status;
   return {
     addresses: [
@@ -60,6 +65,7 @@ export function formatShortStatus(
       tagged("supported-level", supportedLevel),
     ],
     level: [tagged("level", level)],
+    settled: status.isLevelSettled === true ? [tagged("level-is-settled")] : [],
     slowdown:
       slowdown === null ? [] : [tagged("slows-writes", symbol(slowdown.cause), slowdown.node)],
   };
@@ -90,6 +96,7 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
     release: hasLevels ? getTextField(value, "release") : releaseWithoutLevels,
     supportedLevel,
     level,
+    ...(getField(value, "level-is-settled") !== null && { isLevelSettled: true }),
     slowdown: parseSlowdown(value),
     ...(getTextField(value, "role") === replayingRole && { isReplaying: true }),
   };

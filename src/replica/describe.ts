@@ -159,9 +159,18 @@ export function describeSlowFollowers(followers: readonly SlowFollower[]): reado
  * one datagram.
  */
 export function describeForClients(status: ShortStatus, machine: readonly Sexp[]): string {
-  const { addresses, software, level, slowdown } = formatShortStatus(status);
+  const { addresses, software, level, settled, slowdown } = formatShortStatus(status);
   return formatSexp(
-    tagged("node", status.id, ...addresses, ...software, ...level, ...machine, ...slowdown),
+    tagged(
+      "node",
+      status.id,
+      ...addresses,
+      ...software,
+      ...level,
+      ...settled,
+      ...machine,
+      ...slowdown,
+    ),
   );
 }
 

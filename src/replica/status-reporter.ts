@@ -1,5 +1,5 @@
 /** Collects a replica's status and activity report from its components. See also describe.ts. */
-import { distantPast, type NodeId } from "../base/ids.ts";
+import { distantPast, featureLevel, type NodeId } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
@@ -77,7 +77,12 @@ export class StatusReporter<Machine extends StateMachine> {
 
   /** Returns the short status from which a client learns the members. */
   describeForClients(): string {
-    return describeForClients(this.#shortStatus(), this.#describeMachine());
+    const status = this.#shortStatus();
+    const nextLevel = featureLevel(status.level + 1);
+    const isLevelSettled =
+      nextLevel <= status.supportedLevel &&
+      this.#components.levels.admitsCommand(nextLevel) === "no";
+    return describeForClients({ ...status, isLevelSettled }, this.#describeMachine());
   }
 
   #rejectingPeers(): readonly NodeId[] {

@@ -321,7 +321,7 @@ export class StoreChanges {
     const wasUnnamed = this.#stores.current?.id === noStore;
     this.#stores.replace(by);
     this.#reportedAt = distantPast;
-    nodes.levelMax = Number.POSITIVE_INFINITY;
+    nodes.forgetLevel();
     watches.onStoreReplaced();
     const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
     core.endSessions();
