@@ -256,7 +256,8 @@ export class Backup {
     // Even with a long interval, this step runs every `storeMs` to report the lag to the nodes.
     const store = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
-      const isDue = startedAt + limits.storeMs / 2 >= writtenAt + this.#intervalMs;
+      const pauseMs = Math.max(this.#intervalMs, backup.hasQueuedChanges ? 0 : limits.emptyStoreMs);
+      const isDue = startedAt + limits.storeMs / 2 >= writtenAt + pauseMs;
       if (isDue || backup.queuedBytes >= limits.fileBytes) await write(target, startedAt);
       storedAt = startedAt;
       const { lagMs, revision } = this.status();

@@ -1,9 +1,12 @@
 /** The cluster that an import or a restore writes to. */
+
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { classifyReply, type Failure } from "../client/failure.ts";
 import type { Connection } from "../connection/connection.ts";
-import type { Operation, Reply } from "../store/operations/command.ts";
+import { type Page, readPages } from "../connection/pages.ts";
+import type { ListOperation, Operation, Reply } from "../store/operations/command.ts";
 import { restoringCaller } from "../store/operations/identity.ts";
+import { skippingEntries } from "./cache-entries.ts";
 import { BackupSource, type NodeAccess } from "./source.ts";
 
 type Sent = { readonly operation: Operation; readonly onBehalfOf?: string };
@@ -87,6 +90,12 @@ export class Destination {
     const reply = await this.send(operation);
     if (reply.kind !== kind) throw this.errorOf(operation, reply);
     return reply as Extract<Reply, { kind: Kind }>;
+  }
+
+  /** Lists the current keys, without the entries of caches. */
+  listData(first: ListOperation, keysMax?: number): AsyncGenerator<Page, void> {
+    const read = skippingEntries((page) => this.expect(page, "listed"), this.source.hasCaches);
+    return readPages(read, first, { keysMax, isLatest: true });
   }
 
   /** Creates the error to throw when an operation gets an unexpected reply. */

@@ -7,6 +7,7 @@
  * they form a sorted run. Any later versions are tracked in an in-memory index and take precedence
  * over the run.
  */
+
 import { must } from "../base/assert.ts";
 import { formatDuration } from "../base/duration.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
@@ -14,6 +15,7 @@ import { readU32, writeU32 } from "../base/little-endian.ts";
 import { pluralize } from "../base/plural.ts";
 import { formatInterval } from "../client/denial.ts";
 import { applicationGarbage } from "../platform/application-garbage.ts";
+import { isCacheKey } from "../store/operations/cache-keys.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
 import { keyVersion } from "../store/operations/encoding.ts";
 import { keyInterval } from "../store/operations/rights.ts";
@@ -64,6 +66,10 @@ export class UnknownTtls {
 
 export class KeyCopy implements Disposable {
   revision: Revision = noRevision;
+  /** Whether a key with the caches' prefix has been added. */
+  hasCacheKeys = false;
+  /** Set it to make `pages` skip those keys. */
+  omitsCacheKeys = false;
   readonly ttls = new LeaseTtls();
   readonly #spool = new Spool();
   readonly #length = new Uint8Array(lengthBytes);
@@ -103,6 +109,7 @@ export class KeyCopy implements Disposable {
     this.#spool.append(this.#length);
     this.#spool.append(encoded);
     const { key } = version;
+    this.hasCacheKeys ||= isCacheKey(key);
     if (offset === this.#run.end && key > this.#run.lastKey)
       this.#run = { lastKey: key, end: this.bytes };
     else this.#later.set(key, offset);
@@ -113,7 +120,7 @@ export class KeyCopy implements Disposable {
     let page: KeyVersion[] = [];
     let bytes = 0;
     for (const version of this.#versions()) {
-      if (version.value === null) continue;
+      if (version.value === null || (this.omitsCacheKeys && isCacheKey(version.key))) continue;
       page.push(version);
       bytes += version.key.length + version.value.length;
       if (bytes < pageLimits.bytesMax && page.length < pageLimits.keysMax) continue;

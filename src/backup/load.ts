@@ -5,7 +5,7 @@
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision, StoreId } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
-import type { KeyVersion } from "../store/operations/command.ts";
+import { type KeyVersion, storeLimits } from "../store/operations/command.ts";
 import {
   type BackupBlock,
   type BackupHeader,
@@ -67,10 +67,10 @@ const precisionMs = 2000;
 const attemptsMax = 5;
 /**
  * If more than this many consecutive revisions have no changes, we assume that a revision jump
- * skipped them. Shorter runs are normal. A transaction that creates and deletes the same key
- * produces a revision with no changes.
+ * skipped them. Shorter runs are normal, because a backup leaves out the writes to caches. A page
+ * comes from a node's history, which cannot hold more revisions than this.
  */
-const unchangedRevisionsMax = 100;
+const unchangedRevisionsMax = storeLimits.historyChangesMax;
 
 const isVanished = (error: unknown): boolean => error instanceof TargetError && error.isMissing;
 

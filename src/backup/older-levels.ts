@@ -7,7 +7,7 @@ import { emptyBytes } from "../base/bytes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
-import { firstLevel } from "../machine/feature-level.ts";
+import { cacheLevel, firstLevel } from "../machine/feature-level.ts";
 import type { TimeReply } from "../store/operations/clock-operations.ts";
 import type { Operation, Reply, TxnOperation } from "../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
@@ -31,6 +31,9 @@ type Cluster = {
 export const servesBackups = ({ supportedLevel }: NodeStatus): boolean => supportedLevel >= 2;
 
 export const knowsEndedLeases = ({ supportedLevel }: NodeStatus): boolean => supportedLevel >= 3;
+
+/** Returns whether the keys under the caches' prefix are entries, and not ordinary data. */
+export const hasCaches = ({ level }: NodeStatus): boolean => level >= cacheLevel;
 
 /**
  * Returns the store's identity, or `noIdentity` below level 3, where a store has no ID or restore

@@ -24,6 +24,7 @@ import {
   ttlQueryLeasesMax,
 } from "../protocol/backup-messages.ts";
 import { SnapshotDecoder } from "../storage/snapshot.ts";
+import { isCacheKey } from "../store/operations/cache-keys.ts";
 import {
   isInRange,
   type KeyRange,
@@ -40,9 +41,16 @@ import {
 import type { StoreIdentity } from "../store/operations/identity.ts";
 import { changePageSchema } from "../store/operations/watch-messages.ts";
 import { type SectionVisitor, visitSections } from "../store/snapshot-sections.ts";
+import { skippingEntries } from "./cache-entries.ts";
 import { KeyCopy } from "./key-copy.ts";
 import type { LeaseTtls } from "./lease-ttls.ts";
-import { knowsEndedLeases, orNoIdentity, orNoTime, servesBackups } from "./older-levels.ts";
+import {
+  hasCaches,
+  knowsEndedLeases,
+  orNoIdentity,
+  orNoTime,
+  servesBackups,
+} from "./older-levels.ts";
 import { TemporaryFileError } from "./spool.ts";
 
 export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report">;
@@ -69,6 +77,9 @@ export type CopyProgress =
   | { readonly kind: "fetching"; readonly bytes: number; readonly totalBytes: number };
 
 type Node = { readonly address: Address; readonly status: NodeStatus; readonly cluster: number };
+
+/** With `omitsCaches`, the entries of caches are left out. */
+type CopyOptions = { readonly omitsCaches?: boolean };
 
 const sourceLimits = {
   defaultTimeoutMs: 5000,
@@ -144,8 +155,13 @@ export class BackupSource {
     return must(page, "the current revision can be read").revision;
   }
 
-  identity(): Promise<StoreIdentity> {
-    return orNoIdentity(this.read({ kind: "identity" }, "identity"));
+  async identity(): Promise<StoreIdentity> {
+    const identity = await orNoIdentity(this.read({ kind: "identity" }, "identity"));
+    // A store that has replaced the earlier one can have a lower level, without caches.
+    const isOutdated = ({ status }: Node): boolean =>
+      hasCaches(status) && status.identity?.id !== identity.id;
+    if (this.#serving.some(isOutdated)) this.#serving = [];
+    return identity;
   }
 
   /**
@@ -184,6 +200,15 @@ export class BackupSource {
   async statuses(): Promise<readonly NodeStatus[]> {
     return (await this.#findNodes(allResponses)).map(({ status }) => status);
   }
+
+  /** See `HasCaches`. One node that has reached the level is enough, because a level never falls. */
+  readonly hasCaches = async (): Promise<boolean> => {
+    const nodes = await this.#findNodes(async (asked) => {
+      const found = await firstResponse(asked, ({ status }) => hasCaches(status));
+      return found.length > 0 ? found : allResponses(asked);
+    });
+    return nodes.some(({ status }) => hasCaches(status));
+  };
 
   /** Returns the cluster ID, or null if no node responds. */
   async clusterId(): Promise<number | null> {
@@ -234,6 +259,7 @@ export class BackupSource {
   async *#list(
     first: ListOperation,
     ttls: LeaseTtls,
+    { omitsCaches = false }: CopyOptions,
   ): AsyncGenerator<{ readonly revision: Revision; readonly items: readonly KeyVersion[] }> {
     const read = async (operation: ListOperation) => {
       const page = await this.read(operation, "listed");
@@ -241,7 +267,8 @@ export class BackupSource {
       throw new CompactedError(`revision ${operation.revision} is compacted`);
     };
     let hasLeases = false;
-    for await (const page of readPages(read, first)) {
+    const pages = readPages(omitsCaches ? skippingEntries(read, this.hasCaches) : read, first);
+    for await (const page of pages) {
       const leases = page.items.map(({ lease }) => lease).filter((lease) => lease !== noLease);
       if (!hasLeases && leases.length > 0) {
         hasLeases = true;
@@ -260,12 +287,12 @@ export class BackupSource {
    * If the revision is compacted during the listing, the keys are copied from a node's snapshot at
    * a later revision instead. This fallback is not used if `first` asks for a specific revision.
    */
-  async copy(first: ListOperation): Promise<KeyCopy> {
+  async copy(first: ListOperation, options: CopyOptions = {}): Promise<KeyCopy> {
     const isAnyRevision = first.revision === noRevision;
     let listed = noRevision;
     let lacksTtl = false;
     const copy = await collect(async (copy) => {
-      for await (const { revision, items } of this.#list(first, copy.ttls)) {
+      for await (const { revision, items } of this.#list(first, copy.ttls, options)) {
         listed = revision;
         copy.revision = revision;
         const bytesBefore = copy.bytes;
@@ -281,12 +308,12 @@ export class BackupSource {
       if (error instanceof CompactedError && isAnyRevision) return null;
       throw error;
     });
-    if (copy === null) return this.#copySnapshot(first, listed);
+    if (copy === null) return this.#copySnapshot({ ...first, ...options }, listed);
     if (!lacksTtl || !isAnyRevision) return copy;
     try {
       // Some TTLs are missing. Nodes that run release 0.2.0 forget a lease as soon as it ends. A
       // snapshot always includes every key's lease, so try copying a snapshot instead.
-      const exact = await this.#copySnapshot(first, listed);
+      const exact = await this.#copySnapshot({ ...first, ...options }, listed);
       copy[Symbol.dispose]();
       return exact;
     } catch (error) {
@@ -298,7 +325,7 @@ export class BackupSource {
 
   /**
    * Copies the keys to a temporary file and then yields them in pages. There is always at least one
-   * page.
+   * page. The entries of caches are left out.
    *
    * If the temporary file cannot be written, this method streams the keys directly from the cluster
    * at the caller's pace. The yielded `copy` then holds only the revision and the lease TTLs.
@@ -307,7 +334,8 @@ export class BackupSource {
     first: ListOperation,
     onNoFile?: (error: OperatorError) => void,
   ): AsyncGenerator<{ readonly copy: KeyCopy; readonly items: readonly KeyVersion[] }> {
-    const complete = await this.copy(first).catch((error: unknown) => {
+    const options = { omitsCaches: true };
+    const complete = await this.copy(first, options).catch((error: unknown) => {
       if (!(error instanceof TemporaryFileError)) throw error;
       onNoFile?.(error);
       return null;
@@ -318,13 +346,13 @@ export class BackupSource {
       for (const items of copy.pages()) yield { copy, items };
       return;
     }
-    for await (const { revision, items } of this.#list(first, copy.ttls)) {
+    for await (const { revision, items } of this.#list(first, copy.ttls, options)) {
       copy.revision = revision;
       yield { copy, items };
     }
   }
 
-  async #copySnapshot(range: KeyRange, listed: Revision): Promise<KeyCopy> {
+  async #copySnapshot(range: KeyRange & CopyOptions, listed: Revision): Promise<KeyCopy> {
     const compacted = `revision ${listed} was compacted by later writes`;
     const failed: Node["status"]["id"][] = [];
     while (failed.length < sourceLimits.attemptsMax) {
@@ -349,7 +377,10 @@ export class BackupSource {
     throw new CompactedError(`${compacted}, and ${failed.length} snapshot transfers failed`);
   }
 
-  async #fetchSnapshot(node: Node, range: KeyRange, copy: KeyCopy): Promise<void> {
+  async #fetchSnapshot(node: Node, range: KeyRange & CopyOptions, copy: KeyCopy): Promise<void> {
+    const omitsEntries = range.omitsCaches === true && hasCaches(node.status);
+    const isWanted = (key: string): boolean =>
+      isInRange(range, key) && !(omitsEntries && isCacheKey(key));
     const visitor: SectionVisitor = {
       onRevision: (revision) => {
         copy.revision = revision;
@@ -358,7 +389,7 @@ export class BackupSource {
         if (restoreMark !== null) throw restoreIncompleteError("cannot copy the keys", restoreMark);
       },
       onLease: ({ id, ttlMs }) => void copy.ttls.set(id, ttlMs),
-      onVersion: (version) => (isInRange(range, version.key) ? copy.add(version) : undefined),
+      onVersion: (version) => (isWanted(version.key) ? copy.add(version) : undefined),
     };
     const { index, bytes: totalBytes } = await this.#awaitSnapshot(node);
     const decoder = new SnapshotDecoder();
@@ -401,32 +432,36 @@ export class BackupSource {
    * Fetches the changes starting at revision `from`. Returns the changes as encoded pages, together
    * with the last revision in those pages. That revision may be less than the requested `to`. A
    * revision with many changes can span several pages. Returns null if the changes have been
-   * compacted. Each page is passed through `keep` as soon as it arrives.
+   * compacted. Each page is passed through `keep` as soon as it arrives. The entries of caches are
+   * left out, and `isEmpty` is true if no other key has changed.
    */
   async changes<Page = Uint8Array>(
     revisions: { readonly from: Revision; readonly to: Revision },
     keep = (bytes: Uint8Array): Page => bytes as Page,
-  ): Promise<{ readonly to: Revision; readonly pages: readonly Page[] } | null> {
+  ): Promise<Changes<Page> | null> {
     const pages: Page[] = [];
+    const kind = this.#hasSeenCaches ? "changes-without-caches" : "changes";
     for (let skip = 0; ; ) {
-      const read = await this.#changePage({ ...revisions, skip });
+      const read = await this.#changePage({ kind, ...revisions, skip });
       if (read === null) return null;
+      // The level may have risen since the nodes last sent their status.
+      if (read.hasCacheKeys) this.#serving = await this.servingNodes();
+      if (read.hasCacheKeys && this.#hasSeenCaches) return await this.changes(revisions, keep);
       pages.push(keep(read.bytes));
       applicationGarbage.onWork(read.length, read.changes);
-      if (read.to >= revisions.from) return { to: read.to, pages };
       skip += read.changes;
+      if (read.to >= revisions.from) return { to: read.to, pages, isEmpty: skip === 0 };
     }
   }
 
-  async #changePage(revisions: {
-    readonly from: Revision;
-    readonly to: Revision;
-    readonly skip: number;
-  }): Promise<FetchedPage | null> {
+  get #hasSeenCaches(): boolean {
+    return this.#serving.some(({ status }) => hasCaches(status));
+  }
+
+  async #changePage(query: Extract<BackupQuery, { skip: number }>): Promise<FetchedPage | null> {
     for (const isRetry of [false, true]) {
       if (isRetry) this.#serving = await this.servingNodes();
       for (const node of this.#serving) {
-        const query = { kind: "changes", ...revisions } as const;
         const answer = await this.#query(node, query, this.#scaled("changesMs"));
         this.throwIfAborted();
         if (answer?.kind === "gone") return null;
@@ -439,7 +474,7 @@ export class BackupSource {
     }
     throw new OperatorError({
       code: "no-changes",
-      message: `cannot read the changes from revision ${revisions.from}`,
+      message: `cannot read the changes from revision ${query.from}`,
       reason: "none of the nodes that have them is responding",
       suggestions: [{ command: "cluster status" }],
       exitCode: exitCodes.unreachable,
@@ -520,17 +555,26 @@ export class BackupSource {
   }
 }
 
+type Changes<Page> = {
+  readonly to: Revision;
+  readonly pages: readonly Page[];
+  readonly isEmpty: boolean;
+};
+
 type FetchedPage = {
   readonly bytes: Uint8Array;
   readonly length: number;
   readonly to: Revision;
   readonly changes: number;
+  readonly hasCacheKeys: boolean;
 };
 
 /** Returns null if the page is malformed. The decoded changes are not kept. */
 function describePage(bytes: Uint8Array): FetchedPage | null {
   const page = changePageSchema.decode(bytes);
-  return page && { bytes, length: bytes.length, to: page.to, changes: page.items.length };
+  if (page === null) return null;
+  const hasCacheKeys = page.items.some(({ key }) => isCacheKey(key));
+  return { bytes, length: bytes.length, to: page.to, changes: page.items.length, hasCacheKeys };
 }
 
 type AskedNodes = readonly Promise<Node | null>[];
@@ -538,11 +582,19 @@ type AskedNodes = readonly Promise<Node | null>[];
 const allResponses = async (asked: AskedNodes): Promise<Node[]> =>
   (await Promise.all(asked)).filter((node) => node !== null);
 
-const firstResponse = (asked: AskedNodes): Promise<Node[]> =>
-  Promise.any(asked.map(async (node) => (await node) ?? Promise.reject())).then(
+function firstResponse(
+  asked: AskedNodes,
+  isWanted: (node: Node) => boolean = () => true,
+): Promise<Node[]> {
+  const wanted = asked.map(async (response) => {
+    const node = await response;
+    return node !== null && isWanted(node) ? node : Promise.reject();
+  });
+  return Promise.any(wanted).then(
     (node) => [node],
     () => [],
   );
+}
 
 const deniedError = (reason: string): OperatorError =>
   new OperatorError({

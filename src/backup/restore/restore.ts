@@ -25,9 +25,10 @@ import {
   shortenForMark,
 } from "../../client/restore-mark.ts";
 import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
-import { readPages } from "../../connection/pages.ts";
+import { joinPages } from "../../connection/pages.ts";
 import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
 import { systemRandom } from "../../platform/system.ts";
+import { cachesPrefix } from "../../store/operations/cache-keys.ts";
 import {
   type KeyVersion,
   type LeaseId,
@@ -39,9 +40,11 @@ import { isTurnKey, queuesPrefix } from "../../store/operations/queues/queue-key
 import { chooseSuccessor } from "../../store/operations/revision-jump.ts";
 import { BatchWriter } from "../batch-writer.ts";
 import { Batches } from "../batches.ts";
+import { SkippedEntries } from "../cache-entries.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference, type Page } from "../difference.ts";
 import { savedLeaseOf } from "../export-format.ts";
+import type { KeyCopy } from "../key-copy.ts";
 import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, type KeyChange, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
@@ -115,7 +118,7 @@ export async function abandonRestore(options: DestinationOptions): Promise<strin
 type StoreState = {
   readonly identity: StoreIdentity;
   readonly revision: Revision;
-  /** Whether the store has any keys under the prefix being restored. */
+  /** Whether the store has any keys under the prefix being restored, apart from caches. */
   readonly hasKeys: boolean;
 };
 
@@ -147,6 +150,7 @@ class Restore {
     const before = await this.#readStore();
     const loaded = await this.#load(before.identity);
     using _ = loaded.copy;
+    await this.#skipEntries(loaded.copy);
     const store = await this.#readStore();
     try {
       return await this.#restore(loaded, store);
@@ -226,6 +230,27 @@ class Restore {
     };
   }
 
+  /** A backup has the entries of caches if an earlier release has made it. */
+  async #skipEntries(copy: KeyCopy): Promise<void> {
+    if (!copy.hasCacheKeys) return;
+    const skipped = new SkippedEntries(this.#destination.source.hasCaches);
+    for (const page of copy.pages()) await skipped.filter(page);
+    copy.omitsCacheKeys = skipped.count > 0;
+    await this.#warn(...skipped.warnings);
+  }
+
+  /** The caches' values were derived from the data that the restore replaces. */
+  async #emptyCaches(): Promise<void> {
+    const destination = this.#destination;
+    const range = { prefix: cachesPrefix, from: "", to: "" };
+    const { items } = await destination.expect({ ...listAllKeys, ...range, limit: 1 }, "listed");
+    if (items.length === 0 || !(await destination.source.hasCaches())) return;
+    await destination.expect(
+      { kind: "delete-range", ...range, isUnbounded: true },
+      "range-deleted",
+    );
+  }
+
   #onLeftOut(change: RestoredChange): void {
     change.isLeftOut = true;
     this.#counts[change.kind] -= 1;
@@ -247,9 +272,8 @@ class Restore {
     const { restoreMark } = identity;
     if (restoreMark !== null && prefix !== "") throw otherRestoreError(restoreMark);
     destination.isRestoring = restoreMark !== null;
-    const { items, revision } = await destination.expect(
-      { ...listAllKeys, prefix, limit: 1 },
-      "listed",
+    const { items, revision } = await joinPages(
+      destination.listData({ ...listAllKeys, prefix }, 1),
     );
     const mayHaveKeys =
       prefix !== "" || overwrites === true || dryRun !== undefined || restoreMark !== null;
@@ -338,8 +362,7 @@ class Restore {
   }
 
   #list(prefix: string): AsyncIterable<Page> {
-    const first = { ...listAllKeys, prefix, includeValues: true };
-    return readPages((page) => this.#destination.expect(page, "listed"), first, { isLatest: true });
+    return this.#destination.listData({ ...listAllKeys, prefix, includeValues: true });
   }
 
   /**
@@ -481,6 +504,7 @@ class Restore {
       // authentication.
       if (access !== null) await writeAccess(this.#destination, access);
       await writer.jumpOver(loaded.lastRevision);
+      if (isMarked) await this.#emptyCaches();
       await this.#writeKeys(work);
       if (isMarked) await this.#end(mark, access.relation === "own" ? null : loaded.store);
     } catch (error) {

@@ -25,6 +25,8 @@ export type QueuedPage = PageTimes & {
   readonly from: Revision;
   readonly to: Revision;
   readonly parts: readonly HeldPage[];
+  /** True if the revisions contain nothing to restore, usually because only caches have changed. */
+  readonly isEmpty?: boolean;
 };
 
 /** Takes ownership of the bytes of a fetched page. */
@@ -104,6 +106,11 @@ export class ChangeQueue implements Disposable {
   /** Returns the unwritten page that contains the revision after `revision`. */
   pageAfter(revision: Revision): QueuedPage | undefined {
     return this.#queue.find(({ from, to }) => from <= revision + 1 && revision < to);
+  }
+
+  /** Returns the first unwritten page after `revision` that has something to restore. */
+  changesAfter(revision: Revision): QueuedPage | undefined {
+    return this.#queue.find(({ to, isEmpty }) => revision < to && isEmpty !== true);
   }
 
   /**

@@ -51,6 +51,7 @@ function create(plan = {}, fields = {}, { location = "b", ...options } = {}) {
     id: 7,
     fetched: 4,
     queuedBytes: 0,
+    hasQueuedChanges: true,
     isCovered: true,
     isFullDue: false,
     catalog: { fulls: [1, 2, 3].map((timeMs) => ({ timeMs })) },

@@ -249,8 +249,8 @@ test("a revision or time outside the backup is rejected with the available range
 });
 
 test.each([
-  [100, 50],
-  [101, "revision 50 never existed in this store"],
+  [500_000, 50],
+  [500_001, "revision 50 never existed in this store"],
 ])(
   "loading a revision in the middle of %d revisions without changes results in %p",
   async (count, result) => {
@@ -265,14 +265,14 @@ test.each([
         ({ details }) => details.message,
       ),
     ).toBe(result);
-    if (count === 100) return;
+    if (count === 500_000) return;
     expect(await refusal(loading)).toMatchObject({
       code: "not-in-backup",
-      reason: "a restore or an import made the revision jump from 3 to 104",
+      reason: "a restore or an import made the revision jump from 3 to 500004",
       suggestions: ["for the keys before that jump: --at 3"],
       effect: "nothing was written",
     });
-    for (const revision of [3, 104, 105])
+    for (const revision of [3, 500_004, 500_005])
       expect((await load(atRevision(revision))).revision).toBe(revision);
   },
 );

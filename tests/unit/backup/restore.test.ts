@@ -368,11 +368,11 @@ test("a failed restore reports how many keys were written and how to continue", 
 });
 
 test.each([
-  [{}, ["list", "list", "restore-begin", "*access", "*jump", "*put", "*restore-end"]],
+  [{}, ["list", "list", "restore-begin", "*access", "*jump", "*list", "*put", "*restore-end"]],
   [{ lacks: ["restore-mark"] }, ["list", "list", "access", "jump", "put"]],
   [
     { identity: marked() },
-    ["*list", "*list", "*restore-begin", "*access", "*jump", "*put", "*restore-end"],
+    ["*list", "*list", "*restore-begin", "*access", "*jump", "*list", "*put", "*restore-end"],
   ],
 ])(
   "with %j, users are written before keys, and requests are tagged to bypass the restore mark while it is set",

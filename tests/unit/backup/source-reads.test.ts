@@ -89,7 +89,7 @@ test("the changes of a large revision are fetched in several pages", async () =>
     [4, 2],
     [4, 3],
     [5, 1],
-  ].map(([to, length]) => ({ to, items: { length } }));
+  ].map(([to, length]) => ({ to, items: Array.from({ length }, () => ({ key: "k" })) }));
   using _decode = spyOn(changePageSchema, "decode").mockImplementation(() => pages.shift());
   const { source, asked } = withNodes(listing(0), () => data);
   const read = await source.changes({ from: 5, to: 6 });

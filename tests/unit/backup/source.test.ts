@@ -170,13 +170,14 @@ test("nodes older than release 0.2.0 receive only status queries", async () => {
 test("changes are fetched from the first node that has them, and that node is tried first from then on", async () => {
   const source = createSource();
   const results = [silence, answer({ kind: "data", bytes: Uint8Array.of(0xc1) })];
-  change = (node, kind) => (kind === "changes" ? results[node - 1] : undefined);
+  change = (node, kind) => (kind.startsWith("changes") ? results[node - 1] : undefined);
   for (let count = 0; count < 2; count++)
     expect(await source.changes({ from: 2, to: revision })).toEqual({
+      isEmpty: false,
       to: revision,
       pages: [expect.any(Uint8Array)],
     });
-  expect(nodesAsked("changes")).toEqual([1, 2, 3, 3]);
+  expect([nodesAsked("changes"), nodesAsked("changes-without-caches")]).toEqual([[1, 2, 3], [3]]);
   asked = [];
   change = (_, kind) => (kind === "changes" ? answer({ kind: "pending" }) : undefined);
   await expect(source.changes({ from: 2, to: revision })).rejects.toMatchObject({

@@ -68,6 +68,7 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
   );
   using _keys = spyOn(Destination.prototype, "expect").mockImplementation(async ({ limit }) => ({
     items: (look.keys ?? []).slice(0, limit).map((key) => ({ key })),
+    continueAfter: null,
   }));
   using _lack = spyOn(checks, "explainMissingData").mockImplementation(
     async (_candidate, catalogs) => look.lackOf?.(catalogs) ?? look.lack ?? null,

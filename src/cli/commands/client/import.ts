@@ -6,6 +6,7 @@
 import { statSync } from "node:fs";
 import { BatchWriter } from "../../../backup/batch-writer.ts";
 import { Batches } from "../../../backup/batches.ts";
+import { SkippedEntries } from "../../../backup/cache-entries.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, importFormats } from "../../../backup/import-parser.ts";
@@ -263,6 +264,7 @@ async function importAll(
   const destination = new Destination("the import", destinationOf(scope, "the import"));
   const live = new LiveKeys(destination);
   const writer = new BatchWriter(destination, { live });
+  const entriesOfCaches = new SkippedEntries(destination.source.hasCaches);
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   const showProgress = createProgress(messages, () => connection.cluster.client.now);
@@ -271,7 +273,7 @@ async function importAll(
     for await (const { puts, knownRevision, ...batch } of untilInterrupted(connection, batches)) {
       await writer.jumpOver(knownRevision);
       hasSentKeys ||= puts.length > 0;
-      await writer.write(puts, batch);
+      await writer.write(await entriesOfCaches.filter(puts), batch);
       showProgress(progress);
     }
     await writer.end();
@@ -302,7 +304,7 @@ async function importAll(
   }
   const ms = roundMs(connection.cluster.client.now - startedAt);
   const { keys, entries, line, revision } = done;
-  const leftOut = live.leftOutKeys;
+  const leftOut = live.leftOutKeys + entriesOfCaches.count;
   await output.print({
     text: () => {
       const total = `${pluralize(keys, "key")} written in ${pluralize(entries, "entry", "entries")}`;
@@ -311,7 +313,7 @@ async function importAll(
     },
     json: () => ({ ok: true, ...done, ...(leftOut > 0 ? { leftOut } : {}), ms }),
   });
-  return writer.warnings;
+  return [...writer.warnings, ...entriesOfCaches.warnings];
 }
 
 const unreadableFileError = (file: string, error: unknown): OperatorError =>

@@ -1,0 +1,75 @@
+/**
+ * Leaves the caches' entries out of backups, exports, restores and imports. Below feature level 9,
+ * the keys under the caches' prefix are ordinary data, so only the cluster's level can tell.
+ */
+import { pluralize } from "../base/plural.ts";
+import type { ListedReply } from "../client/pages.ts";
+import type { ReadPage } from "../connection/pages.ts";
+import { cachesPrefix, isCacheKey } from "../store/operations/cache-keys.ts";
+import { prefixInterval } from "../store/operations/rights.ts";
+
+/** Returns whether the cluster's level has caches. It is asked only if a key has their prefix. */
+export type HasCaches = () => Promise<boolean>;
+
+type Keyed = { readonly key: string };
+
+const isEntry = ({ key }: Keyed): boolean => isCacheKey(key);
+
+/** The first key above all entries. */
+const afterEntries = prefixInterval(cachesPrefix).to;
+
+async function withoutEntries<Item extends Keyed>(
+  items: readonly Item[],
+  hasCaches: HasCaches,
+): Promise<readonly Item[]> {
+  return items.some(isEntry) && (await hasCaches()) ? items.filter((one) => !isEntry(one)) : items;
+}
+
+/** Wraps the reads of one ascending listing, so that it reads at most one page of entries. */
+export function skippingEntries<Listed extends ListedReply>(
+  read: ReadPage<Listed>,
+  hasCaches: HasCaches,
+): ReadPage<Listed> {
+  const hasCachesOnce = askingOnce(hasCaches);
+  return async (operation) => {
+    const isAmongEntries = isCacheKey(operation.after) && (await hasCachesOnce());
+    const page = await read(isAmongEntries ? { ...operation, from: afterEntries } : operation);
+    return { ...page, items: await withoutEntries(page.items, hasCachesOnce) };
+  };
+}
+
+function askingOnce(hasCaches: HasCaches): HasCaches {
+  let answer: Promise<boolean> | undefined;
+  return () => (answer ??= hasCaches());
+}
+
+/**
+ * Drops the entries from the input of a restore or an import. The input does not say which level
+ * its store had, so they are counted for a warning.
+ */
+export class SkippedEntries {
+  #count = 0;
+  readonly #hasCaches: HasCaches;
+
+  constructor(hasCaches: HasCaches) {
+    this.#hasCaches = askingOnce(hasCaches);
+  }
+
+  get count(): number {
+    return this.#count;
+  }
+
+  async filter<Item extends Keyed>(items: readonly Item[]): Promise<readonly Item[]> {
+    const rest = await withoutEntries(items, this.#hasCaches);
+    this.#count += items.length - rest.length;
+    return rest;
+  }
+
+  get warnings(): readonly string[] {
+    if (this.#count === 0) return [];
+    return [
+      `skipped ${pluralize(this.#count, "key")} under ${cachesPrefix}, which is reserved for the entries of caches; ` +
+        "if they are an application's own data, load them into a cluster that runs release 0.10.0, and move them to another prefix there",
+    ];
+  }
+}

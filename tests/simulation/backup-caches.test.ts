@@ -1,0 +1,139 @@
+/** Backups leave out the entries of caches, but not the same keys below feature level 9. */
+import { afterEach, expect, spyOn, test } from "bun:test";
+import { Backup } from "../../src/backup/backup.ts";
+import { loadBackup } from "../../src/backup/load.ts";
+import { CompactedError } from "../../src/backup/source.ts";
+import type { BackupTarget } from "../../src/backup/target.ts";
+import { listAllKeys } from "../../src/store/operations/command.ts";
+import { createSite, memoryTarget } from "../support/harness/restore-site.ts";
+
+const sites: Awaited<ReturnType<typeof createSite>>[] = [];
+afterEach(() => {
+  for (const site of sites.splice(0)) site.cluster.close();
+});
+
+const entry = (key: string | number): string => `~boat-cache/c/:${key}`;
+const allKeys = { ...listAllKeys, includeValues: true };
+
+/** Starts a node that has one key below the caches' prefix, two under it, and one above it. */
+async function createFilled(level?: number) {
+  const site = await createEmpty(level);
+  for (const key of ["a", entry(1), entry(2), "~z"]) await site.put(key, "1");
+  return site;
+}
+
+async function createEmpty(level?: number) {
+  sites.push(await createSite(level));
+  return sites.at(-1)!;
+}
+
+async function keysIn(target: BackupTarget, moment = { kind: "latest" }): Promise<string[]> {
+  using copy = (await loadBackup(target, { moment, prefix: "" })).copy;
+  return [...copy.pages()].flat().map(({ key }) => key);
+}
+
+test.each([
+  [9, ["a", "~z"]],
+  [8, ["a", entry(1), entry(2), entry(3), "~z"]],
+])("at level %d, a full copy and the changes contain %j", async (level, keys) => {
+  const [site, { target }] = [await createFilled(level), memoryTarget()];
+  await site.backUp(target);
+  await site.put(entry(3), "1");
+  await site.backUp(target);
+  expect(await keysIn(target)).toEqual(keys);
+});
+
+test.each([
+  [9, ["a", "~z"]],
+  [8, ["a", entry(1), entry(2), "~z"]],
+])("at level %d, an export from a list or a snapshot contains %j", async (level, keys) => {
+  const { destination, wait } = await createFilled(level);
+  const { source } = destination;
+  const exported = async () =>
+    (await wait(Array.fromAsync(source.stream(allKeys)))).flatMap(({ items }) => items);
+  expect((await exported()).map(({ key }) => key)).toEqual(keys);
+  spyOn(source, "read").mockRejectedValueOnce(new CompactedError("the test"));
+  expect((await exported()).map(({ key }) => key)).toEqual(keys);
+});
+
+test("a copy for the etcd API has the entries, also from a snapshot", async () => {
+  const { destination, wait } = await createFilled();
+  for (const isCompacted of [false, true]) {
+    if (isCompacted)
+      spyOn(destination.source, "read").mockRejectedValueOnce(new CompactedError(""));
+    using copy = await wait(destination.source.copy(allKeys));
+    expect([...copy.pages()].flat()).toHaveLength(4);
+  }
+});
+
+test("a copy reads only the first page of a large cache", async () => {
+  const site = await createFilled();
+  for (let at = 3; at < 30; at++) await site.put(entry(at), "1");
+  const read = spyOn(site.destination.source, "read");
+  const pages = await site.wait(
+    Array.fromAsync(site.destination.source.stream({ ...allKeys, limit: 2 })),
+  );
+  expect(pages.flatMap(({ items }) => items.map(({ key }) => key))).toEqual(["a", "~z"]);
+  expect(read).toHaveBeenCalledTimes(2);
+});
+
+test("a revision between many writes to a cache can be restored", async () => {
+  const [site, { target }] = [await createFilled(), memoryTarget()];
+  await site.backUp(target);
+  const moment = { kind: "revision", revision: site.store().keys.revision + 100 };
+  await Promise.all(Array.from({ length: 200 }, (_, at) => site.put(entry(at), "")));
+  await site.backUp(target);
+  expect(await keysIn(target, moment)).toEqual(["a", "~z"]);
+});
+
+test("a busy cache causes few files and no lag, and delays no other change", async () => {
+  const [site, { target, files }] = [await createFilled(), memoryTarget()];
+  const { source, unixMs } = site.destination;
+  const clock = site.options.nodes.clock;
+  const backup = new Backup({ source, target, keepMs: null, report() {}, clock, unixMs });
+  void backup.follow().catch(() => undefined);
+  const changes = () => [...files.keys()].filter((name) => name.endsWith(".changes")).length;
+  for (let second = 0; second < 25; second++) {
+    await site.put(entry(second), "x".repeat(10_000));
+    await site.cluster.advance("1s");
+    if (second > 2) expect(backup.status().lagMs).toBeLessThan(500);
+  }
+  expect(changes()).toBe(3);
+  await site.put("b", "1");
+  await site.cluster.advance("1300ms");
+  expect(await keysIn(target)).toEqual(["a", "b", "~z"]);
+  expect([...files.values()].reduce((sum, { length }) => sum + length, 0)).toBeLessThan(5000);
+});
+
+test.each([
+  ["its own store", true],
+  ["a store that has only entries", false],
+])("a full restore into %s empties the caches", async (_, isOwn) => {
+  const [saved, { target }] = [await createFilled(), memoryTarget()];
+  await saved.backUp(target);
+  const site = isOwn ? saved : await createEmpty();
+  await site.put(entry(3), "1");
+  const { counts, warnings } = await site.restore(target, { overwrites: isOwn });
+  expect([site.content(), counts.deleted, warnings]).toEqual([["a=1", "~z=1"], 0, []]);
+});
+
+test("a dry run and the restore of a prefix leave the caches alone", async () => {
+  const [site, { target }] = [await createFilled(), memoryTarget()];
+  await site.backUp(target);
+  await site.restore(target, { dryRun: () => expect.unreachable() });
+  await site.restore(target, { prefix: "~" });
+  expect(site.content()).toHaveLength(4);
+});
+
+test("keys under the prefix are restored below level 9, and otherwise skipped with a warning", async () => {
+  const [saved, { target }] = [await createFilled(8), memoryTarget()];
+  await saved.backUp(target);
+  expect((await saved.restore(target, { overwrites: true })).warnings).toEqual([]);
+  expect(saved.content()).toHaveLength(4);
+  const site = await createEmpty();
+  const { counts, warnings } = await site.restore(target);
+  expect([site.content(), counts.added]).toEqual([["a=1", "~z=1"], 2]);
+  expect(warnings).toEqual([
+    expect.stringMatching(/^skipped 2 keys under ~boat-cache\/, .*0\.10\.0/),
+  ]);
+});
