@@ -6,6 +6,7 @@ import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 
 export { Boat } from "./library/boat.ts";
+export type { Cache, CachePutOptions, GetOrLoadOptions } from "./library/cache/cache.ts";
 export type { CallOptions, ReadOptions } from "./library/calls.ts";
 export type { ObserveOptions } from "./library/election.ts";
 export type { Change, Entry, Listed, ListedKey, Value } from "./library/entry.ts";

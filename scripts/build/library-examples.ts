@@ -40,10 +40,10 @@ export const examples: Readonly<Record<string, Example>> = {
     await assert.rejects(boat.put("color", "red", { ifRevision: revision }), ConditionFailedError);
   },
   "Boat.delete": async (boat) => {
-    for (const key of ["cache/a", "cache/b", "cache/c"]) await boat.put(key, "");
+    for (const key of ["draft/a", "draft/b", "draft/c"]) await boat.put(key, "");
 
-    assert.equal(await boat.delete("cache/a"), 1);
-    assert.equal(await boat.delete({ prefix: "cache/" }), 2);
+    assert.equal(await boat.delete("draft/a"), 1);
+    assert.equal(await boat.delete({ prefix: "draft/" }), 2);
   },
   "Boat.increment": async (boat) => {
     assert.equal(await boat.increment("visits"), 1);
@@ -303,6 +303,21 @@ export const examples: Readonly<Record<string, Example>> = {
     assert.deepEqual(await boat.queues(), []);
   },
 
+  "Boat.cache": async (boat) => {
+    const pages = boat.cache("pages");
+    assert.equal(await pages.put("/about", "<h1>About</h1>"), true);
+    assert.equal((await pages.get("/about"))?.text(), "<h1>About</h1>");
+
+    await pages.clear();
+    assert.equal(await pages.get("/about"), null);
+  },
+  "Cache.getOrLoad": async (boat) => {
+    const prices = boat.cache("prices");
+    assert.equal(await prices.getOrLoad("oar", async () => 25, { ttlMs: 60_000 }), 25);
+
+    // The second call is a hit, so it does not load.
+    assert.equal(await prices.getOrLoad("oar", async () => 30, { ttlMs: 60_000 }), 25);
+  },
   "Boat.rateLimit": async (boat) => {
     const twoPerMinute = { limit: 2, windowMs: 60_000 };
     await boat.rateLimit("api/7", twoPerMinute);

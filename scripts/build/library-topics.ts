@@ -98,6 +98,13 @@ export const topics: readonly Topic[] = [
     `),
   },
   {
+    file: "caches",
+    title: "Caches",
+    introduction:
+      "Keep values that the store may evict. For an introduction, see [the guide](../../guides/cache.md).",
+    names: words("Boat.cache Cache GetOrLoadOptions CachePutOptions"),
+  },
+  {
     file: "rate-limits",
     title: "Rate limits",
     introduction:

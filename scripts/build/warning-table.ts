@@ -8,6 +8,7 @@ import { table } from "./reference-pages.ts";
 const meanings: Readonly<Record<WarningCode, string>> = {
   "ambiguous-time-zone": "A schedule's `timeZone` is an ambiguous abbreviation.",
   "buffer-in-job": "A job's data contains a `Buffer`, which becomes a plain object.",
+  "cache-failing": "`getOrLoad` cannot read from its cache, or cannot write to it.",
   "coalesce-names": "A coalescing job received the data of a call with a different `name`.",
   "cron-days": "A cron expression matches every day through one of its two day fields.",
   "cron-fields": "A cron expression has fewer than five fields.",

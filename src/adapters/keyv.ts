@@ -3,6 +3,7 @@
  * cluster deletes expired keys.
  */
 import type { Boat } from "../library/boat.ts";
+import { type KeyStorage, keyStorageOf } from "./key-storage.ts";
 
 /** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
 export class KeyvBoat {
@@ -14,12 +15,17 @@ export class KeyvBoat {
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
   /** The Keyv namespace. Keyv sets this field and also prefixes every key with it. */
   namespace?: string | undefined;
-  readonly #boat: Boat;
+  readonly #storage: KeyStorage;
   readonly #prefix: string;
 
-  /** Creates a store that keeps all of its keys under `prefix` (default: `keyv/`). */
-  constructor(boat: Boat, { prefix = "keyv/" }: { readonly prefix?: string } = {}) {
-    this.#boat = boat;
+  /**
+   * Creates a store. With `cache`, it keeps its values in the cache of that name, which evicts them.
+   * Otherwise they are ordinary keys. All keys start with `prefix`, which defaults to `keyv/`, or to
+   * no prefix in a cache.
+   */
+  constructor(boat: Boat, options: { readonly cache?: string; readonly prefix?: string } = {}) {
+    const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
+    this.#storage = keyStorageOf(boat, cache);
     this.#prefix = prefix;
   }
 
@@ -33,32 +39,34 @@ export class KeyvBoat {
    * return type is required by Keyv's store interface.
    */
   async get<Value = string>(key: string): Promise<Value | undefined> {
-    return (await this.#boat.get(this.#prefix + key))?.text() as Value | undefined;
+    return (await this.#storage.get(this.#prefix + key))?.text() as Value | undefined;
   }
 
-  /** Stores a serialized value, optionally with a TTL in milliseconds. Returns true. */
+  /**
+   * Stores a serialized value, optionally with a TTL in milliseconds. Returns true, unless a cache
+   * cannot store the value.
+   */
   async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
-    await this.#boat.put(
+    return await this.#storage.put(
       this.#prefix + key,
       value,
       ttlMs === undefined ? {} : { ttlMs: Math.ceil(ttlMs) },
     );
-    return true;
   }
 
   /** Deletes a key and returns whether it existed. */
   async delete(key: string): Promise<boolean> {
-    return (await this.#boat.delete(this.#prefix + key)) > 0;
+    return await this.#storage.delete(this.#prefix + key);
   }
 
   /** Deletes all keys in the namespace. */
   async clear(): Promise<void> {
-    await this.#boat.delete({ prefix: this.#prefixOf(this.namespace) }, { inParts: true });
+    await this.#storage.clearPrefix(this.#prefixOf(this.namespace));
   }
 
   /** Iterates over the key-value pairs in the namespace. */
   async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
-    for (const entry of await this.#boat.list({ prefix: this.#prefixOf(namespace) })) {
+    for (const entry of await this.#storage.entries().list({ prefix: this.#prefixOf(namespace) })) {
       yield [entry.key.slice(this.#prefix.length), entry.text()];
     }
   }

@@ -50,9 +50,9 @@ type ErrorRow = {
 
 const { negative, notApplied, outcomeUnknown } = exitCodes;
 
-/** Advice for a full store, which never evicts keys. */
+/** Advice for a full store, which never evicts ordinary keys. */
 export const cacheAdvice: string =
-  "if a cache fills the store, give it its own quota (see docs/patterns/cache.md)";
+  "if cached values fill the store, keep them in `boat.cache`, or pass the option `cache` to the adapter for Keyv or unstorage (see docs/guides/cache.md)";
 
 /**
  * The error codes used by the library and the CLI. Applications compare against these codes, so a

@@ -11,6 +11,8 @@ import type {
 } from "../store/operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
+import { Cache } from "./cache/cache.ts";
+import { Loads } from "./cache/loads.ts";
 import { withStack } from "./call-stack.ts";
 import {
   abortError,
@@ -109,6 +111,7 @@ export class Boat {
   readonly #holdings: Holdings;
   readonly #watches: Watches;
   readonly #monitor: Monitor;
+  readonly #loads: Loads;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
   /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
@@ -125,6 +128,7 @@ export class Boat {
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
+      this.#loads = new Loads(calls);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         boat: this,
@@ -163,6 +167,7 @@ export class Boat {
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;
+    this.#loads = root.#loads;
     this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
@@ -365,6 +370,17 @@ export class Boat {
   }
 
   /**
+   * Returns the cache with this name, which must not contain `/:`. No request is sent. Unlike other
+   * keys, a cache's entries are evicted when the store needs their space. Requires feature level 9.
+   */
+  cache(name: string): Cache {
+    const calls = this.#calls;
+    const viewOf = (prefix: string, requests: Requests): Boat =>
+      new Boat(calls, { root: this.#root, prefix, requests });
+    return new Cache({ calls, loads: this.#loads, viewOf }, this.#named(name));
+  }
+
+  /**
    * Returns the job queue with this name, which must not contain `/:`. No request is sent; the
    * queue is created by the first write to it.
    */
@@ -411,7 +427,7 @@ export class Boat {
 
   /**
    * Returns a client that prepends `prefix` to every key and to the name of every lock, election,
-   * queue and rate limit.
+   * queue, cache and rate limit.
    *
    * The returned client shares its parent's connection and is closed when the parent is closed.
    * Calling `close` or `dispose` on the returned client does nothing.

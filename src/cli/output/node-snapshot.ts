@@ -36,7 +36,7 @@ const mainFields: readonly string[] =
  */
 const detailFields: readonly string[] = (
   "addresses client-urls secrets release supported-level level identity durable journal waiting " +
-  "watches space clocks backup offers-backup limits counters member-info former hash leases sessions " +
+  "watches space caches clocks backup offers-backup limits counters member-info former hash leases sessions " +
   "initial-members bootstraps-alone supervised unheard cluster-id advertises origin member-history"
 ).split(" ");
 

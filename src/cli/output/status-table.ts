@@ -4,7 +4,11 @@ import { formatAddress } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import { restoreMarkOf } from "../../client/restore-mark.ts";
 import { type ClusterLevel, clusterLevel } from "../../client/status/cluster-level.ts";
-import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
+import {
+  type ClusterSpace,
+  clusterSpace,
+  formatCaches,
+} from "../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../client/status/cluster-status.ts";
 import { unreachedLeader } from "../../client/status/cluster-status.ts";
 import { formatRemovedNode } from "../../client/status/health-checks.ts";
@@ -160,6 +164,7 @@ function statusText(view: StatusView): string {
     const isShort = `${line}  ${error}`.length <= columns;
     return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
+  const caches = formatCaches(spaceOf(status));
   const warnings = [
     ...conflictLines(status),
     ...lostCommitLines(lostCommitsOf(status)),
@@ -174,6 +179,7 @@ function statusText(view: StatusView): string {
     colors.dim(heading),
     ...body,
     ...footer.map(colors.dim),
+    ...(caches === null ? [] : [fit(caches)]),
     ...warnings.map((line) => colors.yellow(fit(line))),
     ...remedyLines(limitsOf(status), flags).map((line) => colors.yellow(wrapLine(line, columns))),
     ...levelLines(levelOf(status)).map(fit),

@@ -2,7 +2,9 @@
  * Determines how much of its quota the store is using, and which nodes' capacity limits that quota.
  * Used by `status`, `doctor`, the web UI and the etcd gateway's alarms.
  */
+
 import { formatBytes } from "../../base/byte-size.ts";
+import { pluralize } from "../../base/plural.ts";
 import {
   quotaBytesOf,
   quotaWarningShare,
@@ -12,6 +14,7 @@ import {
   smallItemsBytesOf,
 } from "../../machine/quota.ts";
 import type { TopUser } from "../../machine/shared-limits.ts";
+import type { CacheUsage } from "../../store/operations/cache-usage.ts";
 import { mostUpToDate } from "./cluster-status.ts";
 import type { NodeStatus, SpaceBreakdown } from "./node-status.ts";
 
@@ -40,6 +43,8 @@ export type ClusterSpace = {
   /** The quota for each resource, which determines how much of the queues' index is charged. */
   readonly quota: StateCapacity;
   readonly breakdown?: SpaceBreakdown;
+  /** Absent below feature level 9. The evictions are those that one node has counted since it started. */
+  readonly caches?: CacheUsage;
 };
 
 /**
@@ -77,6 +82,7 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   return {
     ...(top && { top }),
     ...(breakdown && { breakdown }),
+    ...(newest.caches && { caches: newest.caches }),
     quota,
     usedBytes,
     quotaBytes,
@@ -89,11 +95,34 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
 }
 
 /**
- * Returns a sentence that names the largest prefix, with a trailing space. Returns an empty string
- * if the largest prefix is unknown.
+ * Returns a sentence that names the largest prefix, and any advice for it, with a trailing space.
+ * Returns an empty string if the largest prefix is unknown.
  */
-export const formatLargest = ({ top }: ClusterSpace): string =>
-  top === undefined ? "" : `The largest is ${top.name}, with ${formatBytes(top.used)}. `;
+export function formatLargest({ top }: Pick<ClusterSpace, "top">): string {
+  if (top === undefined) return "";
+  const largest = `The largest is ${top.name}, with ${formatBytes(top.used)}. `;
+  const adapter = adaptersByPrefix.get(top.name);
+  return adapter === undefined
+    ? largest
+    : `${largest}If these are cached values, use \`${adapter}\`, which evicts them, and then delete the prefix. `;
+}
+
+/** The adapters' default prefixes, as a node's status names them, and how to use a cache instead. */
+const adaptersByPrefix: ReadonlyMap<string, string> = new Map([
+  ['prefix "keyv/"', 'new KeyvBoat(boat, { cache: "NAME" })'],
+  ['prefix "unstorage/"', 'boatDriver({ cache: "NAME" })'],
+]);
+
+/**
+ * Returns a sentence such as `Caches use 27 MiB in 2400 entries, with 310 evictions.`, or null if no
+ * cache is in use.
+ */
+export function formatCaches(space: ClusterSpace | null): string | null {
+  const { bytes = 0, entries = 0, evictions = 0 } = space?.caches ?? {};
+  if (entries === 0 && evictions === 0) return null;
+  const size = `${formatBytes(bytes)} in ${pluralize(entries, "entry", "entries")}`;
+  return `Caches use ${size}, with ${pluralize(evictions, "eviction")}.`;
+}
 
 /** Formats the space usage, for example `12 MiB of its quota of 40 MiB (30 %)`. */
 export function formatUsage({ usedBytes, quotaBytes, isEnforced }: ClusterSpace): string {

@@ -234,7 +234,7 @@ export const metrics: readonly Metric[] = [
       "etcd_mvcc_db_total_size_in_use_in_bytes",
     ],
     type: "gauge",
-    help: "Size of the store. Job data that can be dropped counts only up to 75 % of the quota.",
+    help: "Size of the store. Caches and job data that can be dropped count only up to 75 % of the quota.",
     samples: ({ status }) => status.space?.usedBytes ?? [],
   },
   {
@@ -254,6 +254,24 @@ export const metrics: readonly Metric[] = [
     type: "counter",
     help: "Completed jobs whose data was dropped to make space for other writes.",
     samples: ({ status: { space } }) => (space === null ? [] : (space.droppedJobs ?? 0)),
+  },
+  {
+    names: ["rusty_boat_cache_bytes"],
+    type: "gauge",
+    help: "Size of the entries of all caches.",
+    samples: ({ status }) => status.caches?.bytes ?? [],
+  },
+  {
+    names: ["rusty_boat_cache_entries"],
+    type: "gauge",
+    help: "Number of entries in all caches.",
+    samples: ({ status }) => status.caches?.entries ?? [],
+  },
+  {
+    names: ["rusty_boat_cache_evictions_total"],
+    type: "counter",
+    help: "Cache entries that were evicted to make space for other writes.",
+    samples: ({ status }) => status.caches?.evictions ?? [],
   },
   {
     names: ["rusty_boat_capacity_bytes"],

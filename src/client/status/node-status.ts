@@ -22,6 +22,7 @@ import { type LimitUse, limitUseOfSexp } from "../../machine/shared-limits.ts";
 import type { Slowdown } from "../../machine/slowdown.ts";
 import { type LostCommits, lostCommitsOfSexp } from "../../protocol/lost-commits.ts";
 import { parseShortStatus, type ShortStatus } from "../../protocol/short-status.ts";
+import { type CacheUsage, cacheUsageOfSexp } from "../../store/operations/cache-usage.ts";
 import { identityOfSexp, type StoreIdentity } from "../../store/operations/identity.ts";
 import { type Lineage, lineageOfStatus } from "../../store/operations/lineage.ts";
 import type { NodeAddress } from "../nodes.ts";
@@ -136,6 +137,8 @@ export type NodeStatus = {
   readonly supportedLevel: number;
   /** The node's space usage and capacity, or null if it does not report them. */
   readonly space: NodeSpace | null;
+  /** Absent below feature level 9, and while the node has no store. */
+  readonly caches?: CacheUsage;
   /** The usage of the shared limits. Empty if the node does not report it. */
   readonly limits: readonly LimitUse[];
   /**
@@ -236,6 +239,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const { slowdown } = short;
   const legacyClients = stringsIn(value, "legacy-clients");
   const refusedLegacyClients = stringsIn(value, "refused-legacy-clients");
+  const caches = cacheUsageOfSexp(getListField(value, "caches"));
   const timer = getListField(value, "election-timer");
   const dueMs = getIntegerField(timer, "due-ms");
   const maxMs = getIntegerField(timer, "max-ms");
@@ -287,6 +291,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     level: short.level,
     supportedLevel: short.supportedLevel,
     space: spaceOf(value),
+    ...(caches !== null && { caches }),
     limits: (getField(value, "limits") ?? []).flatMap((use) => limitUseOfSexp(use) ?? []),
     backup: backupOf(getListField(value, "backup")),
     ...(getField(value, "offers-backup") !== null && { offersBackup: true }),

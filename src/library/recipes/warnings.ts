@@ -8,6 +8,7 @@ import { toSafeMessage } from "../../base/safe-message.ts";
 export type WarningCode =
   | "ambiguous-time-zone"
   | "buffer-in-job"
+  | "cache-failing"
   | "coalesce-names"
   | "cron-days"
   | "cron-fields"

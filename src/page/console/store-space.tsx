@@ -1,7 +1,12 @@
 /** Shows how much of its quota the store uses, and what to do if the store is nearly full. */
 import { formatBytes } from "../../base/byte-size.ts";
 import { statusOf } from "../../client/status/cluster-activity.ts";
-import { clusterSpace, formatUsage } from "../../client/status/cluster-space.ts";
+import {
+  clusterSpace,
+  formatCaches,
+  formatLargest,
+  formatUsage,
+} from "../../client/status/cluster-space.ts";
 import { formatSpaceAdvice } from "../../client/status/diagnosis.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { remedyOf, type TopUser } from "../../machine/shared-limits.ts";
@@ -16,6 +21,7 @@ import { routeTo } from "./route.ts";
 /** The "Store" panel of the "Operation" view. */
 export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatus[] }) {
   const space = clusterSpace(statuses);
+  const caches = formatCaches(space);
   return (
     <section class="panel store-space" aria-labelledby="space-title">
       <header>
@@ -27,6 +33,7 @@ export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatu
         <>
           <p class="figure">{formatUsage(space)}</p>
           <Meter used={space.usedBytes} of={space.quotaBytes} />
+          {caches === null ? null : <p>{caches}</p>}
           {space.top === undefined ? null : <Largest top={space.top} />}
           {remedyOf(space.top) === null ? null : (
             <p>
@@ -46,7 +53,8 @@ export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatu
 }
 
 /** Names the largest consumer of space, with a link if it is a queue. */
-function Largest({ top: { name, used, remedy } }: { readonly top: TopUser }) {
+function Largest({ top }: { readonly top: TopUser }) {
+  const { name, used, remedy } = top;
   // Only a queue has a remedy, and the remedy's command has the queue's exact name. The label has
   // the form `queue "NAME" [CONTENT]` (see store/facts/limit-uses.ts).
   const queue = remedy?.find((part) => typeof part !== "string")?.args[0];
@@ -54,7 +62,7 @@ function Largest({ top: { name, used, remedy } }: { readonly top: TopUser }) {
   if (queue === undefined)
     return (
       <p>
-        The largest is {name}, with {formatBytes(used)}.
+        <WithCommands text={formatLargest({ top }).trimEnd()} />
       </p>
     );
   return (

@@ -135,7 +135,10 @@ posixTest(
   "the cache's key limits only the cache, and `doctor` reports that it is full",
   async () => {
     await using cluster = await startCluster();
-    await run(cluster, blocksIn("patterns/cache.md")[0]);
+    await run(
+      cluster,
+      "(umask 077; rusty-boat cluster key create cache --write cache/ --quota 10MiB > cache.key)",
+    );
     await using cache = await connect({
       nodes: `127.0.0.1:${cluster.basePort}`,
       secretFile: join(cwd, "cache.key"),

@@ -56,14 +56,16 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-describe.skipIf(isSkipped)("Keyv's own test suite", async () => {
+const keyvOptions = [{}, { cache: "keyv" }];
+
+describe.skipIf(isSkipped).each(keyvOptions)("Keyv's own test suite, with %j", async (options) => {
   if (isSkipped) return;
   const { default: keyvTestSuite, keyvIteratorTests } = await load("@keyv/test-suite");
   const { default: Keyv } = await load("keyv");
   const it = (name: string, run: (context: object) => unknown) =>
     test(name, async () => void (await run({ expect })));
   for (const suite of [keyvTestSuite, keyvIteratorTests]) {
-    suite({ beforeEach, afterEach, it }, Keyv, () => new KeyvBoat(boat));
+    suite({ beforeEach, afterEach, it }, Keyv, () => new KeyvBoat(boat, options));
   }
 });
 

@@ -33,6 +33,7 @@ export const libraryPages = [
   "patterns/batch.md",
   "patterns/tenants.md",
   "guides/rate-limits.md",
+  "guides/cache.md",
   "reference/errors.md",
 ];
 

@@ -1,4 +1,4 @@
-/** Runs docs/patterns/cache.md, and checks its claims. */
+/** Runs the recipe for a cache that the manual of 0.10.0 had, and checks the claims that it made. */
 import { expect, mock, test } from "bun:test";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
@@ -8,10 +8,11 @@ import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, openTemporary, restartWithQuota } from "./support.ts";
 
 const t = useBench();
+const recipe = "../../tests/support/fixtures/cache-recipe";
 const createKey = () => t.boat.createKey("cache", { write: "cache/", quotaBytes: 50_000 });
 const startProcess = (secret: string, log = (error) => expect.unreachable(error)) =>
   loadRecipe(
-    "cache",
+    recipe,
     { connect: () => t.cluster.connect({ secret }), console: { error: log } },
     [0, 2, 3],
   );
@@ -25,35 +26,35 @@ async function overfill({ cache, cached }, valueBytes: number): Promise<void> {
 
 test("a full cache leaves space for sessions and jobs, and stores again after the TTL", async () => {
   await restartWithQuota(t);
-  const recipe = await startProcess(await createKey());
-  await overfill(recipe, 10_000);
+  const app = await startProcess(await createKey());
+  await overfill(app, 10_000);
   const large = "x".repeat(20_000);
   await call(new BoatStore(t.boat), "set", "id", { ...lasting(hourMs), large });
   expect(await t.boat.queue("mail").add(large)).toMatchObject({ added: true });
   await t.cluster.skip("2h");
-  await recipe.cached("new", hourMs, () => large);
-  expect(await recipe.cached("new", hourMs, () => "missed")).toBe(large);
+  await app.cached("new", hourMs, () => large);
+  expect(await app.cached("new", hourMs, () => "missed")).toBe(large);
 });
 
 test("an embedded cache serves hits [slow]", async () => {
-  const { cached } = await loadRecipe("cache", { open: openTemporary }, [1, 2]);
+  const { cached } = await loadRecipe(recipe, { open: openTemporary }, [1, 2]);
   for (const value of [1, 2]) expect(await cached("k", hourMs, () => value)).toBe(1);
 });
 
 test("an embedded cache fills only its own store [slow]", async () => {
   const boat = await openTemporary({ memoryBytes: 128 << 20 });
-  await overfill(await loadRecipe("cache", { open: openTemporary }, [1, 2]), 1 << 20);
+  await overfill(await loadRecipe(recipe, { open: openTemporary }, [1, 2]), 1 << 20);
   expect(await boat.queue("mail").add("ann")).toMatchObject({ added: true });
 });
 
-test("a full store is a miss, and its error leads to the recipe", async () => {
+test("a full store is a miss, and its error leads to the guide", async () => {
   await restartWithQuota(t);
   const { cached } = await startProcess(await createKey());
   await fillStore(t.boat);
   for (const value of [1, 2]) expect(await cached("k", hourMs, () => value)).toBe(value);
   expect(await errorOf(t.boat.put("session", "x".repeat(100)))).toMatchObject({
     code: "store-full",
-    message: expect.stringContaining("docs/patterns/cache.md"),
+    message: expect.stringContaining("docs/guides/cache.md"),
   });
 });
 

@@ -1,10 +1,10 @@
 /** `client du`: shows which key prefixes use the most space in the store. */
+
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { readSelfIfKnown } from "../../../connection/named-keys.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../../connection/prefix-sizes.ts";
 import type { Operation } from "../../../store/operations/command.ts";
-import { rightsOf } from "../../../store/operations/rights.ts";
 import { remainderOf } from "../../../store/operations/sizes/sizes-read.ts";
 import { countIn, keyType, option, optionalArgument } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
@@ -12,6 +12,7 @@ import { formatKey, pluralize } from "../../output/format-values.ts";
 import { createProgress } from "../../output/progress.ts";
 import { clientArgs, withConnection } from "./context.ts";
 import { execute, executeExpecting } from "./run-operation.ts";
+import { readableBy } from "./visible-reads.ts";
 
 export const duCommand = command({
   description:
@@ -44,7 +45,7 @@ export const duCommand = command({
       const sizes = await readPrefixSizes(source, {
         prefix,
         count,
-        readable: self && rightsOf(self.grants).read,
+        readable: self && (await readableBy(scope, self)),
         onProgress: ({ keys }) => progress(() => `measured ${pluralize(keys, "key")}`),
       });
       const { items, total, isPartial } = sizes;

@@ -3,17 +3,28 @@
  * only part of the range. This module fetches the client's permissions only after a list request
  * has been denied, so a client with full access sends no extra request.
  */
+
 import { OperatorError } from "../../../base/error.ts";
-import { readSelf } from "../../../connection/named-keys.ts";
+import { readSelf, type Self } from "../../../connection/named-keys.ts";
 import { withinRights } from "../../../connection/visible-keys.ts";
 import {
+  covers,
   type Intervals,
   intersect,
   prefixInterval,
   rightsOf,
 } from "../../../store/operations/rights.ts";
+import { sourceOf } from "./backup-source.ts";
 import type { Committed, OperationRequest, OperationScope } from "./context.ts";
 import { execute } from "./run-operation.ts";
+
+/** Returns the ranges that the client may read. A named key covers caches from their level on. */
+export async function readableBy(scope: OperationScope, { grants }: Self): Promise<Intervals> {
+  const withCaches = rightsOf(grants, { hasCaches: true }).read;
+  const withoutCaches = rightsOf(grants).read;
+  const isSame = withCaches.every((interval) => covers(withoutCaches, interval));
+  return isSame || (await sourceOf(scope).hasCaches()) ? withCaches : withoutCaches;
+}
 
 export class VisibleReads {
   readonly #scope: OperationScope;
@@ -50,7 +61,7 @@ export class VisibleReads {
         const self = await readSelf(async (query) => {
           return (await execute(scope, { ...request, operation: query })).reply;
         });
-        this.#readable = rightsOf(self.grants).read;
+        this.#readable = await readableBy(scope, self);
       }
     }
     if (intersect(this.#readable, [prefixInterval(operation.prefix)]).length === 0)

@@ -1,0 +1,287 @@
+/**
+ * A named cache. Its entries are keys under a reserved prefix (store/operations/cache-keys.ts), which
+ * the store evicts when it needs their space.
+ */
+
+import { cacheLevel } from "../../machine/feature-level.ts";
+import { cachePrefixOf } from "../../store/operations/cache-keys.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+  storeLimits,
+} from "../../store/operations/command.ts";
+import { nameEnd } from "../../store/operations/queues/queue-keys.ts";
+import { untilAborted } from "../abort.ts";
+import {
+  type Argument,
+  argumentError,
+  checkOptions,
+  checkTtl,
+  checkValue,
+  missingError,
+  type Replacements,
+  tooLongError,
+} from "../arguments.ts";
+import { withStack, withStackOfCall } from "../call-stack.ts";
+import {
+  abortError,
+  type CallOptions,
+  type Calls,
+  callOptions,
+  inBackground,
+  type Requests,
+  type SendOptions,
+} from "../calls.ts";
+import {
+  checkedKey,
+  type Entry,
+  encodeBound,
+  encodeKey,
+  encodeValue,
+  entryAt,
+  isLongerThan,
+  type Value,
+} from "../entry.ts";
+import { hasCode, replyError } from "../errors.ts";
+import { checkNameType } from "../holdings.ts";
+import { namespacedRequests } from "../namespace.ts";
+import type { AsJson } from "../queue/json-types.ts";
+import type { PublicCalls } from "../recipes/host.ts";
+import type { Loads } from "./loads.ts";
+
+/** Options for a cache's `put`. */
+export type CachePutOptions = CallOptions & {
+  /** Milliseconds after which the entry expires. By default, it stays until it is evicted. */
+  readonly ttlMs?: number;
+};
+
+/** Options for `getOrLoad`. */
+export type GetOrLoadOptions = {
+  /**
+   * Milliseconds after which a loaded value expires. This also limits how long a value stays if
+   * another client has invalidated the key during the load.
+   */
+  readonly ttlMs: number;
+  /**
+   * Milliseconds to wait for the cache before loading the value anyway. It does not limit the load.
+   * Default: the `timeoutMs` passed to `connect`.
+   */
+  readonly timeoutMs?: number;
+  /** Aborts this call. A load that has started continues, because other calls may share it. */
+  readonly signal?: AbortSignal;
+};
+
+const writeOptions: readonly (keyof CachePutOptions)[] = ["ttlMs", ...callOptions];
+const otherNames: Replacements = { ttl: "`ttlMs`, in milliseconds" };
+
+/** @internal */
+export type CacheHost = {
+  readonly calls: Calls;
+  readonly loads: Loads;
+  /** Returns a client that sends its requests through `requests`, and watches under `prefix`. */
+  readonly viewOf: (prefix: string, requests: Requests) => PublicCalls;
+};
+
+/** Below the caches' level, their keys are ordinary keys that the store would never evict. */
+const atCacheLevel: SendOptions = { levelMin: cacheLevel };
+
+/**
+ * A cache, returned by `boat.cache`. Its entries may disappear at any time, oldest write first. They
+ * never cause another write to be rejected. Requires feature level 9.
+ */
+export class Cache {
+  readonly #host: CacheHost;
+  readonly #name: string;
+  /** The prefix of the entries' keys, as a binary string. */
+  readonly #prefix: string;
+
+  /** @internal */
+  constructor(host: CacheHost, name: string) {
+    checkName(name);
+    this.#host = host;
+    this.#name = name;
+    this.#prefix = cachePrefixOf(encodeKey(name));
+  }
+
+  /**
+   * Returns the cached value. After a miss, calls `load`, and stores its result without waiting for
+   * the write. Either way, the result is parsed from JSON, so a Date becomes a string. A result of
+   * `undefined` is returned but not stored.
+   *
+   * Concurrent misses of one client share one load. If the client writes the key or clears the cache
+   * during a load, the loaded value is not stored. If the read times out, the call emits a warning
+   * and loads the value.
+   */
+  async getOrLoad<T>(
+    key: string,
+    load: () => T | PromiseLike<T>,
+    options: GetOrLoadOptions,
+  ): Promise<AsJson<T>> {
+    const call = "cache.getOrLoad";
+    const storedKey = this.#storedKey(key, call);
+    checkValue(load, typeof load === "function", "`load` must be a function", call);
+    checkOptions(options ?? {}, writeOptions, call, otherNames);
+    const ttlMs = checkTtl(options?.ttlMs, { call, name: "ttlMs" });
+    if (ttlMs === undefined) throw missingError({ call, name: "ttlMs" });
+    const { calls, loads } = this.#host;
+    calls.checkCall(options);
+    const { signal, timeoutMs } = options;
+    const value = loads.getOrLoad(storedKey, {
+      cache: this.#name,
+      signal,
+      timeoutMs,
+      load,
+      read: (onSend) =>
+        this.#read(storedKey, timeoutMs === undefined ? {} : { timeoutMs }, {
+          levelMin: cacheLevel,
+          onSend,
+        }),
+      write: (json) => this.#write(storedKey, encodeIfFits(json, call), { ttlMs, ...inBackground }),
+    });
+    return (await (signal === undefined
+      ? value
+      : untilAborted(value, signal, () => abortError(signal)))) as AsJson<T>;
+  }
+
+  /** Returns the entry, or null after a miss. */
+  async get(key: string, options: CallOptions = {}): Promise<Entry | null> {
+    const call = "cache.get";
+    const storedKey = this.#storedKey(key, call);
+    checkOptions(options, callOptions, call);
+    return await this.#read(storedKey, options, atCacheLevel);
+  }
+
+  /**
+   * Stores a value, and returns true. If the value is too large or other data fills the store,
+   * returns false, and the key's previous value is deleted.
+   */
+  async put(key: string, value: Value, options: CachePutOptions = {}): Promise<boolean> {
+    const call = "cache.put";
+    const storedKey = this.#storedKey(key, call);
+    checkOptions(options, writeOptions, call, otherNames);
+    const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
+    const bytes = encodeIfFits(value, call);
+    this.#host.loads.discard(storedKey);
+    return await this.#write(
+      storedKey,
+      bytes,
+      ttlMs === undefined ? options : { ...options, ttlMs },
+    );
+  }
+
+  /** Deletes an entry, and returns whether it existed. */
+  async delete(key: string, options: CallOptions = {}): Promise<boolean> {
+    const call = "cache.delete";
+    const storedKey = this.#storedKey(key, call);
+    checkOptions(options, callOptions, call);
+    this.#host.loads.discard(storedKey);
+    return await this.#delete(storedKey, options);
+  }
+
+  /** Deletes all entries of this cache at once. */
+  clear(options: CallOptions = {}): Promise<void> {
+    return this.clearPrefix("", options);
+  }
+
+  /** @internal Deletes the entries whose keys start with `start`, for the adapters' namespaces. */
+  async clearPrefix(start: string, options: CallOptions = {}): Promise<void> {
+    const call = "cache.clear";
+    const prefix = this.#prefix + encodeBound(start, { call, name: "prefix" });
+    checkOptions(options, callOptions, call);
+    this.#host.loads.discardAll(prefix);
+    const operation: Operation = {
+      kind: "delete-range",
+      prefix,
+      from: "",
+      to: "",
+      isUnbounded: true,
+    };
+    const { reply } = await withStack(this.#host.calls.send(operation, options, atCacheLevel));
+    if (reply.kind !== "range-deleted") throw replyError(reply, operation);
+  }
+
+  /** @internal Returns calls with which the adapters list and watch the entries. */
+  entries(): Pick<PublicCalls, "list" | "watch"> {
+    const { calls, viewOf } = this.#host;
+    const requests: Requests = {
+      read: (operation, options, pin) => calls.send(operation, options, { ...atCacheLevel, pin }),
+      send: (operation, options, how) =>
+        calls.send(operation, options, { ...atCacheLevel, ...how }),
+    };
+    return viewOf(cachePrefixOf(this.#name), namespacedRequests(requests, this.#prefix));
+  }
+
+  #storedKey(key: string, call: string): string {
+    const argument = { call, name: "key" };
+    checkLength(argument, key, this.#prefix.length);
+    return this.#prefix + checkedKey(key, argument);
+  }
+
+  async #read(key: string, options: CallOptions, how: SendOptions): Promise<Entry | null> {
+    try {
+      const { reply } = await this.#host.calls.send(getOperation(key), options, how);
+      if (reply.kind === "absent") return null;
+      if (reply.kind !== "found") throw replyError(reply);
+      return entryAt(key.slice(this.#prefix.length), reply);
+    } catch (error) {
+      // The client's later writes have passed this read, and the value before them is gone.
+      if (hasCode(error, "revision-unavailable")) return null;
+      throw withStackOfCall(error);
+    }
+  }
+
+  /** `value` is null if it is too large. The store deletes the old value if it rejects a new one. */
+  async #write(key: string, value: Uint8Array | null, options: CachePutOptions): Promise<boolean> {
+    if (value === null) {
+      await this.#delete(key, options);
+      return false;
+    }
+    const { ttlMs } = options;
+    const put = putOperation(
+      key,
+      value,
+      ttlMs === undefined ? {} : { expiry: { kind: "ttl", ttlMs } },
+    );
+    try {
+      const { reply } = await this.#host.calls.send(put, options, atCacheLevel);
+      if (reply.kind !== "written" && reply.kind !== "store-full") throw replyError(reply);
+      return reply.kind === "written";
+    } catch (error) {
+      throw withStackOfCall(error);
+    }
+  }
+
+  async #delete(key: string, options: CallOptions): Promise<boolean> {
+    const sent = this.#host.calls.send({ kind: "delete", key }, options, atCacheLevel);
+    const { reply } = await withStack(sent);
+    if (reply.kind !== "deleted" && reply.kind !== "absent") throw replyError(reply);
+    return reply.kind === "deleted";
+  }
+}
+
+function checkName(name: string): void {
+  const call = "cache";
+  // At least one byte must remain for an entry's key.
+  checkLength({ call, name: "name" }, name, cachePrefixOf("").length + 1);
+  checkNameType(name, call);
+  if (name === "") throw argumentError("`name` is empty", call, "name-empty");
+  checkValue(name, !name.includes(nameEnd), `\`name\` must be a string without "${nameEnd}"`, call);
+}
+
+/** Throws unless `text` fits into a key together with `otherBytes`. */
+function checkLength(argument: Argument, text: string, otherBytes: number): void {
+  const bytesMax = storeLimits.keyBytesMax - otherBytes;
+  if (isLongerThan(text, bytesMax))
+    throw tooLongError(argument, `at most ${bytesMax} bytes long`, text);
+}
+
+/** Like `encodeValue`, but returns null if the value is too large. */
+function encodeIfFits(value: Value, call: string): Uint8Array | null {
+  try {
+    return encodeValue(value, { call, name: "value" });
+  } catch (error) {
+    if (hasCode(error, "value-too-long")) return null;
+    throw error;
+  }
+}

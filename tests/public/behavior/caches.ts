@@ -1,0 +1,115 @@
+/** Caches, whose entries the store evicts. */
+import { expect } from "bun:test";
+import { releaseNames } from "../../../scripts/shared/releases.ts";
+import type { Context } from "../context.ts";
+import { errorOf, gate, test, times } from "../suite.ts";
+
+const withoutCaches = releaseNames.slice(0, releaseNames.indexOf("5338acee") + 1);
+const isNew = (t: Context): void => t.newFeature(withoutCaches, "There were no caches.");
+const minute = { ttlMs: 60_000 };
+
+test("a cache's entries are shared by all clients, and can be deleted and cleared", async (t) => {
+  isNew(t);
+  const [pages, other] = [t.boat.cache("pages"), t.other.cache("pages")];
+  expect(await pages.put("a", { n: 1 })).toBe(true);
+  expect(await pages.put("ü", "text", minute)).toBe(true);
+  expect((await other.get("a"))?.json()).toEqual({ n: 1 });
+  expect(await other.get("ü")).toMatchObject({ key: "ü", expiresAt: expect.any(Number) });
+  expect([await other.delete("a"), await other.delete("a")]).toEqual([true, false]);
+  expect(await pages.get("a")).toBeNull();
+  await other.clear();
+  expect(await pages.get("ü")).toBeNull();
+});
+
+test("`clear` leaves other caches alone, even if their names start with its own", async (t) => {
+  isNew(t);
+  const caches = ["a", "a/b", "ab"].map((name) => t.boat.cache(name));
+  for (const cache of caches) await cache.put("k", "v");
+  await caches[0].clear();
+  const entries = await Promise.all(caches.map((cache) => cache.get("k")));
+  expect(entries.map((entry) => entry?.text())).toEqual([undefined, "v", "v"]);
+  expect((await t.boat.namespace("a/").cache("b").get("k"))?.text()).toBe("v");
+});
+
+test("calls on a cache's entry keep their order, also as a client's first calls", async (t) => {
+  isNew(t);
+  const cache = (await t.connect()).cache("pages");
+  const text = async () => (await cache.get("k"))?.text();
+  const calls = [cache.put("k", "1"), cache.delete("k"), cache.put("k", "2"), cache.clear()];
+  const results = await Promise.all([...calls, text(), cache.put("k", "3"), text()]);
+  expect(results).toEqual([true, true, true, undefined, undefined, true, "3"]);
+});
+
+test("a value that is too large for a cache removes the previous one", async (t) => {
+  isNew(t);
+  const cache = t.boat.cache("pages");
+  await cache.put("k", "old");
+  expect(await cache.put("k", new Uint8Array(2 << 20))).toBe(false);
+  expect(await cache.get("k")).toBeNull();
+});
+
+test("`getOrLoad` loads once, and gives the same JSON for a miss and a hit", async (t) => {
+  isNew(t);
+  let loads = 0;
+  const load = () => ({ load: ++loads, at: new Date(0) });
+  const read = (boat = t.boat) => boat.cache("pages").getOrLoad("k", load, minute);
+  const values = [...(await Promise.all(times(50, () => read()))), await read()];
+  expect(values).toEqual(times(51, () => ({ load: 1, at: "1970-01-01T00:00:00.000Z" })));
+  expect(await read(t.other)).toEqual(values[0]);
+});
+
+test("a write during `getOrLoad` wins over the loaded value", async (t) => {
+  isNew(t);
+  const cache = t.boat.cache("pages");
+  const [started, finished] = [gate(), gate()];
+  const load = async () => {
+    started.open();
+    await finished.opened;
+    return "old";
+  };
+  const slow = cache.getOrLoad("k", load, minute);
+  await started.opened;
+  await cache.delete("k");
+  expect(await cache.getOrLoad("k", () => "new", minute)).toBe("new");
+  finished.open();
+  expect(await slow).toBe("old");
+  expect((await cache.get("k"))?.json()).toBe("new");
+});
+
+test.withKeys("a named key covers the caches whose names start with its prefix", async (t) => {
+  isNew(t);
+  const secret = await t.boat.createKey(t.unique("app"), { write: "app/" });
+  const boat = await t.connect({ secret });
+  expect(await boat.cache("app/pages").put("k", "v")).toBe(true);
+  await boat.cache("app/pages").clear();
+  const denied = boat.cache("pages").getOrLoad("k", () => 1, minute);
+  expect(await errorOf(denied)).toMatchObject({ code: "not-permitted" });
+});
+
+test.withKeys(
+  "a full cache evicts its oldest entries, and leaves space for other data",
+  async (t) => {
+    isNew(t);
+    const secret = await t.boat.createKey(t.unique("app"), { write: "app/", quotaBytes: 200_000 });
+    const boat = (await t.connect({ secret })).namespace("app/");
+    const [cache, page] = [boat.cache("pages"), "x".repeat(10_000)];
+    await boat.put("session", "ann");
+    for (let at = 0; at < 30; at++) expect(await cache.put(`${at}`, page)).toBe(true);
+    expect([await cache.get("0"), (await cache.get("29"))?.text()]).toEqual([null, page]);
+    await boat.put("upload", "x".repeat(195_000));
+    expect(await cache.put("29", page)).toBe(false);
+    expect([await cache.get("29"), (await boat.get("session"))?.text()]).toEqual([null, "ann"]);
+  },
+);
+
+test.simulated("`getOrLoad` warns and loads during an outage", async (t) => {
+  isNew(t);
+  t.warnings.expect("cache-failing");
+  for (const id of [1, 2, 3]) t.cluster.kill(id);
+  const began = t.now;
+  expect(await t.boat.cache("pages").getOrLoad("k", () => 7, { ...minute, timeoutMs: 200 })).toBe(
+    7,
+  );
+  expect(t.now - began).toBeWithin(200, 300);
+  expect(await t.warnings.count("cache-failing")).toBe(1);
+});

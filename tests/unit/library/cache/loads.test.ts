@@ -1,0 +1,237 @@
+/** Tests how concurrent calls of `getOrLoad` share their work, and what they do after a failure. */
+import { expect, mock, test } from "bun:test";
+import { useWarnings } from "../jobs/support.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
+
+const t = useBench();
+const warnings = useWarnings();
+const minute = { ttlMs: 60_000 };
+const cache = () => t.boat.cache("c");
+const read = (load: () => unknown, options: object = {}) =>
+  cache().getOrLoad("k", load, { ...minute, ...options });
+const stored = async () => (await cache().get("k"))?.json();
+
+/** Starts a call, and resolves once its load is running. `finish` lets the load return "slow". */
+async function startLoad(options: object = {}) {
+  const [started, finished] = [gate(), gate()];
+  const load = async () => {
+    started.open();
+    await finished.opened;
+    return "slow";
+  };
+  const result = read(load, options);
+  await started.opened;
+  return { result, finish: finished.open };
+}
+
+test.each([[null], [0], [false], [""], [[1]], ["\ud800"]])("%j is cached", async (value) => {
+  expect([await read(() => value), await read(() => "again")]).toEqual([value, value]);
+  expect(warnings).toEqual([]);
+});
+
+test("a loaded value expires after its TTL", async () => {
+  await read(() => 1, { ttlMs: 1000 });
+  await t.cluster.advance("900ms");
+  expect(await read(() => 2)).toBe(1);
+  await t.cluster.advance("1s");
+  expect(await read(() => 3)).toBe(3);
+});
+
+test("undefined and a value that is too large are returned, but not stored", async () => {
+  const large = { text: "x".repeat(2 << 20), at: new Date(0) };
+  expect(await read(() => undefined)).toBeUndefined();
+  expect(await read(() => large)).toEqual({ ...large, at: "1970-01-01T00:00:00.000Z" });
+  expect([await cache().get("k"), warnings]).toEqual([null, []]);
+});
+
+test("an entry that is not JSON is a miss, and is replaced", async () => {
+  await cache().put("k", "<html>");
+  expect([await read(() => 1), await stored()]).toEqual([1, 1]);
+});
+
+test("a value that JSON cannot represent is an error", async () => {
+  expect(await errorOf(read(() => ({ tags: new Set() })))).toMatchObject({
+    code: "value-not-json",
+    message: expect.stringContaining("cache.getOrLoad: `load().tags` is a Set"),
+  });
+});
+
+test("a failed load rejects all of its calls, and the next call loads again", async () => {
+  const load = mock(() => {
+    throw new Error("down");
+  });
+  const errors = await Promise.all(times(3, () => errorOf(read(load))));
+  expect([errors.map(({ message }) => message), load.mock.calls]).toEqual([
+    times(3, () => "down"),
+    [[]],
+  ]);
+  expect(await read(() => 1)).toBe(1);
+});
+
+test("callers cannot change each other's value", async () => {
+  const [first, second] = await Promise.all(times(2, () => read(() => [1])));
+  expect(first).not.toBe(second);
+});
+
+test("a call joins a running load without a request, also through a namespace", async () => {
+  const slow = t.boat.cache("app/c");
+  const { opened, open } = gate();
+  const first = slow.getOrLoad("k", () => opened.then(() => 1), minute);
+  await t.cluster.advance(100);
+  let second: unknown;
+  const join = async () => {
+    second = t.boat.namespace("app/").cache("c").getOrLoad("k", expect.unreachable, minute);
+  };
+  expect(await requestsOf(join)).toEqual([]);
+  open();
+  expect([await first, await second]).toEqual([1, 1]);
+});
+
+test("a burst on one key loads once, and stores the value", async () => {
+  const load = mock(() => 1);
+  expect(await Promise.all(times(5000, () => read(load)))).toEqual(times(5000, () => 1));
+  expect([load.mock.calls.length, await stored()]).toEqual([1, 1]);
+});
+
+test("a call does not use a read that was sent before another client's write", async () => {
+  await cache().put("k", "1");
+  const first = read(expect.unreachable);
+  await t.cluster.advance(1);
+  t.cluster.pause(t.boat);
+  await t.other.cache("c").put("k", "2");
+  const second = read(expect.unreachable);
+  t.cluster.resume(t.boat);
+  expect([await first, await second]).toEqual([1, 2]);
+});
+
+test("a call that shares a waiting read keeps its own timeout", async () => {
+  await cache().get("k");
+  t.cluster.kill(1);
+  const put = errorOf(cache().put("k", "1"));
+  const began = t.cluster.now;
+  const patient = read(() => "patient");
+  expect(await read(() => "hasty", { timeoutMs: 100 })).toBe("hasty");
+  expect(t.cluster.now - began).toBeLessThan(200);
+  await Promise.all([put, patient]);
+});
+
+test.each([
+  ["put", () => cache().put("k", '"written"'), "written"],
+  ["delete", () => cache().delete("k"), undefined],
+  ["clear", () => cache().clear(), undefined],
+])("a `%s` during a load wins", async (_, write, expected) => {
+  const { result, finish } = await startLoad();
+  const written = write();
+  finish();
+  expect(await result).toBe("slow");
+  await written;
+  expect(await stored()).toBe(expected);
+});
+
+test("a `delete` during the read wins too", async () => {
+  expect(await Promise.all([read(() => 1), cache().delete("k")])).toEqual([1, false]);
+  expect(await stored()).toBeUndefined();
+});
+
+test("an old load does not end the one that has replaced it", async () => {
+  const old = await startLoad();
+  await cache().delete("k");
+  const current = await startLoad();
+  old.finish();
+  await old.result;
+  const joined = read(expect.unreachable);
+  current.finish();
+  expect([await joined, await stored()]).toEqual(["slow", "slow"]);
+});
+
+test("writes to other entries and caches do not discard a load", async () => {
+  const { result, finish } = await startLoad();
+  await Promise.all([cache().delete("k2"), t.boat.cache("c/d").clear()]);
+  finish();
+  await result;
+  expect(await stored()).toBe("slow");
+});
+
+test("the call does not wait for its write, but `dispose` does", async () => {
+  const { result, finish } = await startLoad();
+  const began = t.cluster.now;
+  finish();
+  await result;
+  expect(t.cluster.now).toBe(began);
+  await t.boat.dispose();
+  expect((await t.other.cache("c").get("k"))?.json()).toBe("slow");
+});
+
+test("the write is skipped while the client has a backlog", async () => {
+  const { result, finish } = await startLoad();
+  const burst = Promise.all(times(3000, (at) => t.boat.put(`row/${at}`, "x".repeat(1000))));
+  finish();
+  await Promise.all([result, burst]);
+  expect(await stored()).toBeUndefined();
+});
+
+test("an aborted call leaves the load to the others", async () => {
+  const controller = new AbortController();
+  const { result, finish } = await startLoad({ signal: controller.signal });
+  const other = read(expect.unreachable);
+  controller.abort();
+  expect((await errorOf(result)).code).toBe("aborted");
+  expect((await errorOf(read(expect.unreachable, { signal: controller.signal }))).code).toBe(
+    "aborted",
+  );
+  finish();
+  expect([await other, await stored()]).toEqual(["slow", "slow"]);
+});
+
+test("a call that is aborted during its read does not load", async () => {
+  const [controller, load] = [new AbortController(), mock()];
+  const call = errorOf(read(load, { signal: controller.signal }));
+  controller.abort();
+  await t.cluster.advance(100);
+  expect([(await call).code, load.mock.calls]).toEqual(["aborted", []]);
+});
+
+test("`timeoutMs` does not limit the load", async () => {
+  const load = () => t.cluster.advance("10s").then(() => 1);
+  expect([await read(load, { timeoutMs: 100 }), await stored(), warnings]).toEqual([1, 1, []]);
+});
+
+test("in an outage, calls load without writing, and the warnings are limited", async () => {
+  t.cluster.kill(1);
+  const readAll = () =>
+    Promise.all(times(30, (at) => cache().getOrLoad(`${at}`, () => at, minute)));
+  expect(await requestsOf(readAll)).toEqual(times(30, () => "get"));
+  expect(warnings).toHaveLength(10);
+  expect(warnings[0]).toMatchObject({
+    code: "cache-failing",
+    text: expect.stringContaining(
+      'cannot read from the cache "c", so `getOrLoad` loads the value: ',
+    ),
+  });
+  t.cluster.restart(1);
+  await t.cluster.leader();
+  expect([await read(() => 1), await stored()]).toEqual([1, 1]);
+});
+
+test("a write that is denied causes a warning", async () => {
+  const secret = await t.boat.createKey("reader", { read: "app/" });
+  const reader = (await t.cluster.connect({ secret })).cache("app/c");
+  expect(await reader.getOrLoad("k", () => 1, minute)).toBe(1);
+  await t.cluster.advance(100);
+  expect(warnings).toMatchObject([
+    {
+      code: "cache-failing",
+      text: expect.stringContaining('cannot store a value in the cache "app/c": '),
+    },
+  ]);
+});
+
+test("closing the client ends its reads with an error, and its writes without a warning", async () => {
+  const { result, finish } = await startLoad();
+  const reading = errorOf(cache().getOrLoad("other", expect.unreachable, minute));
+  t.boat.close();
+  finish();
+  expect([await result, (await reading).code]).toEqual(["slow", "closed"]);
+  await t.cluster.advance(100);
+  expect(warnings).toEqual([]);
+});
