@@ -140,6 +140,12 @@ export const coverageCounters = {
   "reserve-used": "locks and leases that a full store has accepted",
   "writes-above-quota":
     "writes that were accepted above the quota, because they do not grow the store",
+  evictions: "cache entries evicted for the store's quota or the caches' share",
+  "evictions-for-named-key": "cache entries evicted for the quota of a named key",
+  "evictions-for-lower-quota": "cache entries evicted because the quota fell",
+  "entries-unfit": "cache entries that could not be stored",
+  "watch-puts-omitted": "puts of cache entries that a watch omitted",
+  "caches-held-back": "clusters that stayed at level 8, because the caches' prefix held keys",
   jumps: "jumps of the revision",
   incremented: "values incremented",
   "not-incremented": "increments rejected: not an integer, or out of range",
@@ -217,6 +223,7 @@ export const coverageCounters = {
 
 /** The counters for situations that occur in fewer than 1 in 50 seeds. */
 const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
+  "caches-held-back",
   "snapshots-at-stop",
   "repairs-refused",
   "journal-reads-failed",

@@ -216,6 +216,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
   });
   const leases = drawLeasePlan(random);
   const spares = (growsFromOne ? 2 : 1) + random.below(4);
+  const caches = drawCaches(seededRandom(seed + 2 ** 29 + 5));
   const start = drawStart(seededRandom(seed + 2 ** 36));
   return {
     seed,
@@ -271,7 +272,11 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     /** In a third of the runs, requests seem so expensive that they queue, and turns end early. */
     workScale: pick(seededRandom(seed + 2 ** 49), [1, 1, 1, 1, 300, 3000]),
     /** Each server's memory and disk capacity. Empty if the run has no quota. */
-    capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
+    capacities: drawCapacities(seededRandom(seed + 2 ** 40), {
+      isRequired: faultRates["disk-fill"] > 0,
+      hasCaches: caches.percent > 0,
+    }),
+    caches,
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),
     /** Whether a server with a damaged journal refuses to start or tries to repair it. */
     damagedJournalPolicy: pick(seededRandom(seed + 2 ** 34), ["refuse", "repair"] as const),
@@ -279,12 +284,23 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
 }
 
 /**
+ * Decides what percentage of the requests are for caches, which a third of the runs use. If
+ * `startsEarly` is set, the clients also write under the caches' prefix below feature level 9.
+ */
+function drawCaches(random: Random): { readonly percent: number; readonly startsEarly: boolean } {
+  return { percent: pick(random, [0, 0, 0, 0, 40, 80]), startsEarly: random.below(4) === 0 };
+}
+
+/**
  * Generates the servers' capacities. The resulting quota may fit only a few keys, or nearly
  * everything that the clients write.
  */
-function drawCapacities(random: Random, isRequired: boolean): readonly Capacity[] {
-  if (!bernoulli(random, 0.2) && !isRequired) return [];
-  const bytesMin = pick(random, [300, 800, 2500]);
+function drawCapacities(
+  random: Random,
+  { isRequired, hasCaches }: Readonly<Record<"isRequired" | "hasCaches", boolean>>,
+): readonly Capacity[] {
+  if (!bernoulli(random, 0.2) && !isRequired && !hasCaches) return [];
+  const bytesMin = pick(random, hasCaches ? [1200, 2500, 4000] : [300, 800, 2500]);
   return Array.from({ length: serversMax }, () => {
     const memoryBytes = bytesMin + random.below(bytesMin);
     return { memoryBytes, diskBytes: memoryBytes, historyBytes: 4000 + random.below(20_000) };

@@ -32,6 +32,8 @@ export type RequestRecord = {
   readonly consistency: ReadConsistency;
   /** The maximum age of a stale read, or null if there is no limit. */
   readonly ageMsMax: number | null;
+  /** The named key that the request is sent for. */
+  readonly onBehalfOf?: string | undefined;
   readonly startedAt: Millis;
   /** The cluster's commit index when the request started. */
   readonly committedAtStart: number;
@@ -75,7 +77,10 @@ export class Oracle {
   }
 
   onRequest(
-    parts: Pick<RequestRecord, "client" | "operation" | "consistency" | "ageMsMax" | "startedAt">,
+    parts: Pick<
+      RequestRecord,
+      "client" | "operation" | "consistency" | "ageMsMax" | "onBehalfOf" | "startedAt"
+    >,
   ): RequestRecord {
     const request: RequestRecord = {
       ...parts,
@@ -241,9 +246,11 @@ export class Oracle {
     );
   }
 
-  #checkPosition(request: RequestRecord, { index, term }: Committed): void {
+  #checkPosition(request: RequestRecord, { index, term, reply }: Committed): void {
     const known = this.#safety.termAt(index);
-    if (known === term) return;
+    // The encoding of this reply has no room for the term (store/operations/messages.ts).
+    const lacksTerm = reply.kind === "store-full" && reply.resource === "named-key";
+    if (lacksTerm ? known !== null : known === term) return;
     throw violation(
       "I21",
       request,

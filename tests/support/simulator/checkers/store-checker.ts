@@ -7,7 +7,7 @@ import { assert, must } from "../../../../src/base/assert.ts";
 import type { StateMachine } from "../../../../src/machine/state-machine.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
 import { limitsOf } from "../../../../src/simulator/server.ts";
-import { usedBytes } from "../../../../src/store/keys/quota.ts";
+import { cacheBytes, usedBytes } from "../../../../src/store/keys/quota.ts";
 import { StoreMachine } from "../../../../src/store/machine.ts";
 import type { Operation, StoreCommand } from "../../../../src/store/operations/command.ts";
 import { decodeCommand } from "../../../../src/store/operations/encoding.ts";
@@ -63,8 +63,13 @@ export class StoreChecker implements MachineModel {
   onCommitted(entry: Entry): void {
     if (this.#isStopped) return;
     const { reference } = this;
-    if (entry.kind === "level")
+    if (entry.kind === "level") {
+      const hadCaches = reference.hasCaches;
       reference.raiseLevel(entry.index, entry.body, this.#limitsAt(entry.body));
+      if (!hadCaches && reference.cacheSize > 0)
+        throw new Violation("I28", `entry ${entry.index} turns existing keys into cache entries`);
+      if (entry.body === 8) this.#coverage.add("caches-held-back");
+    }
     if (entry.kind !== "command") return;
     const command = must(decodeCommand(entry.body), "a committed command can be decoded");
     if (command.kind === "request" && needsLevel2(command.operation)) {
@@ -104,6 +109,8 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
   if (keys.size !== versions.length) return `has ${keys.size} keys instead of ${versions.length}`;
   if (usedBytes(store) !== model.size)
     return `has size ${usedBytes(store)} instead of ${model.size}`;
+  if (cacheBytes(store) !== model.cacheSize)
+    return `has caches of size ${cacheBytes(store)} instead of ${model.cacheSize}`;
   if (!valuesEqual(store.identity, model.identity)) return "has another identity";
   if (!valuesEqual(store.quota, model.quota)) return "has another quota";
   if (keys.compactRevision !== model.compactedRevision)

@@ -67,6 +67,11 @@ type Request = Extract<StoreCommand, { kind: "request" }>;
 /** A key's version from the given log index onward. A null value means that the key was deleted. */
 type Version = KeyVersion & { readonly index: LogIndex };
 
+/** A named key. The model assumes that its requests stay within its rights. */
+type NamedKey = { readonly name: string; readonly prefixes: readonly string[]; quotaBytes: number };
+
+const cachesPrefix = "~boat-cache/";
+
 type Session = {
   acknowledged: number;
   /** Replies with a sequence number below this one were deleted to stay within the size limit. */
@@ -118,6 +123,10 @@ export class StoreModel {
   readonly #effects = new Map<string, LogIndex>();
   readonly leases: LeaseModel;
   quota: Capacity | null = null;
+  readonly #namedKeys = new Map<string, NamedKey>();
+  /** The named key that sent the current command. */
+  #sender: NamedKey | undefined;
+  readonly #authors = new Map<Version, string>();
   /** The store size above which the reserve (extra space beyond the quota) starts. */
   #reserveBase = Number.POSITIVE_INFINITY;
   /** The leases from which the current entry may have detached a key. */
@@ -169,8 +178,156 @@ export class StoreModel {
     return { ...limits, historyBytesMax, replyBytesMax };
   }
 
+  /** The store's size without its cache entries. */
   get size(): number {
     return this.#sizeWith(new Map());
+  }
+
+  get hasCaches(): boolean {
+    return this.level >= 9;
+  }
+
+  hasNamedKey(name: string): boolean {
+    return this.#namedKeys.has(name);
+  }
+
+  /** Returns true if the key is a cache entry's after the log entry at `index`. */
+  isEntry(key: string, index = Number.POSITIVE_INFINITY): boolean {
+    return (
+      key.startsWith(cachesPrefix) && this.#levels.findLast(({ at }) => at <= index)!.level >= 9
+    );
+  }
+
+  /** Returns true if a change put an entry whose value has left the history by `index`. */
+  isForgotten({ key, value, revision }: KeyVersion, index = Number.POSITIVE_INFINITY): boolean {
+    return (
+      value !== null && this.isEntry(key, index) && this.versionAt(key, index)!.revision > revision
+    );
+  }
+
+  /** The cache entries, oldest write first. */
+  get #entries(): readonly (StoredValue & { readonly key: string })[] {
+    return this.keys
+      .flatMap((key) => {
+        const held = this.isEntry(key) ? this.#valueAt(key, Number.POSITIVE_INFINITY) : null;
+        return held === null ? [] : { ...held, key };
+      })
+      .sort((a, b) => a.revision - b.revision);
+  }
+
+  get cacheSize(): number {
+    return sum(this.#entries.map((entry) => entrySize(entry.key, entry)));
+  }
+
+  get #quotaBytes(): number {
+    const { memoryBytes = Infinity, diskBytes = Infinity } = this.quota ?? {};
+    return Math.min(memoryBytes, diskBytes);
+  }
+
+  get #cacheShareBytes(): number {
+    return Math.floor(0.75 * this.#quotaBytes);
+  }
+
+  #belongsToSender(key: string): boolean {
+    const name = this.isEntry(key) ? key.slice(cachesPrefix.length) : key;
+    return this.#sender?.prefixes.some((prefix) => name.startsWith(prefix)) ?? false;
+  }
+
+  #itemSize(key: string, { value }: ModelWrite): number {
+    return (this.level >= 6 ? 72 + key.length : 160 + 2 * key.length) + value.length;
+  }
+
+  /** Returns the size of the sender's keys after `writes`, without its cache entries. */
+  #senderSizeWith(writes: ReadonlyMap<string, ModelWrite | null>): number {
+    let size = 0;
+    for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
+      const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
+      if (held != null && this.#belongsToSender(key) && !this.isEntry(key))
+        size += this.#itemSize(key, held);
+    }
+    return size;
+  }
+
+  /**
+   * Returns the entries among `writes` that would not fit even if all older entries were evicted,
+   * each with the reply that refuses it.
+   */
+  #unfitEntries(writes: ReadonlyMap<string, ModelWrite | null>): ReadonlyMap<string, Reply> {
+    const unfit = new Map<string, Reply>();
+    let storeRoom = Math.min(this.#cacheShareBytes, this.#quotaBytes - this.#sizeWith(writes));
+    let senderRoom = (this.#sender?.quotaBytes ?? Infinity) - this.#senderSizeWith(writes);
+    for (const [key, write] of writes) {
+      if (write === null || !this.isEntry(key)) continue;
+      if (this.#itemSize(key, write) > senderRoom) unfit.set(key, this.#fullForSender());
+      else if (entrySize(key, write) > storeRoom) unfit.set(key, this.#fullStore());
+      else {
+        senderRoom -= this.#itemSize(key, write);
+        storeRoom -= entrySize(key, write);
+      }
+    }
+    this.#coverage.add("entries-unfit", unfit.size);
+    return unfit;
+  }
+
+  #fullForSender(): Reply {
+    return { kind: "store-full", resource: "named-key", quotaBytes: this.#sender!.quotaBytes };
+  }
+
+  #fullStore(): Extract<Reply, { kind: "store-full" }> {
+    const resource = this.#quotaBytes < this.quota!.memoryBytes ? "disk" : "memory";
+    return { kind: "store-full", resource, quotaBytes: this.#quotaBytes };
+  }
+
+  /** Evicts the oldest entries, one at a time, until the store is within its limits. */
+  #evict(index: LogIndex, command: StoreCommand): void {
+    const sender = this.#sender;
+    const senderSize = (): number =>
+      this.#senderSizeWith(new Map()) +
+      sum(
+        this.#entries.map((one) =>
+          this.#belongsToSender(one.key) ? this.#itemSize(one.key, one) : 0,
+        ),
+      );
+    const evictOldest = (isOwn: boolean): boolean => {
+      const oldest = this.#entries.find(
+        ({ key }) =>
+          this.versionAt(key, index)!.index < index && (!isOwn || this.#belongsToSender(key)),
+      );
+      if (oldest === undefined) return false;
+      this.#change(index, oldest.key, null, { hasAuthor: false });
+      this.#coverage.add(isOwn ? "evictions-for-named-key" : "evictions");
+      if (command.kind === "quota") this.#coverage.add("evictions-for-lower-quota");
+      return true;
+    };
+    if (!this.hasCaches) return;
+    while (sender !== undefined && senderSize() > sender.quotaBytes && evictOldest(true));
+    const isOver = (): boolean =>
+      this.cacheSize > Math.min(this.#cacheShareBytes, this.#quotaBytes - this.size);
+    while (isOver() && evictOldest(false));
+  }
+
+  #changeAccess(change: Extract<Operation, { kind: "access" }>["change"]): Reply {
+    const answer = (kind: "changed" | "exists" | "missing"): Reply => ({
+      kind: "access",
+      answer: { kind },
+    });
+    assert(
+      change.kind === "create-key" || change.kind === "set-key-quota",
+      "the other changes have a simulation of their own",
+    );
+    const { name, quotaBytes = Infinity } = change;
+    const known = this.#namedKeys.get(name);
+    if (change.kind === "set-key-quota") {
+      if (known !== undefined) known.quotaBytes = quotaBytes;
+      return answer(known === undefined ? "missing" : "changed");
+    }
+    if (known !== undefined) return answer("exists");
+    this.#namedKeys.set(name, {
+      name,
+      prefixes: change.grants.map(({ from }) => from),
+      quotaBytes,
+    });
+    return answer("changed");
   }
 
   /**
@@ -183,9 +340,8 @@ export class StoreModel {
     let size = 0;
     for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
       const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
-      if (held == null) continue;
-      const isAttached = held.lease !== 0 && held.expiresAt === undefined;
-      size += this.level >= 6 && !isAttached ? 72 + key.length : 160 + 2 * key.length;
+      if (held == null || this.isEntry(key)) continue;
+      size += this.level >= 6 && !isAttached(held) ? 72 + key.length : 160 + 2 * key.length;
       size += held.value.length;
       if (held.expiresAt === undefined) leases.add(held.lease);
       else size += this.level >= 6 ? 80 : 40;
@@ -198,9 +354,13 @@ export class StoreModel {
    * reserve that they may use. Otherwise returns null.
    */
   #refusal(writes: ReadonlyMap<string, ModelWrite | null>, grantedLeases = 0): Reply | null {
+    if (this.#sender !== undefined) {
+      const sizeMax = Math.max(this.#sender.quotaBytes, this.#senderSizeWith(new Map()));
+      if (this.#senderSizeWith(writes) > sizeMax) return this.#fullForSender();
+    }
     if (this.quota === null) return null;
     const { memoryBytes, diskBytes } = this.quota;
-    const quotaBytes = Math.min(memoryBytes, diskBytes);
+    const quotaBytes = this.#quotaBytes;
     const size = this.#sizeWith(writes) + 512 * grantedLeases;
     if (size <= quotaBytes) return null;
     const resource = diskBytes < memoryBytes ? "disk" : "memory";
@@ -221,7 +381,9 @@ export class StoreModel {
    */
   #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>): number {
     const puts = [...writes].flatMap(([key, write]) =>
-      write === null ? [] : { key, ...write, bytes: 160 + 2 * key.length + write.value.length },
+      write === null || this.isEntry(key)
+        ? []
+        : { key, ...write, bytes: 160 + 2 * key.length + write.value.length },
     );
     const areLocks = puts.every(
       ({ key, lease, bytes }) =>
@@ -244,7 +406,9 @@ export class StoreModel {
       this.leases.setClock(at.index, useClock(this.leases.clockAt(at.index)));
     const before = this.#changes.length;
     this.#leftLeases.clear();
+    this.#sender = "author" in command ? this.#namedKeys.get(command.author!.name) : undefined;
     this.#outcomes.set(at.index, { command, execute: this.#reply(at, command), at });
+    this.#evict(at.index, command);
     // A lease that was created by a put is removed along with its last key.
     for (const id of this.#leftLeases) {
       const isUsed = this.#keysOfLease(id, at.index).length > 0;
@@ -254,7 +418,8 @@ export class StoreModel {
       const overhead = 64;
       const size = (content: Uint8Array) => overhead + key.length + content.length;
       const replaced = this.#valueAt(key, at.index - 1);
-      const bytes = replaced === null ? overhead : size(replaced.value);
+      const bytes =
+        replaced === null ? overhead : size(this.isEntry(key) ? emptyBytes : replaced.value);
       this.#history.push({ revision, bytes: value === null ? bytes + size(emptyBytes) : bytes });
     }
   }
@@ -273,8 +438,7 @@ export class StoreModel {
       ),
     );
     const expired = marks.find((mark) => time - mark.time >= durationMs)?.revision ?? 0;
-    const { memoryBytes = Infinity, diskBytes = Infinity } = this.quota ?? {};
-    const roomBytes = () => Math.max(0, Math.min(memoryBytes, diskBytes) - this.size);
+    const roomBytes = () => Math.max(0, this.#quotaBytes - this.size - this.cacheSize);
     for (let first = this.#history[0]; first !== undefined; first = this.#history[0]) {
       const bytes = sum(this.#history.map((change) => change.bytes));
       if (this.#history.length <= historyChangesMax && bytes <= historyBytesMax) return;
@@ -305,7 +469,8 @@ export class StoreModel {
 
   /** Returns the revision for the current entry's changes, and creates it on the first call. */
   #newRevision(index: LogIndex): Revision {
-    if (this.#revisions.at(-1)?.at !== index)
+    const isCompacted = this.compactedRevision === this.revision;
+    if (this.#revisions.at(-1)?.at !== index || isCompacted)
       this.#revisions.push({ at: index, revision: toRevision(this.revision + 1) });
     return this.revision;
   }
@@ -377,8 +542,9 @@ export class StoreModel {
       ("replaces" in step && step.replaces === identity.restoreMark);
     if (step.kind === "restore-end" || step.successor === null)
       return isFree ? change({ restoreMark }) : refused("other-restore");
-    if (this.keys.some((key) => this.#valueAt(key, at.index) !== null))
+    if (this.keys.some((key) => this.#valueAt(key, at.index) !== null && !this.isEntry(key)))
       return refused(isFree ? "not-empty" : "other-restore");
+    for (const { key } of this.#entries) this.#change(at.index, key, null);
     const { id, parent, revision } = step.successor;
     this.#write(at, { kind: "jump", revision, compactsAlways: true });
     for (const lease of this.leases.openIds) this.leases.end(lease, at.index);
@@ -479,7 +645,12 @@ export class StoreModel {
     const view: View = {
       revision: revision === 0 ? this.#revisionAt(index) : revision,
       keys: this.keys,
-      read: (key) => this.#valueAt(key, readAt, index),
+      read: (key) => {
+        const version = this.versionAt(key, readAt);
+        return version && this.isForgotten(version, index)
+          ? null
+          : this.#valueAt(key, readAt, index);
+      },
     };
     if (operation.kind === "count") {
       const keys = view.keys.filter(
@@ -500,6 +671,7 @@ export class StoreModel {
     const readable = known
       .slice(Math.max(0, oldest))
       .filter(({ revision, value }) => revision > compacted || value !== null)
+      .filter((version) => !this.isForgotten(version, index))
       .filter(({ revision }) => before === 0 || revision < before)
       .toReversed();
     let bytes = 0;
@@ -507,7 +679,10 @@ export class StoreModel {
       bytes += key.length + (value?.length ?? 0);
       return at > 0 && (at >= limit || bytes > storeLimits.listBytesMax);
     });
-    const items = (end < 0 ? readable : readable.slice(0, end)).map(withoutIndex);
+    const items = (end < 0 ? readable : readable.slice(0, end)).map((version) => {
+      const author = this.#authors.get(version);
+      return author === undefined ? withoutIndex(version) : { ...withoutIndex(version), author };
+    });
     const revision = this.#revisionAt(index);
     return { kind: "history", compacted, revision, items, hasMore: end >= 0 };
   }
@@ -677,7 +852,7 @@ export class StoreModel {
       }
       default:
     }
-    assert(operation.kind !== "access", "named keys have a simulation of their own");
+    if (operation.kind === "access") return this.#changeAccess(operation.change);
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     assert(operation.kind !== "sweep", "queues have a simulation of their own");
     const { key } = operation;
@@ -689,9 +864,12 @@ export class StoreModel {
         created === null
           ? this.leases.expiryOf(lease, index)
           : this.leases.expiryOfNew(created, index);
-      return this.#refusal(
-        new Map([[key, { value, lease: created === null ? lease : unopenedLease, ...expiry }]]),
-      );
+      const write = { value, lease: created === null ? lease : unopenedLease, ...expiry };
+      if (!this.isEntry(key)) return this.#refusal(new Map([[key, write]]));
+      if (isAttached(write)) return noLeaseForEntry;
+      const full = this.#unfitEntries(new Map([[key, write]])).get(key) ?? null;
+      if (full !== null && held !== null) this.#change(index, key, null);
+      return full;
     };
     if (operation.kind === "delete") {
       if (held === null) return { kind: "absent" };
@@ -807,7 +985,12 @@ export class StoreModel {
     return keys.length;
   }
 
-  #change(index: LogIndex, key: string, content: ModelWrite | null): void {
+  #change(
+    index: LogIndex,
+    key: string,
+    content: ModelWrite | null,
+    { hasAuthor } = { hasAuthor: true },
+  ): void {
     const before = this.#valueAt(key, index);
     const revision = this.#newRevision(index);
     const created = content === null ? noRevision : (before?.created ?? revision);
@@ -825,6 +1008,7 @@ export class StoreModel {
       ...this.leases.expiryOf(lease, index),
     };
     this.#changes.push(changed);
+    if (hasAuthor && this.#sender !== undefined) this.#authors.set(changed, this.#sender.name);
     this.#versions.set(key, [...(this.#versions.get(key) ?? []), changed]);
     if (before !== null) this.#leftLeases.add(before.lease);
   }
@@ -847,6 +1031,11 @@ export class StoreModel {
     const reply = transaction.execute(operation);
     if (reply.kind === "txn-refused") return reply;
     const { writes } = transaction;
+    if (
+      [...writes].some(([key, write]) => write !== null && this.isEntry(key) && isAttached(write))
+    )
+      return noLeaseForEntry;
+    for (const key of this.#unfitEntries(writes).keys()) writes.set(key, null);
     const full = this.#refusal(writes);
     if (full !== null) return full;
     if (writes.size > 0) this.#newRevision(index);
@@ -859,6 +1048,15 @@ export class StoreModel {
     return reply;
   }
 }
+
+/** Returns true if a key has a lease other than a TTL. */
+const isAttached = ({ lease, expiresAt }: ModelWrite): boolean =>
+  lease !== 0 && expiresAt === undefined;
+
+const entrySize = (key: string, { value, lease }: ModelWrite): number =>
+  160 + 2 * key.length + value.length + (lease === 0 ? 0 : 80);
+
+const noLeaseForEntry: Reply = { kind: "lease-limit", of: "keys" };
 
 const withoutIndex = ({ index: _, ...version }: Version): KeyVersion => version;
 
@@ -1213,7 +1411,10 @@ class LeaseModel {
     const now = realTime(clock, time);
     if (expiry.kind === "ttl") {
       const { ttlMs } = expiry;
-      return clock.isSet && !isLockEntry(key) ? { ttlMs, deadline: now + ttlMs } : { ttlMs };
+      const isEntry = level >= 9 && key.startsWith(cachesPrefix);
+      return isEntry || (clock.isSet && !isLockEntry(key))
+        ? { ttlMs, deadline: now + ttlMs }
+        : { ttlMs };
     }
     const deadline = deadlineAt(clock, expiry.expiresAt);
     const ttlMs = expiry.ttlMs ?? Math.min(9e12, Math.max(100, deadline - now));

@@ -25,15 +25,19 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../../src/store/operations/command.ts";
+import { isReadOperation } from "../../../../src/store/operations/declarations.ts";
 import { chooseJump } from "../../../../src/store/operations/revision-jump.ts";
 import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";
+import { CacheRequests } from "./caches.ts";
 
 export type DrawnRequest = {
   readonly operation: Operation;
   readonly consistency: ReadConsistency;
   readonly ageMsMax?: number | null;
+  /** The named key that the request is sent for. */
+  readonly onBehalfOf?: string | undefined;
 };
 
 /** The information that one client has gathered from its replies. */
@@ -76,6 +80,8 @@ export class RequestGenerator {
   readonly #etcdRandom: Random;
   /** The random stream for the writes of imports and restores. */
   readonly #importRandom: Random;
+  readonly #cacheRandom: Random;
+  readonly #caches: CacheRequests;
 
   constructor(world: StoreWorld, random: Random) {
     this.#world = world;
@@ -83,6 +89,8 @@ export class RequestGenerator {
     this.#updateRandom = world.randomStream("updates");
     this.#etcdRandom = world.randomStream("etcd");
     this.#importRandom = world.randomStream("imports");
+    this.#cacheRandom = world.randomStream("caches");
+    this.#caches = new CacheRequests(world.storeModel, this.#cacheRandom);
   }
 
   learn(client: ClientKnowledge, { operation, consistency, reply }: RequestRecord): void {
@@ -109,9 +117,18 @@ export class RequestGenerator {
 
   draw(client: ClientKnowledge): DrawnRequest {
     const random = this.#random;
-    const { leases, mix, timing } = this.#world.plan;
+    const { caches, leases, mix, timing } = this.#world.plan;
     const linearizable = (operation: Operation) =>
       ({ operation, consistency: "linearizable" }) as const;
+    const usesCaches = caches.startsEarly || this.#world.storeModel.hasCaches;
+    if (usesCaches && this.#cacheRandom.below(100) < caches.percent) {
+      const consistency = pick(this.#cacheRandom, ["linearizable", "anywhere"] as const);
+      const request = this.#caches.draw();
+      return {
+        ...request,
+        consistency: isReadOperation(request.operation) ? consistency : "linearizable",
+      };
+    }
     if (leases.percent > 0 && random.below(100) < leases.percent) {
       if (this.#importRandom.below(5) === 0) return linearizable(this.#importWrite());
       const operation = this.#leaseOperation();

@@ -1,6 +1,7 @@
 /**
  * Simulated client processes that each run several watches. A watch must deliver exactly the
- * changes in the committed log, once each and in order.
+ * changes in the committed log, once each and in order. It may omit a put of a cache entry whose
+ * value has left the history.
  *
  * A consumer stops at random changes, even in the middle of a transaction, and resumes from its
  * cursor in the same process or a new one. A mirror lists its keys and then watches them, and must
@@ -225,13 +226,15 @@ export class WatchWorkload {
       throw new Violation("I25", `${what}, but the last committed one is ${storeModel.revision}`);
     }
     const revisions = toRevisions(events, start);
-    const expected = this.#committed(consumer, { from: start.from, to: next - 1 });
-    checkChanges(
-      name,
-      [...consumed, ...revisions.flat().map(withoutCursor)],
-      expected,
-      this.#world.plan.hasOldClients,
+    const received = [...consumed, ...revisions.flat().map(withoutCursor)];
+    const committed = this.#committed(consumer, { from: start.from, to: next - 1 });
+    const expected = committed.filter(
+      (change) =>
+        !storeModel.isForgotten(change) ||
+        received.some((one) => byRevisionAndKey(one, change) === 0),
     );
+    checkChanges(name, received, expected, this.#world.plan.hasOldClients);
+    coverage.add("watch-puts-omitted", committed.length - expected.length);
     coverage.add("watch-events", events.length);
     coverage.add("watch-deletions", events.filter(({ value }) => value === null).length);
     consumer.startsLater = false;
@@ -246,9 +249,14 @@ export class WatchWorkload {
           expected.filter((change) => change.revision === revision),
         );
         this.#checkMirror(consumer, revision);
-      } else if (this.#random.below(changes.length > 1 ? 4 : 100) === 0)
+      } else if (this.#canStopIn(changes) && this.#random.below(changes.length > 1 ? 4 : 100) === 0)
         return this.#stopIn(consumer, changes, revision === start.from ? consumed : []);
     }
+  }
+
+  /** A resumed watch repeats the whole revision if it omits a put that came before the cursor. */
+  #canStopIn(changes: readonly KeyVersion[]): boolean {
+    return !changes.some(({ key, value }) => value !== null && this.#world.storeModel.isEntry(key));
   }
 
   /**
@@ -275,8 +283,11 @@ export class WatchWorkload {
     // We ignore timestamps, because a renewal changes the expiry time in a list but produces no
     // watch event.
     const timeless = (version: KeyVersion | undefined) => version && withoutTimes(version);
+    // A list leaves out an entry that has changed since the list's revision.
+    const isLeftOut = (key: string): boolean =>
+      !own.has(key) && this.#world.storeModel.isForgotten(model.get(key)!);
     const wrong = [...keys].find(
-      (key) => !valuesEqual(timeless(own.get(key)), timeless(model.get(key))),
+      (key) => !isLeftOut(key) && !valuesEqual(timeless(own.get(key)), timeless(model.get(key))),
     );
     this.#world.coverage.add("mirror-revisions");
     if (wrong === undefined) return;

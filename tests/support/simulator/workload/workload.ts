@@ -202,11 +202,11 @@ export class Workload implements SimulatedClients {
 
   #startRequest(
     slot: RequestSlot,
-    { operation, consistency, ageMsMax = null }: DrawnRequest,
+    { operation, consistency, ageMsMax = null, onBehalfOf }: DrawnRequest,
   ): RequestRecord {
     const { number } = slot.owner;
     const parts = { client: number, operation, consistency, ageMsMax, startedAt: this.#world.now };
-    const request = this.#world.oracle.onRequest(parts);
+    const request = this.#world.oracle.onRequest({ ...parts, onBehalfOf });
     slot.request = request;
     this.#world.recordEvent("requests", `c${number}`, operation.kind, consistency);
     this.#submit(slot, request);
@@ -224,6 +224,7 @@ export class Workload implements SimulatedClients {
     slot.owner.simClient.submit(request.operation, {
       consistency: request.consistency,
       ageMsMax: request.ageMsMax ?? undefined,
+      onBehalfOf: request.onBehalfOf,
       retryOf: request.requestId,
       timeoutMs: this.#requestTimeoutMs,
       onResult: (result) => this.#onResult(slot, request, result),

@@ -1,0 +1,137 @@
+/**
+ * Generates requests for cache entries, alone and mixed with other keys. Some are sent on behalf of
+ * a named key, whose quota changes during the run.
+ */
+import { encodeUtf8 } from "../../../../src/base/bytes.ts";
+import { revision as toRevision } from "../../../../src/base/ids.ts";
+import type { Random } from "../../../../src/base/random.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
+import { cachePrefixOf, cachesPrefix } from "../../../../src/store/operations/cache-keys.ts";
+import {
+  getOperation,
+  type KeyExpiry,
+  listAllKeys,
+  type Operation,
+  putOperation,
+  type TxnOperation,
+} from "../../../../src/store/operations/command.ts";
+import { prefixGrants } from "../../../../src/store/operations/rights.ts";
+import type { StoreModel } from "../checkers/store-model.ts";
+
+export type CacheRequest = { readonly operation: Operation; readonly onBehalfOf?: string };
+
+const keyName = "tenant";
+const tenantPrefix = "tenant/";
+const tenantCache = `${tenantPrefix}pages`;
+/** Several leases may exist at once, so an ID near the newest index often names one. */
+const recentLeases = 8;
+
+export class CacheRequests {
+  readonly #model: StoreModel;
+  readonly #random: Random;
+  #valueCount = 0;
+
+  constructor(model: StoreModel, random: Random) {
+    this.#model = model;
+    this.#random = random;
+  }
+
+  draw(): CacheRequest {
+    const random = this.#random;
+    const hasKey = this.#model.hasNamedKey(keyName);
+    if (random.below(hasKey ? 30 : 4) === 0) return { operation: this.#changeNamedKey(hasKey) };
+    if (random.below(4) === 0) return { operation: this.#read() };
+    const isNamed = hasKey && this.#model.hasCaches && random.below(2) === 0;
+    return isNamed
+      ? { operation: this.#write([tenantCache], true), onBehalfOf: keyName }
+      : { operation: this.#write(["a", "a/b", tenantCache], false) };
+  }
+
+  #changeNamedKey(exists: boolean): Operation {
+    const quotaBytes = 200 + this.#random.below(1200);
+    if (exists)
+      return { kind: "access", change: { kind: "set-key-quota", name: keyName, quotaBytes } };
+    const key = { id: "7".repeat(32), secret: 1, createdAt: 0, expiresAt: null };
+    const grants = prefixGrants({ read: [], write: [tenantPrefix] });
+    return {
+      kind: "access",
+      change: { kind: "create-key", name: keyName, grants, key, quotaBytes },
+    };
+  }
+
+  #read(): Operation {
+    const random = this.#random;
+    const key = this.#entry(["a", tenantCache]);
+    const revision = toRevision(Math.max(0, this.#model.revision - random.below(8)));
+    const range = { prefix: pick(random, ["", cachesPrefix]), from: "", to: "" };
+    return pick<Operation>(random, [
+      getOperation(key),
+      getOperation(key, revision),
+      { kind: "history", key, before: toRevision(0), limit: 5 },
+      { ...listAllKeys, ...range, revision, includeValues: true },
+      { kind: "count", ...range, after: "", revision },
+    ]);
+  }
+
+  #write(caches: readonly string[], isNamed: boolean): Operation {
+    const random = this.#random;
+    const drawn = random.below(20);
+    if (drawn === 0) {
+      const prefix = cachePrefixOf(pick(random, caches));
+      return { kind: "delete-range", prefix, from: "", to: "", isUnbounded: true };
+    }
+    if (drawn === 1) {
+      const key = this.#entry(caches);
+      const expected = this.#model.versionAt(key, Number.POSITIVE_INFINITY)?.value;
+      return { kind: "cas", key, expected: expected ?? this.#value(), value: this.#value() };
+    }
+    if (drawn > 5) return this.#step(caches, isNamed);
+    const success = Array.from({ length: 2 + random.below(4) }, () => this.#step(caches, isNamed));
+    return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+  }
+
+  #step(caches: readonly string[], isNamed: boolean): TxnOperation {
+    const random = this.#random;
+    const other = `${tenantPrefix}${random.below(3)}`;
+    const key = this.#entry(caches);
+    switch (random.below(16)) {
+      case 0:
+      case 1:
+        return putOperation(other, this.#value());
+      case 2:
+      case 3:
+        return { kind: "delete", key: pick(random, [key, other, other]) };
+      case 4:
+        return { kind: "incr", key, by: 999 };
+      case 5: {
+        const put = putOperation(key, this.#value());
+        return { ...put, kind: "update", expiry: { kind: "keep" } };
+      }
+      default:
+        return putOperation(key, this.#value(), { expiry: this.#expiry(isNamed) });
+    }
+  }
+
+  #expiry(isNamed: boolean): KeyExpiry | null {
+    const random = this.#random;
+    const drawn = random.below(12);
+    const leases = this.#model.leases.openIds.slice(-recentLeases);
+    // The model does not know which leases a named key may use.
+    if (drawn === 0 && !isNamed && leases.length > 0)
+      return { kind: "lease", lease: pick(random, leases) };
+    return drawn < 4 ? { kind: "ttl", ttlMs: pick(random, [400, 3000]) } : null;
+  }
+
+  #entry(caches: readonly string[]): string {
+    return cachePrefixOf(pick(this.#random, caches)) + this.#random.below(6);
+  }
+
+  /** Generates a value that is unique within the run. A few are too large for a small store. */
+  #value(): Uint8Array {
+    const name = encodeUtf8(`entry ${++this.#valueCount}`);
+    const bytesMax = pick(this.#random, [20, 20, 20, 200, 200, 1500]);
+    const value = new Uint8Array(name.length + this.#random.below(bytesMax));
+    value.set(name);
+    return value;
+  }
+}
