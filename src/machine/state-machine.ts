@@ -204,6 +204,8 @@ export type MachinePacing = {
   stateBytes(): number;
   /** Returns the memory used by the current state, measured the same way as for the quota. */
   memoryBytes(): number;
+  /** Returns the part of `memoryBytes` that the state machine gives up if its quota falls. */
+  evictableBytes?(): number;
   /**
    * Returns the memory used by old state that is retained only for a snapshot, measured like
    * `memoryBytes`.

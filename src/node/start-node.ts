@@ -181,7 +181,10 @@ function becomeMember(node: OpenNode, listener: NodeListener, signal: AbortSigna
       members: memberIds(replica.state.membership.current),
       level: start.isLogEmpty ? null : replica.levelInLog(),
       raiseLevel: () => raiseLevel(node, signal),
-      storeBytes: () => replica.applier.machine.pacing?.memoryBytes() ?? 0,
+      storeBytes: () => {
+        const { pacing } = replica.applier.machine;
+        return (pacing?.memoryBytes() ?? 0) - (pacing?.evictableBytes?.() ?? 0);
+      },
     });
   return updateMembership({ config, identity, start, replica, log, keys, signal, onMember });
 }

@@ -88,14 +88,14 @@ test("the store's largest prefix is found even if measuring takes several steps"
   const { send, messages, statuses } = startCluster({ memoryBytes: 1_500_000 });
   send(
     batch(measuredKeysMax, (at) => put(`a/${at}`, 0)),
-    batch(2000, (at) => put(`b (level 9)/${at}`, 200)),
+    batch(2000, (at) => put(`b (level 0)/${at}`, 200)),
   );
   expect(spaceLines(clusterSpace(statuses()))[1]).toStartWith(
     'The largest is prefix "a/", with 761 KiB.',
   );
-  send({ kind: "delete-range", prefix: "a/", from: "", to: "" }, put("b (level 9)/", 680_000));
-  expect(statuses()[0]!.limits[0]!.top?.name).toBe('prefix "b (level 9)/"');
-  expect(messages()[0]!.activity.status).not.toContain("(level 9)");
+  send({ kind: "delete-range", prefix: "a/", from: "", to: "" }, put("b (level 0)/", 680_000));
+  expect(statuses()[0]!.limits[0]!.top?.name).toBe('prefix "b (level 0)/"');
+  expect(messages()[0]!.activity.status).not.toContain("(level 0)");
 });
 
 test("the space for rate limits triggers a warning before it runs out", () => {

@@ -20,12 +20,15 @@ export type CapacityFallback = {
   readonly onOutgrown: (usedBytes: number) => void;
 };
 
+/** Caches fill whatever quota they get, so they are no reason for a larger one. */
+const keptBytes = (store: Store): number => reportedStoreBytes(store, { withCaches: false });
+
 /**
  * Returns true if the store is too large for a quota of `memoryBytes`. A store that has filled that
  * quota by ordinary writes is not, because it has never had a larger one.
  */
 function hasOutgrown(store: Store, { memoryBytes }: Capacity): boolean {
-  const usedBytes = reportedStoreBytes(store);
+  const usedBytes = keptBytes(store);
   const hasLargerQuota = store.quota !== null && store.quota.memoryBytes > memoryBytes;
   return hasLargerQuota
     ? usedBytes >= quotaWarningShare * memoryBytes
@@ -45,7 +48,7 @@ export function fallbackCapacityFact(
     if (usual === null || store === undefined) return usual;
     if (store.identity.restoreMark !== null) return fallback.capacity(level);
     const isOutgrown = hasOutgrown(store, usual);
-    if (isOutgrown && !wasOutgrown) fallback.onOutgrown(reportedStoreBytes(store));
+    if (isOutgrown && !wasOutgrown) fallback.onOutgrown(keptBytes(store));
     wasOutgrown = isOutgrown;
     return isOutgrown ? fallback.capacity(level) : usual;
   });

@@ -94,7 +94,8 @@ class PrefixSearch {
       to: "",
       after: this.#after,
     });
-    for (const item of page.items) this.#sizes.add(item);
+    // Caches give way to other data, so they are never what fills the store.
+    for (const item of page.items) if (!keys.isEntry(item.prefix)) this.#sizes.add(item);
     this.#after = page.continueAfter ?? "";
     if (page.continueAfter !== null) return "pending";
     const [top] = this.#sizes.largest();

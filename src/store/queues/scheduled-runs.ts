@@ -4,13 +4,8 @@
  * still runs in a full store. A schedule gets this space for only one waiting run.
  */
 import { toBinaryString } from "../../base/bytes.ts";
-import {
-  bookkeepingAt,
-  controlItemBytesMax,
-  type KeyWrites,
-  type StoredKeys,
-} from "../keys/reserve.ts";
-import { RecordFields } from "../operations/queues/job-record.ts";
+import type { KeyTable } from "../keys/key-table.ts";
+import { bookkeepingAt, controlItemBytesMax, type KeyWrites } from "../keys/reserve.ts";
 import {
   parsePointer,
   parseQueueKey,
@@ -38,7 +33,7 @@ const scheduleGrowthBytesMax = 64;
 
 type Write = { readonly key: string; readonly value: Uint8Array };
 
-export function isScheduledRun(writes: KeyWrites, stored: StoredKeys, level: number): boolean {
+export function isScheduledRun(writes: KeyWrites, stored: KeyTable, level: number): boolean {
   const isBookkeeping = bookkeepingAt(level, stored);
   const parts: Partial<Record<Part, Write>> = {};
   let queue: string | undefined;
@@ -48,31 +43,29 @@ export function isScheduledRun(writes: KeyWrites, stored: StoredKeys, level: num
     queue ??= parsed?.queue;
     if (parsed === null || parsed.queue !== queue) return false;
     const part = partsByKind[parsed.kind];
-    if (write === null) removesTrigger ||= part === "trigger" && stored.peek(key) !== undefined;
+    if (write === null) removesTrigger ||= part === "trigger" && stored.has(key);
     else if (part !== undefined && parts[part] === undefined)
       parts[part] = { key, value: write.value };
     else if (!isBookkeeping(key) || write.value.length > controlItemBytesMax) return false;
   }
-  const { schedule, job } = parts;
-  const before = schedule && stored.peek(schedule.key)?.value;
+  const { schedule, job, pointer } = parts;
+  const before = schedule && stored.valueViewOf(schedule.key);
   if (!removesTrigger || schedule === undefined || before === undefined) return false;
   if (schedule.value.length - before.length > scheduleGrowthBytesMax) return false;
   // Without a job, the writes record a run that was skipped.
-  if (job === undefined) return parts.pointer === undefined;
+  if (job === undefined) return pointer === undefined;
   const keys = queueKeysOf(queue!);
   const name = schedule.key.slice(keys.repeat.length);
-  if (new RecordFields(job.value).text("schedule") !== name) return false;
-  const lastAt = new Date(new RecordFields(before).number("lastAt") ?? Number.NaN);
-  if (Number.isNaN(lastAt.getTime())) return true;
-  return !isWaiting(stored, keys, `${name}@${lastAt.toISOString()}`);
+  const idsPrefix = `${keys.id}${name}@`;
+  if (pointer === undefined || !pointer.key.startsWith(idsPrefix)) return false;
+  // A run's ID ends with its time, so the preceding ID is that of the previous run.
+  const [previous] = stored.readableKeysBefore(pointer.key, stored.revision);
+  return !(previous?.startsWith(idsPrefix) && isWaiting(stored, keys, previous));
 }
 
-function isWaiting(stored: StoredKeys, keys: QueueKeys, id: string): boolean {
-  const pointer = stored.peek(keys.id + id)?.value;
-  if (pointer === undefined || pointer.length > pointerBytesMax) return false;
-  const position = parsePointer(toBinaryString(pointer));
+function isWaiting(stored: KeyTable, keys: QueueKeys, idKey: string): boolean {
+  const pointer = stored.valueViewOf(idKey)!;
+  const position = pointer.length > pointerBytesMax ? null : parsePointer(toBinaryString(pointer));
   if (position === null) return false;
-  return (["later", "ready"] as const).some(
-    (part) => stored.peek(waitingKey(keys, position, part)) !== undefined,
-  );
+  return (["later", "ready"] as const).some((part) => stored.has(waitingKey(keys, position, part)));
 }

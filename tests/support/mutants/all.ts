@@ -3,6 +3,7 @@
  * one-line mistakes are covered by `verify mutants --sample`.
  */
 
+import { cacheMutants } from "./caches.ts";
 import { durabilityMutants } from "./durability.ts";
 import { encryptionMutants } from "./encryption.ts";
 import type { Mutant } from "./mutant.ts";
@@ -14,4 +15,5 @@ export const mutants: readonly Mutant[] = [
   ...durabilityMutants,
   ...encryptionMutants,
   ...rightsMutants,
+  ...cacheMutants,
 ];

@@ -12,6 +12,7 @@ import { nodeId } from "../../../src/base/ids.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { cachesPrefix } from "../../../src/store/operations/cache-keys.ts";
 import { type Recording, recordings } from "../../support/harness/application-data.ts";
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
@@ -47,6 +48,34 @@ test.each(older)(
     expect(warnings).toEqual([raised]);
   },
 );
+
+posixTest("the level stays at 8 while the caches' prefix holds keys [slow]", async () => {
+  const { options, warnings, raised } = await oldFolder(
+    "reserved",
+    recordings.find(({ level }) => level === 8)!,
+  );
+  const key = `${cachesPrefix}mine`;
+  const opening = open(options);
+  const guest = await eventually("the folder has a holder", async () => {
+    const place = { folder: options.data, node: nodeId(1) };
+    const holder = await findServingProcess(place, AbortSignal.timeout(60_000));
+    return holder.kind === "serving" ? holder.frames : null;
+  });
+  // A client of an earlier release delays the raise until the key is written.
+  guest.sendMessage({});
+  {
+    await using boat = await opening;
+    await boat.put(key, "kept");
+    guest.close();
+    await eventually("the raise is refused", () => warnings[1] ?? null);
+    expect(warnings[1]).toContain(
+      `stays below feature level 9, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}"`,
+    );
+    await boat.delete(key);
+  }
+  await (await open(options)).dispose();
+  expect(warnings.slice(2)).toEqual([raised]);
+});
 
 posixTest(
   "the level is not raised while a client from an earlier release is connected [slow]",

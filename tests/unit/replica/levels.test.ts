@@ -5,6 +5,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { clusterLevel, formatLevelNote } from "../../../src/client/status/cluster-level.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
@@ -14,6 +15,7 @@ import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { DropRule } from "../../../src/simulator/network.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
+import { cachesPrefix } from "../../../src/store/operations/cache-keys.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import {
@@ -177,8 +179,8 @@ describe("a new cluster whose third member is slow to report its level", () => {
       network.rules.delete(losesLevels);
       slow.resume();
     };
-    const write = (): void => {
-      simulated.client().submit(putOperation("k", Uint8Array.of(1)));
+    const write = (key = "k"): void => {
+      simulated.client().submit(putOperation(key, Uint8Array.of(1)));
       const isWritten = () => leader().replica?.machine.store.keys.revision === 2;
       expect(simulated.runUntil(isWritten, 2 * electionMsMax)).toBe(true);
     };
@@ -195,6 +197,13 @@ describe("a new cluster whose third member is slow to report its level", () => {
       expect(levelAfter(2000)).toBe(release);
     },
   );
+
+  test("rises only to level 8 if a key was written under the caches' prefix meanwhile", () => {
+    const { levelAfter, resume, write } = startWithSlowMember();
+    write(`${cachesPrefix}mine`);
+    resume();
+    expect(levelAfter(2000)).toBe(8);
+  });
 
   test("gets its level from the next leader if the first one restarts", () => {
     const { simulated, leader, levelAfter, resume } = startWithSlowMember();
@@ -303,6 +312,78 @@ describe("an upgrade", () => {
     lone.administer(upgrade);
     answer(lone, 2, 1);
     expect(lone.administer(upgrade)).toEqual(refused);
+  });
+});
+
+describe("a key under the caches' prefix", () => {
+  const key = `${cachesPrefix}mine`;
+  const toNine = { kind: "upgrade", level: featureLevel(9) } as const;
+  const put = putOperation(key, Uint8Array.of(1));
+  const inTransaction = {
+    kind: "txn",
+    compare: { kind: "and", operands: [] },
+    success: [put],
+    failure: [],
+  };
+
+  /** Returns a leader at level 8, and a function that appends a write to its log. */
+  function leaderAtEighthLevel() {
+    const lone = new LoneReplica({ supportedLevel: latestLevel });
+    lone.winElection();
+    for (const id of [2, 3]) answer(lone, id, 8);
+    lead(lone, 3 * heartbeatMs);
+    lone.request(writeRequest(1, { kind: "register", nonce: 1 }));
+    commit(lone);
+    const [session] = lone.replica.machine.store.sessions.byId.keys();
+    let sequence = 0;
+    const append = (operation) => {
+      sequence += 1;
+      lone.request(
+        writeRequest(1 + sequence, {
+          kind: "request",
+          session,
+          sequence,
+          acknowledged: 1,
+          operation,
+        }),
+      );
+    };
+    return { lone, append };
+  }
+
+  test.each([put, inTransaction])(
+    "holds level 9 back from the moment that its $kind is in the log",
+    (write) => {
+      const { lone, append } = leaderAtEighthLevel();
+      const upgradeNow = () => {
+        lone.administer(toNine);
+        for (const id of [2, 3]) answer(lone, id, 9);
+        return lone.administer(toNine);
+      };
+      append(write);
+      expect(upgradeNow()).toEqual({ kind: "pending", reason: "level-not-confirmed" });
+      commit(lone);
+      expect(upgradeNow()).toEqual({ kind: "refused", reason: "release-too-old" });
+      expect(levelEntries(lone)).toEqual([8]);
+
+      const status = parseNodeStatus(lone.replica.describe());
+      const level = clusterLevel([1, 2, 3].map((id) => ({ ...status, id })));
+      expect(level).toMatchObject({ possible: 8, hasReservedKeys: true });
+      expect(formatLevelNote(level)).toContain(
+        `held back: the store has keys under "${cachesPrefix}"`,
+      );
+
+      append({ kind: "delete", key });
+      commit(lone);
+      append(putOperation("~boat-cache", Uint8Array.of(126)));
+      expect(upgradeNow()).toEqual({ kind: "pending", reason: "started" });
+    },
+  );
+
+  test("does not hold back the lower levels", () => {
+    const status = parseNodeStatus(leaderAtEighthLevel().lone.replica.describe());
+    const statuses = [1, 2, 3].map((id) => ({ ...status, id, level: 6, hasReservedKeys: true }));
+    expect(clusterLevel(statuses).possible).toBe(8);
   });
 });
 

@@ -158,12 +158,11 @@ test("in a full store, jobs can be read, rescheduled and cancelled, and a worker
   expect(seen).toEqual(["a"]);
   await t.cluster.advance(300);
   expect([seen, (await queue.get("b"))?.state, warnings]).toEqual([["a", "b"], "completed", []]);
-  // While the store is full, the worker postpones the scheduled job and emits a warning.
+  // A schedule's run may use the reserve.
   await fill();
   await t.cluster.skip("1m");
-  await t.boat.delete("ballast");
   await t.cluster.advance("2s");
-  expect([seen, warnings[0]?.text]).toEqual([["a", "b", "tick"], expect.stringContaining("quota")]);
+  expect([seen, warnings]).toEqual([["a", "b", "tick"], []]);
 });
 
 test("downtime counts toward delays, schedules and job retention, but a paused queue stays paused", async () => {

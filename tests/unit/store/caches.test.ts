@@ -1,0 +1,432 @@
+/**
+ * Tests the parts of the caches' contract that the model (cache-model.test.ts) does not reach: large
+ * stores, completed jobs, rights, and what backups and operators see.
+ */
+
+import { describe, expect, test } from "bun:test";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { formatSexp } from "../../../src/base/sexpr.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { actorOfAuthor } from "../../../src/store/access/actors.ts";
+import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
+import { cacheBytes, usedBytes, usedBytesWithCaches } from "../../../src/store/keys/quota.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { childSchema } from "../../../src/store/operations/access-commands.ts";
+import { cachePrefixOf } from "../../../src/store/operations/cache-keys.ts";
+import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { covers, keyInterval, prefixGrants } from "../../../src/store/operations/rights.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
+import { readStore } from "../../../src/store/store.ts";
+import { ChangeLog } from "../../../src/store/watches/change-log.ts";
+import { readChangePage } from "../../../src/store/watches/change-pages.ts";
+import { Queue, times } from "./queue-store.ts";
+import { createKey, put } from "./session-store.ts";
+
+const txn = (success, options = {}) => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success,
+  failure: [],
+  ...options,
+});
+const entry = (name, cache = "pages") => cachePrefixOf(cache) + name;
+const clear = (prefix) => ({ kind: "delete-range", prefix, from: "", to: "", isUnbounded: true });
+
+class Bench extends Queue {
+  constructor(level?: number) {
+    super(level);
+    // The timer is due until the store has an ID.
+    this.store.identity = { ...this.store.identity, id: 2 ** 44 };
+  }
+
+  override apply(command) {
+    const reply = super.apply(command);
+    while (this.store.slices.hasWork) this.store.slices.advance();
+    return reply;
+  }
+
+  setQuota(memoryBytes, historyBytes = 1 << 20) {
+    this.apply({ kind: "quota", quota: { memoryBytes, diskBytes: 1e12, historyBytes } });
+    return this;
+  }
+
+  /** Writes `count` keys in large transactions. */
+  fill(prefix, count, valueBytes = 0) {
+    const puts = times(count, (at) => put(prefix + String(at).padStart(6, "0"), valueBytes));
+    while (puts.length > 0) expect(this.write(txn(puts.splice(0, 2000))).kind).toBe("transacted");
+  }
+
+  entries(cache = "pages") {
+    const prefix = cachePrefixOf(cache);
+    return this.keysBelow(prefix).map((key) => key.slice(prefix.length));
+  }
+
+  /** Completes a job with 1,000 bytes of data. */
+  complete(finishedAt, queue = "q") {
+    const record = { id: `${finishedAt}`, end: { finishedAt }, data: "d".repeat(1000), result: 1 };
+    const key = `queue/${queue}/:id/${finishedAt}`;
+    return this.write(putOperation(key, encodeUtf8(JSON.stringify(record))));
+  }
+
+  /** The finish times of the completed jobs that still have their data. */
+  get jobsWithData() {
+    return this.keysBelow("queue/")
+      .map((key) => JSON.parse(decodeUtf8(this.store.keys.peek(key).value)))
+      .flatMap(({ data, end }) => (data === undefined ? [] : end.finishedAt));
+  }
+
+  get isTimerDue() {
+    return this.machine.timer.dueAt() === 0;
+  }
+}
+
+describe("eviction", () => {
+  test("below level 9, keys under the prefix are ordinary", () => {
+    const bench = new Bench(8).setQuota(10_000);
+    const kinds = times(5, (at) => bench.write(put(entry(at), 3000)).kind);
+    expect(kinds).toEqual(["written", "written", "written", "store-full", "store-full"]);
+    const { revision } = bench.store.keys;
+    bench.write(put(entry(0), 1));
+    expect(readStore(bench.store, getOperation(entry(0), revision)).value.length).toBe(3000);
+    expect(bench.write(put(entry(0), 9000)).kind).toBe("store-full");
+    expect(bench.entries()).toEqual(["0", "1", "2"]);
+  });
+
+  test("keys that only resemble entries are never evicted", () => {
+    const bench = new Bench().setQuota(10_000);
+    const similar = ["cache/a", "keyv/a", "~boat-cache", "~boat-cache0", "~boat-cachf/a", "~"];
+    for (const key of similar) bench.write(put(key, 1000));
+    for (let at = 0; at < 20; at++) bench.write(put(entry(at), 1000));
+    expect(similar.filter((key) => !bench.store.keys.has(key))).toEqual([]);
+    expect(bench.entries()).toEqual(["18", "19"]);
+  });
+
+  test("a large write evicts as many small entries as it needs, in its own revision", () => {
+    const bench = new Bench().setQuota(4 << 20);
+    bench.fill(entry(""), 16_000);
+    const { keys } = bench.store;
+    const [{ revision }, evictions] = [keys, keys.caches.evictions];
+    const reply = bench.write(txn([put("a", 1_500_000), put("b", 1_500_000)]));
+    expect([reply.kind, keys.revision]).toEqual(["transacted", revision + 1]);
+    expect(keys.caches.evictions - evictions).toBeGreaterThan(9000);
+    expect((4 << 20) - usedBytesWithCaches(bench.store)).toBeWithin(0, 300);
+    expect(bench.entries().at(-1)).toBe("015999");
+  });
+
+  test("after the quota has fallen, each command evicts a page, and the timer does the rest", () => {
+    const bench = new Bench().setQuota(16 << 20);
+    bench.fill(entry(""), 10_000, 800);
+    expect(bench.isTimerDue).toBe(false);
+    const freedBy = (command) => {
+      const before = usedBytesWithCaches(bench.store);
+      command();
+      return before - usedBytesWithCaches(bench.store);
+    };
+    bench.setQuota(1 << 20);
+    const page = [1 << 20, (1 << 20) + 1100];
+    expect(freedBy(() => bench.write(put("a", 500_000)))).toBeWithin(...page);
+    expect(bench.store.keys.has("a")).toBe(true);
+    while (bench.isTimerDue)
+      expect(freedBy(() => bench.apply({ kind: "expire", leases: [] }))).toBeWithin(1, page[1]);
+    expect((1 << 20) - usedBytesWithCaches(bench.store)).toBeWithin(0, 1100);
+  });
+
+  test("the timer also brings the caches back to their share", () => {
+    const bench = new Bench().setQuota(16 << 20);
+    bench.fill(entry(""), 11_000, 800);
+    bench.setQuota(12 << 20);
+    expect(usedBytesWithCaches(bench.store)).toBeLessThan(12 << 20);
+    expect(bench.isTimerDue).toBe(true);
+    bench.apply({ kind: "expire", leases: [] });
+    expect(bench.isTimerDue).toBe(false);
+    expect(0.75 * (12 << 20) - cacheBytes(bench.store)).toBeWithin(0, 1100);
+  });
+
+  test("entries do not use up the reserve, and give way to a lock that needs it", () => {
+    const bench = new Bench().setQuota(100_000);
+    bench.write(put("other", 99_000));
+    bench.write(put(entry("a"), 500));
+    expect(bench.write(put(entry("b"), 2000)).kind).toBe("store-full");
+    const expiry = { kind: "ttl", ttlMs: 9000 };
+    expect(bench.write(put("lock/a/000000000001", 2000, { expiry })).kind).toBe("written");
+    expect([bench.entries(), bench.isTimerDue]).toEqual([[], false]);
+  });
+
+  test("a step can move an entry's value to another key", () => {
+    const bench = new Bench();
+    const value = new Uint8Array(20_000).fill(7);
+    const [prefix, clock] = [entry("waiting/"), ""];
+    bench.run({ kind: "schedule", prefix, clock, unique: "", delayMs: 0, value });
+    bench.run({ kind: "take", prefix, into: "taken/", clock, delayMs: 0, limit: 1 });
+    expect(bench.store.keys.get(bench.keysBelow("taken/")[0]).value).toEqual(value);
+  });
+});
+
+describe("completed jobs", () => {
+  test("a cache at its share evicts only entries", () => {
+    const bench = new Bench().setQuota(100_000);
+    for (let at = 1; at <= 5; at++) bench.complete(at);
+    for (let at = 0; at < 100; at++) bench.write(put(entry(at), 2000));
+    expect([bench.jobsWithData, bench.entries().length]).toEqual([[1, 2, 3, 4, 5], 34]);
+  });
+
+  test.each([
+    ["an entry", entry("new")],
+    ["another key", "other"],
+  ])("%s takes the oldest data of jobs before any entry is evicted", (_, key) => {
+    const bench = new Bench();
+    bench.write(put(entry("old"), 100));
+    for (let at = 1; at <= 9; at++) bench.complete(at);
+    bench.write(put("filler", 50_000));
+    bench.setQuota(usedBytesWithCaches(bench.store));
+    expect(bench.write(put(key, 2500)).kind).toBe("written");
+    expect(bench.jobsWithData).toEqual([4, 5, 6, 7, 8, 9]);
+    expect(bench.entries()).toContain("old");
+    expect(bench.write(put(key, 8900)).kind).toBe("written");
+    expect([bench.jobsWithData, bench.entries().includes("old")]).toEqual([[], false]);
+    expect(bench.write(put(key, 9500)).kind).toBe("store-full");
+  });
+
+  test("a job that completes in a full store keeps its data", () => {
+    const bench = new Bench();
+    bench.write(put("filler", 50_000));
+    for (const name of "abc") bench.write(put(entry(name), 1000));
+    bench.setQuota(usedBytesWithCaches(bench.store));
+    bench.complete(1);
+    expect([bench.jobsWithData, bench.entries()]).toEqual([[1], ["b", "c"]]);
+  });
+
+  test("a named key at its quota frees only its own data and entries", () => {
+    const bench = new Bench();
+    bench.complete(1, "other");
+    bench.write(put(entry("a", "other"), 100));
+    bench.complete(2, "web/q");
+    bench.complete(3, "web/q");
+    const write = createKey(bench, "web", ["web/"], 5000);
+    const putOwn = (name, bytes) => write(put(entry(name, "web/c"), bytes)).kind;
+    expect([putOwn("a", 2000), putOwn("b", 1000)]).toEqual(["written", "written"]);
+    expect([bench.jobsWithData, bench.entries("web/c")]).toEqual([
+      [1, 3],
+      ["a", "b"],
+    ]);
+    expect([putOwn("c", 4500), putOwn("d", 4800)]).toEqual(["written", "store-full"]);
+    expect([bench.jobsWithData, bench.entries("web/c")]).toEqual([[1], ["c"]]);
+    expect(bench.entries("other")).toEqual(["a"]);
+  });
+
+  test("a named key without entries keeps its jobs' data while it uses its reserve", () => {
+    const bench = new Bench();
+    bench.write(put(entry("a", "other"), 100));
+    bench.complete(1, "web/q");
+    const write = createKey(bench, "web", ["web/"], 1200);
+    const expiry = { kind: "ttl", ttlMs: 9000 };
+    expect(write(put("lock/web/a/000000000001", 500, { expiry })).kind).toBe("written");
+    expect(bench.jobsWithData).toEqual([1]);
+  });
+});
+
+describe("deleting a range", () => {
+  test.each([
+    ["alone", (operation) => operation],
+    ["in a transaction", (operation) => txn([operation], { isUnbounded: true })],
+  ])("clears a large cache %s, and leaves the cache a/b alone", (_, wrap) => {
+    const bench = new Bench().setQuota(24 << 20, 1 << 16);
+    bench.write(put(entry("k", "a/b"), 1));
+    bench.fill(entry("-".repeat(400), "a"), 18_000);
+    bench.write(put("filler", 1 << 20));
+    expect(bench.write(wrap(clear(cachePrefixOf("a")))).kind).not.toBe("range-too-large");
+    expect([bench.entries("a"), bench.entries("a/b")]).toEqual([[], ["k"]]);
+  });
+
+  test.each([
+    ["alone", 10_000, (operation) => operation],
+    ["in a transaction", 5000, (operation) => txn([operation], { isUnbounded: true })],
+  ])("evicts entries for the tombstones of other keys %s", (_, count, wrap) => {
+    const bench = new Bench().setQuota(16 << 20, 1 << 16);
+    bench.fill("k".repeat(1000), count);
+    for (let at = 0; at < 160; at++) bench.write(put(entry(at), 100_000));
+    const before = cacheBytes(bench.store);
+    expect(bench.write(wrap(clear("k"))).kind).not.toBe("range-too-large");
+    // The tombstones take about 10.5 MiB, of which a node has 8 MiB to spare.
+    expect(before - cacheBytes(bench.store)).toBeWithin(2 << 20, 2.5 * 2 ** 20);
+    expect(bench.keysBelow("k")).toEqual([]);
+  });
+
+  test("a restore takes a store with only entries for empty, and deletes them", () => {
+    const bench = new Bench();
+    bench.fill(entry(""), 3000);
+    const successor = { id: 2 ** 44, parent: 0, revision: 1000 };
+    const begin = { kind: "restore-begin", mark: "mark", successor };
+    bench.write(put("other", 1));
+    expect(bench.write(begin)).toMatchObject({ reason: "not-empty" });
+    bench.write({ kind: "delete", key: "other" });
+    expect(bench.write(begin).kind).toBe("identity");
+    const { size, revision, compactRevision } = bench.store.keys;
+    expect([size, revision, compactRevision]).toEqual([0, 1000, 1000]);
+  });
+});
+
+describe("the history", () => {
+  test("does not keep the values of a busy cache, in its budget or in memory", () => {
+    const bench = new Bench().setQuota(1 << 20, 1 << 20);
+    const { keys } = bench.store;
+    for (let at = 0; at < 1000; at++) bench.write(put(entry(at % 200), 10_000));
+    expect(keys.compactRevision).toBe(1);
+    expect(keys.allocatedBytes).toBeLessThan(1.25 * 2 ** 20);
+  });
+
+  /** The revisions are 2: a and other, 3: b, 4: a again, 5: b deleted. */
+  function withChanges() {
+    const bench = new Bench();
+    bench.write(txn([put(entry("a"), 1), put("other", 2)]));
+    bench.write(put(entry("b"), 3));
+    bench.write(put(entry("a"), 4));
+    bench.write({ kind: "delete", key: entry("b") });
+    return bench;
+  }
+  const brief = ({ key, value, revision }) =>
+    `${revision} ${key.split(":").at(-1)} ${value?.length ?? "-"}`;
+
+  test.each([false, true])(
+    "a watch omits the puts whose values are gone (compacted: %p)",
+    (compacts) => {
+      const { keys } = withChanges().store;
+      const log = new ChangeLog(keys, { isNeeded: () => true, keptBytesMax: 1e6 });
+      log.need(2);
+      if (compacts) keys.compact(5);
+      const part = { position: 0, changesMax: 10, bytesMax: 1e6 };
+      const changes = [2, 3, 4, 5].flatMap((at) => log.changesAt(at, part, () => true).changes);
+      expect(changes.map(brief)).toEqual(["2 other 2", "4 a 4", "5 b -"]);
+    },
+  );
+
+  test("a backup gets them as deletions, or asks for no entries at all", () => {
+    const bench = withChanges();
+    bench.write(txn([put(entry("c"), 1), put("x", 1), put(entry("d"), 1), put("y", 1)]));
+    const read = (kind, from, to, skip = 0) =>
+      changePageSchema
+        .decode(readChangePage(bench.store, { kind, from, to, skip }).bytes)
+        .items.map(brief);
+    expect(read("changes", 2, 5)).toEqual(["2 a -", "2 other 2", "3 b -", "4 a 4", "5 b -"]);
+    expect(read("changes", 6, 6, 2)).toEqual(["6 d 1", "6 y 1"]);
+    expect(read("changes-without-caches", 2, 6)).toEqual(["2 other 2", "6 x 1", "6 y 1"]);
+    expect(read("changes-without-caches", 6, 6, 1)).toEqual(["6 y 1"]);
+  });
+
+  test("a snapshot keeps the history from before the store had caches", () => {
+    const bench = new Bench(8);
+    bench.write(put(entry("a"), 5000));
+    bench.write(put(entry("a"), 3000));
+    bench.setLevel(9);
+    expect(cacheBytes(bench.store)).toBeGreaterThan(3000);
+    bench.write({ kind: "delete", key: entry("a") });
+    const { historyBytes } = bench.store.keys;
+    bench.restart();
+    expect([bench.store.keys.historyBytes, cacheBytes(bench.store)]).toEqual([historyBytes, 0]);
+  });
+});
+
+describe("rights", () => {
+  const mayWrite = (actor, key) => covers(actor.rights.write, keyInterval(key));
+
+  test("an existing named key covers its caches from level 9 on, also after a restart", () => {
+    const bench = new Bench(8);
+    const write = createKey(bench, "web", ["web/"], 5000);
+    expect(write(put(entry("k", "web/c"), 1)).kind).toBe("denied");
+    bench.setLevel(9);
+    for (const _ of ["before", "after"]) {
+      const kinds = ["web/c", "web", "other"].map((cache) => write(put(entry("k", cache), 1)).kind);
+      // The keys of the cache "web" begin with "web/:", as those of such a queue do.
+      expect(kinds).toEqual(["written", "written", "denied"]);
+      expect(write(getOperation(entry("k", "config/c"))).kind).toBe("absent");
+      expect(write(put(entry("k", "config/c"), 1)).kind).toBe("denied");
+      bench.restart();
+    }
+  });
+
+  test("a child key stays valid, and covers caches only as far as its parent does", () => {
+    const bench = new Bench(8);
+    const key = (id) => ({ id: id.repeat(32), secret: 1, createdAt: 0, expiresAt: null });
+    const everythingElse = [{ access: "readwrite", from: "", to: "~", coversNames: false }];
+    const parents = { a: prefixGrants({ read: [], write: ["web/"] }), b: everythingElse };
+    for (const [name, grants] of Object.entries(parents))
+      bench.write({ kind: "access", change: { kind: "create-key", name, grants, key: key(name) } });
+    const grants = prefixGrants({ read: [], write: ["web/x/"] });
+    const child = childSchema.encode({ grants, expiresAt: 2 ** 45, nonce: 1 });
+    const rightsOfChild = (name) => {
+      const { access } = bench.store;
+      const actor = actorOfAuthor(access, { serial: access.byName.get(name).serial, name, child });
+      return ["web/x/k", entry("k", "web/x/c"), entry("k", "web/y")].map((one) =>
+        mayWrite(actor, one),
+      );
+    };
+    expect(rightsOfChild("a")).toEqual([true, false, false]);
+    bench.setLevel(9);
+    expect(rightsOfChild("a")).toEqual([true, true, false]);
+    expect(rightsOfChild("b")).toEqual([true, false, false]);
+  });
+});
+
+test("a recovery does not turn existing keys into entries", () => {
+  const position = { index: 5, term: 1, time: 0 };
+  const request = { kind: "request", session: 1, sequence: 1, acknowledged: 1 };
+  const written = (key) => ({
+    ...position,
+    kind: "command",
+    body: encodeCommand({ ...request, operation: put(key, 1) }),
+  });
+  const levelAfter = (log, snapshot?) =>
+    recoveryJumpEntries(log, {
+      snapshotRevision: 1,
+      snapshot,
+      unixMs: 2e12,
+      random: seededRandom(1),
+    })[0].body;
+  const [old, current] = [new Bench(8), new Bench()];
+  for (const bench of [old, current]) bench.write(put(entry("a"), 1));
+  expect([
+    levelAfter([written("a")]),
+    levelAfter([written(entry("a"))]),
+    levelAfter([{ ...position, kind: "level", body: 9 }, written(entry("a"))]),
+    levelAfter([written("a")], old.store),
+    levelAfter([written(entry("a"))], current.store),
+  ]).toEqual([latestLevel, 8, latestLevel, 8, latestLevel]);
+});
+
+describe("what operators see", () => {
+  const status = (bench) => storeDefinition().describeInFull(bench.machine).map(formatSexp);
+
+  test("the status has the caches' size and evictions, or the keys that block level 9", () => {
+    const [current, old] = [new Bench().setQuota(4000), new Bench(8)];
+    expect(status(old)).toEqual([]);
+    for (const bench of [current, old])
+      for (const name of "abc") bench.write(put(entry(name), 1000));
+    const bytes = 2 * (160 + 2 * entry("a").length + 1000);
+    expect(status(current)).toEqual([`(caches (bytes ${bytes}) (entries 2) (evictions 1))`]);
+    expect(status(old)).toEqual(["(reserved-keys 3)"]);
+    const { pacing } = current.machine;
+    expect([pacing.memoryBytes(), pacing.evictableBytes()]).toEqual([bytes, bytes]);
+  });
+
+  test("caches raise no warning, and are not blamed for a store that other data fills", () => {
+    const bench = new Bench().setQuota(100_000);
+    const write = createKey(bench, "web", ["web/"], 20_000);
+    bench.write(put("a/1", 30_000));
+    for (let at = 0; at < 100; at++) bench.write(put(entry(at), 1000));
+    for (let at = 0; at < 100; at++) write(put(entry(at, "web/c"), 1000));
+    const uses = () => new StoreUses().measure(bench.store, null, 0);
+    const shares = uses().flatMap(({ limit, used, max }) =>
+      ["bytes", "named-key"].includes(limit) ? used / max : [],
+    );
+    expect(shares).toEqual([0.75, 0.75]);
+
+    bench.write({ kind: "delete", key: "a/1" });
+    for (const prefix of "abcdefghi") bench.write(put(`${prefix}/1`, prefix === "c" ? 9900 : 9000));
+    expect(cacheBytes(bench.store)).toBeGreaterThan(15_000);
+    expect(uses()[0].used).toBe(usedBytes(bench.store));
+    expect(uses()[0].findTop().name).toBe('prefix "c/"');
+  });
+});
