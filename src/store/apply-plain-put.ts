@@ -15,7 +15,7 @@ import { decodePutKey, decodePutValue, type EncodedPut } from "./operations/plai
 import { queuesPrefix } from "./operations/queues/queue-keys.ts";
 import { coversKeyBytes } from "./operations/rights.ts";
 import { itemBytes } from "./operations/sizes/size-rules.ts";
-import { excessOf, makeSpace, refuseEntry, trimCaches } from "./queues/make-space.ts";
+import { makeSpace, refuseEntry, trimCaches, usageOf } from "./queues/make-space.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 
@@ -64,9 +64,9 @@ export function applyPlainPut(
   markTime(store);
   limitHistory(store);
   const revision = nextRevision(store.keys.revision);
-  const excess = excessOf(store);
+  const usage = usageOf(store);
   const reply = applyOnce(store, put, revision);
-  trimCaches(store, excess, revision);
+  trimCaches(store, usage, revision);
   return reply;
 }
 

@@ -109,10 +109,10 @@ export function applyRestoreStep(
     // A store that has only cache entries counts as empty.
     const caches = { prefix: cachesPrefix, from: "", to: "" };
     deleteUnboundedRange(store, caches, { count: keys.caches.entries, revision: context.revision });
-    store.slices.add(1, () =>
-      applyJump(store, context, { kind: "jump", revision, compactsAlways: true }),
-    );
-    for (const lease of leases.byId.values()) removeLease(leases, lease);
+    store.slices.add(1, () => {
+      applyJump(store, context, { kind: "jump", revision, compactsAlways: true });
+      for (const lease of leases.byId.values()) removeLease(leases, lease);
+    });
     // The session that sent this request is kept, because the reply must be cached in that session
     // for retries.
     removeSessions(store.sessions, { except: store.sessions.lastUsedId });

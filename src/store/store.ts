@@ -105,10 +105,10 @@ import { sizeRulesAt } from "./operations/sizes/size-rules.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import {
   evictForDeletion,
-  excessOf,
   makeSpace,
   refuseEntry,
   trimCaches,
+  usageOf,
 } from "./queues/make-space.ts";
 import { dropPayloads, reportedKeyBytes } from "./queues/payloads.ts";
 import { answerQueueQuery, listTurns } from "./queues/queries.ts";
@@ -264,9 +264,9 @@ export function beginCommand(
     revision: nextRevision(store.keys.revision),
     owner: actor?.owner,
   };
-  const excess = excessOf(store);
+  const usage = usageOf(store);
   const reply = runCommand(store, context, command, actor);
-  trimCaches(store, excess, context.revision);
+  trimCaches(store, usage, context.revision);
   return reply;
 }
 

@@ -28,8 +28,8 @@ export const cacheMutants: readonly Mutant[] = [
     name: "cache-ignores-lower-quota",
     why: "Only a write makes space, so the caches stay beyond a quota that has fallen.",
     file: "store/store.ts",
-    before: "trimCaches(store, excess, context.revision);",
-    after: 'if (command.kind === "request") trimCaches(store, excess, context.revision);',
+    before: "trimCaches(store, usage, context.revision);",
+    after: 'if (command.kind === "request") trimCaches(store, usage, context.revision);',
   },
   {
     name: "cache-of-another-key-evicted",

@@ -125,8 +125,8 @@ describe("eviction", () => {
       command();
       return before - usedBytesWithCaches(bench.store);
     };
-    bench.setQuota(1 << 20);
     const page = [1 << 20, (1 << 20) + 1100];
+    expect(freedBy(() => bench.setQuota(1 << 20))).toBeWithin(...page);
     expect(freedBy(() => bench.write(put("a", 500_000)))).toBeWithin(...page);
     expect(bench.store.keys.has("a")).toBe(true);
     while (bench.isTimerDue)
@@ -158,7 +158,7 @@ describe("eviction", () => {
   test("a step can move an entry's value to another key", () => {
     const bench = new Bench();
     const value = new Uint8Array(20_000).fill(7);
-    const [prefix, clock] = [entry("waiting/"), ""];
+    const [prefix, clock] = [entry("waiting/"), "clock"];
     bench.run({ kind: "schedule", prefix, clock, unique: "", delayMs: 0, value });
     bench.run({ kind: "take", prefix, into: "taken/", clock, delayMs: 0, limit: 1 });
     expect(bench.store.keys.get(bench.keysBelow("taken/")[0]).value).toEqual(value);
@@ -178,16 +178,16 @@ describe("completed jobs", () => {
     ["another key", "other"],
   ])("%s takes the oldest data of jobs before any entry is evicted", (_, key) => {
     const bench = new Bench();
-    bench.write(put(entry("old"), 100));
+    bench.write(put(entry("old"), 1000));
     for (let at = 1; at <= 9; at++) bench.complete(at);
     bench.write(put("filler", 50_000));
     bench.setQuota(usedBytesWithCaches(bench.store));
     expect(bench.write(put(key, 2500)).kind).toBe("written");
     expect(bench.jobsWithData).toEqual([4, 5, 6, 7, 8, 9]);
     expect(bench.entries()).toContain("old");
-    expect(bench.write(put(key, 8900)).kind).toBe("written");
+    expect(bench.write(put(key, 9500)).kind).toBe("written");
     expect([bench.jobsWithData, bench.entries().includes("old")]).toEqual([[], false]);
-    expect(bench.write(put(key, 9500)).kind).toBe("store-full");
+    expect(bench.write(put(key, 10_500)).kind).toBe("store-full");
   });
 
   test("a job that completes in a full store keeps its data", () => {
