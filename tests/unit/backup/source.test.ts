@@ -179,7 +179,7 @@ test("changes are fetched from the first node that has them, and that node is tr
     });
   expect([nodesAsked("changes"), nodesAsked("changes-without-caches")]).toEqual([[1, 2, 3], [3]]);
   asked = [];
-  change = (_, kind) => (kind === "changes" ? answer({ kind: "pending" }) : undefined);
+  change = (_, kind) => (kind.startsWith("changes") ? answer({ kind: "pending" }) : undefined);
   await expect(source.changes({ from: 2, to: revision })).rejects.toMatchObject({
     message: expect.stringContaining("cannot read the changes from revision 2"),
     details: {
@@ -190,7 +190,7 @@ test("changes are fetched from the first node that has them, and that node is tr
     },
   });
   // The source tries the nodes that it already knows, then discovers the nodes again and retries.
-  expect(nodesAsked("changes")).toEqual([3, 1, 2, 1, 2, 3]);
+  expect(nodesAsked("changes-without-caches")).toEqual([3, 1, 2, 1, 2, 3]);
 });
 
 test("if a node has compacted the changes, no other node is queried", async () => {
