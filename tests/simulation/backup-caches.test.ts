@@ -1,11 +1,16 @@
 /** Backups leave out the entries of caches, but not the same keys below feature level 9. */
+
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
+import { Destination } from "../../src/backup/destination.ts";
 import { loadBackup } from "../../src/backup/load.ts";
 import { CompactedError } from "../../src/backup/source.ts";
 import type { BackupTarget } from "../../src/backup/target.ts";
+import { machineOf } from "../../src/connection/client.ts";
+import { Connection } from "../../src/connection/connection.ts";
 import { listAllKeys } from "../../src/store/operations/command.ts";
 import { createSite, memoryTarget } from "../support/harness/restore-site.ts";
+import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 
 const sites: Awaited<ReturnType<typeof createSite>>[] = [];
 afterEach(() => {
@@ -75,6 +80,44 @@ test("a copy reads only the first page of a large cache", async () => {
   );
   expect(pages.flatMap(({ items }) => items.map(({ key }) => key))).toEqual(["a", "~z"]);
   expect(read).toHaveBeenCalledTimes(2);
+});
+
+test("a backup follows the level when it is raised, and when the store is replaced", async () => {
+  const [site, { target }] = [await createEmpty(8), memoryTarget()];
+  const restartAt = async (level: number, restart: () => void) => {
+    site.cluster.kill(1);
+    site.server.changeRelease(level);
+    restart();
+    await site.cluster.advance("3s");
+    await site.wait(site.destination.source.identity());
+  };
+  const saveTwice = async (to: BackupTarget, key: string) => {
+    await site.put("a", "1");
+    await site.backUp(to);
+    await site.put(key, "1");
+    await site.backUp(to);
+    return await keysIn(to);
+  };
+  expect(await saveTwice(target, "b")).toEqual(["a", "b"]);
+  await restartAt(9, () => site.cluster.restart(1));
+  site.server.push({ kind: "raise-level" });
+  expect(await saveTwice(target, entry(1))).toEqual(["a", "b"]);
+  await restartAt(8, () => site.cluster.reinstall());
+  expect(await saveTwice(memoryTarget().target, entry(1))).toEqual(["a", entry(1)]);
+});
+
+test("a node that is down does not delay a copy that leaves out entries", async () => {
+  const { cluster, boat, client, target } = await simulatedEtcd(3);
+  await using _ = cluster;
+  await boat.cache("c").put("k", "");
+  cluster.pause(((await cluster.leader()) % 3) + 1);
+  const { source } = new Destination("the test", {
+    connection: new Connection(client),
+    nodes: client,
+  });
+  const began = cluster.now;
+  using copy = await machineOf(target).wait(source.copy(allKeys, { omitsCaches: true }));
+  expect([[...copy.pages()], cluster.now - began < 900]).toEqual([[], true]);
 });
 
 test("a revision between many writes to a cache can be restored", async () => {

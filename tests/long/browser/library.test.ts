@@ -93,6 +93,15 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
     expect(read).toEqual([["größe", large]]);
   });
 
+  test("a cache loads a value once", async () => {
+    const values = await page.evaluate(async () => {
+      const read = (value: number) =>
+        boat.cache("c").getOrLoad("k", () => value, { ttlMs: 60_000 });
+      return [await read(1), await read(2)];
+    });
+    expect(values).toEqual([1, 1]);
+  });
+
   test("a lock stays exclusive and a watch misses nothing when the leader is killed", async () => {
     await page.exposeFunction("killLeader", () => cluster.runClusterCommand("kill", "leader"));
     const leader = await cluster.leader();

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { storeLimits } from "../../../../src/store/operations/command.ts";
 import { fillStore, restartWithQuota } from "../../patterns/support.ts";
-import { atLevel } from "../jobs/support.ts";
+import { atLevel, useWarnings } from "../jobs/support.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";
 
 const t = useBench();
@@ -77,6 +77,7 @@ test("a `get` between writes never sees a later value", async () => {
 });
 
 describe("below feature level 9", () => {
+  useWarnings();
   const key = "~boat-cache/c/:k";
 
   async function expectRefusals(): Promise<void> {
@@ -102,6 +103,12 @@ describe("below feature level 9", () => {
     expect((await t.boat.get(key))?.text()).toBe('"ordinary"');
   }
 
+  async function startOne(level: number) {
+    const servers = [];
+    await t.restart({ prepare: (one) => servers.push(one) && one.changeRelease(level) });
+    return servers[0];
+  }
+
   /** Starts three nodes at level 8, and then upgrades them without raising the level. */
   async function startUpgraded(): Promise<void> {
     const servers = [];
@@ -125,6 +132,30 @@ describe("below feature level 9", () => {
     await expectRefusals();
   });
 
+  test("a client uses the cache as soon as the level has been raised", async () => {
+    const server = await startOne(8);
+    expect((await errorOf(t.boat.cache("c").put("k", "v"))).code).toBe("level-too-low");
+    t.cluster.kill(1);
+    server.changeRelease(9);
+    t.cluster.restart(1);
+    await t.boat.put("k", "");
+    server.push({ kind: "raise-level" });
+    await t.cluster.advance(50);
+    expect(await t.boat.cache("c").put("k", "v")).toBe(true);
+  });
+
+  test("a store that replaces one with caches gets no entry", async () => {
+    const server = await startOne(9);
+    await t.boat.cache("c").put("k", "v");
+    t.cluster.kill(1);
+    server.changeRelease(8);
+    t.cluster.reinstall();
+    await t.cluster.leader();
+    await errorOf(t.boat.cache("c").put("k", "v"));
+    expect((await errorOf(t.boat.cache("c").put("k", "v"))).code).toBe("level-too-low");
+    expect(await t.boat.count()).toBe(0);
+  });
+
   test("a client that only uses a cache finds the leader that knows the level", async () => {
     await startUpgraded();
     for (let round = 0; round < 3; round++) {
@@ -145,6 +176,18 @@ test("a call waits for restarted nodes, whose level is outdated at first", async
   const put = boat.cache("c").put("k", "v");
   for (const id of [1, 2, 3]) t.cluster.restart(id);
   expect(await put).toBe(true);
+});
+
+test("a call waits for a new cluster to choose its level", async () => {
+  await t.restart({ nodes: 3 });
+  t.cluster.reinstall();
+  const boat = await t.cluster.connect();
+  const calls = [];
+  for (let ms = 0; ms < 1500; ms += 5) {
+    calls.push(boat.cache("c").get("k"));
+    await t.cluster.advance(5);
+  }
+  expect(await Promise.all(calls)).toEqual(calls.map(() => null));
 });
 
 test("a revoked key is denied, even before the client knows the level", async () => {

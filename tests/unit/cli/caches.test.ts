@@ -1,0 +1,97 @@
+/** Tests how the command line and the metrics show caches, on a simulated node. */
+import { afterEach, expect, test } from "bun:test";
+import { noColors } from "../../../src/cli/output/output.ts";
+import { statusResult } from "../../../src/cli/output/status-table.ts";
+import { Client, machineOf } from "../../../src/connection/client.ts";
+import { Connection } from "../../../src/connection/connection.ts";
+import { queryCluster } from "../../../src/connection/node-client.ts";
+import { Boat } from "../../../src/library/boat.ts";
+import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
+import { client } from "./client-support.ts";
+
+let close = (): void => undefined;
+afterEach(() => close());
+
+async function start(level?: number) {
+  const { cluster, boat, target, servers } = await simulatedEtcd(1, level);
+  close = () => cluster.close();
+  servers[0].capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
+  cluster.kill(1);
+  cluster.restart(1);
+  await cluster.advance("5s");
+  const { wait } = machineOf(target);
+  async function run(words: readonly string[], { stdin = "", secret = "" } = {}) {
+    const keys = secret === "" ? target.keys : Boat.keysOfSecret(secret);
+    const nodes = await Client.open({ ...target, keys });
+    const connection = { cluster: new Connection(nodes), nodes };
+    return await wait(client(words, { connection, stdin }));
+  }
+  async function status() {
+    const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
+    const query = { ...target, nodes, clusterId: target.cluster, lookupMs: 1000, limitMs: 1000 };
+    const status = await wait(queryCluster(query, 1000));
+    return statusResult({ status, clusterId: 1, colors: noColors });
+  }
+  return { cluster, boat, run, status };
+}
+
+test("`status` and the metrics show the caches' size and evictions, and no warning", async () => {
+  const { boat, status } = await start();
+  const lastLine = async () => (await status()).text().split("\n").at(-1);
+  expect(await lastLine()).toStartWith("node1 ");
+  const cache = boat.cache("c");
+  await cache.put("first", "");
+  expect(await lastLine()).toMatch(/^Caches use \d+ bytes in 1 entry, with 0 evictions\.$/);
+  for (let at = 0; at < 20; at++) await cache.put(`${at}`, "x".repeat(10_000));
+  expect(await lastLine()).toBe("Caches use 139 KiB in 14 entries, with 7 evictions.");
+  const { caches } = (await status()).json().space;
+  expect(caches).toMatchObject({ entries: 14, evictions: 7 });
+  expect((await boat.metrics()).match(/^rusty_boat_(cache_|quota_warning).*/gm)).toEqual([
+    'rusty_boat_quota_warning{node="1"} 0',
+    `rusty_boat_cache_bytes{node="1"} ${caches.bytes}`,
+    'rusty_boat_cache_entries{node="1"} 14',
+    'rusty_boat_cache_evictions_total{node="1"} 7',
+  ]);
+  await cache.clear();
+  expect(await lastLine()).toBe("Caches use 0 bytes in 0 entries, with 7 evictions.");
+});
+
+test.each([
+  ["keyv/", 'If these are cached values, use `new KeyvBoat(boat, { cache: "NAME" })`'],
+  ["unstorage/", 'If these are cached values, use `boatDriver({ cache: "NAME" })`'],
+  ["users/", "`rusty-boat client du"],
+])("if %s fills the store, `status` advises: %s", async (prefix, advice) => {
+  const { cluster, boat, status } = await start();
+  await boat.put(`${prefix}k`, "x".repeat(180_000));
+  await cluster.advance("5s");
+  expect((await status()).text()).toContain(`"${prefix}", with 176 KiB. ${advice}`);
+});
+
+const input = '{"key":"a","value":"1"}\n{"key":"~boat-cache/c/:k","value":"1"}\n';
+
+test("`import` skips the keys under the caches' prefix, and says so", async () => {
+  const { boat, run } = await start();
+  const { stdout, stderr } = await run(["import", "-", "--json"], { stdin: input });
+  expect(JSON.parse(stdout)).toMatchObject({ keys: 1, leftOut: 1 });
+  expect(stderr).toStartWith("warning: skipped 1 key under ~boat-cache/");
+  expect(await boat.count()).toBe(1);
+});
+
+test("below feature level 9, `import` writes those keys", async () => {
+  const { boat, run } = await start(8);
+  expect((await run(["import", "-"], { stdin: input })).stderr).toBe("");
+  expect(await boat.count()).toBe(2);
+});
+
+test.each([
+  [9, true],
+  [8, false],
+])("at level %d, whether a named key lists its caches is %p", async (level, isListed) => {
+  const { boat, run } = await start(level);
+  const secret = await boat.createKey("app", { write: "app/" });
+  for (const key of ["app/k", "~boat-cache/app/c/:k"]) await boat.put(key, "");
+  for (const command of ["ls", "du"]) {
+    const { exit, stdout } = await run([command], { secret });
+    expect([exit, stdout.includes("~boat-cache/")]).toEqual([0, isListed]);
+  }
+});
