@@ -10,6 +10,7 @@ import type { Actor } from "./access/access-table.ts";
 import { fitsQuotas, shortageOfWrites } from "./keys/quota.ts";
 import { limitHistory } from "./keys/retention.ts";
 import { detachKey } from "./leases/leases.ts";
+import { cachesPrefix } from "./operations/cache-keys.ts";
 import { noLease, type Reply } from "./operations/command.ts";
 import { decodePutKey, decodePutValue, type EncodedPut } from "./operations/plain-put.ts";
 import { queuesPrefix } from "./operations/queues/queue-keys.ts";
@@ -28,6 +29,10 @@ const slash = queuesPrefix.charCodeAt(queuesPrefix.length - 1);
 
 const mayBeQueueKey = ({ bytes, keyFrom }: EncodedPut): boolean =>
   bytes[keyFrom] === queueInitial && bytes[keyFrom + queuesPrefix.length - 1] === slash;
+
+const cacheInitial = cachesPrefix.charCodeAt(0);
+
+const mayBeCacheKey = ({ bytes, keyFrom }: EncodedPut): boolean => bytes[keyFrom] === cacheInitial;
 
 export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
   coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
@@ -84,9 +89,13 @@ function applyOnce(store: Store, put: EncodedPut, revision: Revision): Reply {
  * also counts the space freed by overwriting the old value.
  */
 function refusePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply | null {
-  if (store.keys.isEntryBytes({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo })) {
-    const entry = { key: decodePutKey(put), value: decodePutValue(put), hasTtl: false };
-    return refuseEntry(store, entry, revision);
+  if (mayBeCacheKey(put)) {
+    const entry = {
+      key: decodePutKey(put),
+      valueLength: put.valueTo - put.valueFrom,
+      hasTtl: false,
+    };
+    if (store.keys.isEntry(entry.key)) return refuseEntry(store, entry, revision);
   }
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
   if (!mayBeQueueKey(put) && fitsQuotas(store, bytes)) return null;

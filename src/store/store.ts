@@ -350,7 +350,11 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
   const { keys } = store;
   const refuseChange = (key: string, stored: StoredValue, value: Uint8Array): StoreFull | null =>
     keys.isEntry(key)
-      ? refuseEntry(store, { key, value, hasTtl: stored.lease !== noLease }, revision)
+      ? refuseEntry(
+          store,
+          { key, valueLength: value.length, hasTtl: stored.lease !== noLease },
+          revision,
+        )
       : makeSpace(
           store,
           shortageOfGrowth(store, key, value.length - stored.value.length),

@@ -126,7 +126,11 @@ export function leaseForPut(
   const isEntry = store.keys.isEntry(key);
   const refuseWith = (lease: LeaseId, expiresAt?: number) =>
     isEntry
-      ? refuseEntry(store, { key, value, hasTtl: lease !== noLease }, context.revision)
+      ? refuseEntry(
+          store,
+          { key, valueLength: value.length, hasTtl: lease !== noLease },
+          context.revision,
+        )
       : makeSpace(
           store,
           shortageOfWrites(store, [[key, { value, lease, expiresAt }]]),

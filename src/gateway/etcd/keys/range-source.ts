@@ -6,6 +6,7 @@ import { BackupSource, CompactedError } from "../../../backup/source.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import { countPages, readPagesInOrder } from "../../../connection/older-levels.ts";
 import type { Page } from "../../../connection/pages.ts";
+import { isCacheKey } from "../../../store/operations/cache-keys.ts";
 import {
   type CountOperation,
   type KeyRange,
@@ -79,6 +80,7 @@ export function listedSource(
     return countPages({ count: read, list: read }, range, at);
   };
   const listed = { keys: 0, revision, lastKey: "", isComplete: false };
+  let hasListedEntries = false;
   let early: Promise<Count | null> | null = null;
   return {
     isReversed,
@@ -93,6 +95,7 @@ export function listedSource(
         listed.revision = page.revision;
         listed.lastKey = page.items.at(-1)?.key ?? listed.lastKey;
         listed.isComplete = !page.hasMore;
+        hasListedEntries ||= page.items.some(({ key }) => isCacheKey(key));
         yield page.items;
       }
     },
@@ -100,6 +103,9 @@ export function listedSource(
       if (listed.isComplete) return listed;
       const guess = await early;
       const count = guess?.revision === listed.revision ? guess : await countAt(listed.revision);
+      // A cache entry that changes after it was listed is missing from a later count at the same
+      // revision. The client must still learn that the range has more keys.
+      if (hasListedEntries) return { ...count, keys: Math.max(count.keys, listed.keys + 1) };
       if (listed.keys > 0 && !isReversed) {
         const rest = { ...range, from: `${listed.lastKey}\0` };
         store.remainingKeys.set(rest, count.revision, count.keys - listed.keys);
