@@ -1,6 +1,8 @@
 /** The kinds of data with which quota.ts fills a store. */
+
 import { createHash, randomBytes } from "node:crypto";
 import type { connect } from "../../../src/index.ts";
+import { cachePrefixOf } from "../../../src/store/operations/cache-keys.ts";
 
 export type Boat = Awaited<ReturnType<typeof connect>>;
 
@@ -22,6 +24,11 @@ export type Shape = {
    * - a function: it deletes a batch, and new batches fill the space.
    */
   readonly turnover: "overwrite" | "work" | ((boat: Boat, batch: number) => Promise<unknown>);
+  /**
+   * Set for a cache, which is never full: the approximate size of one batch. Filling it means
+   * writing as much as the quota.
+   */
+  readonly cacheBatchBytes?: number;
 };
 
 export const queueName = "hooks";
@@ -67,6 +74,24 @@ function jobs(name: string, rulesOf: (at: number) => object): Shape {
   return { name, batchSize: jobsPerBatch, writers: 8, add, turnover: "work" };
 }
 
+/** A cache whose entries are only ever evicted. Other data takes the part of the quota that it leaves. */
+function cache(
+  name: string,
+  { valueBytes, batchSize }: Record<"valueBytes" | "batchSize", number>,
+): Shape {
+  const value = randomBytes(valueBytes);
+  const add: Shape["add"] = (boat, batch) => {
+    const steps = numbersOf(batch, batchSize).map((at) => ({
+      put: cachePrefixOf("pages") + tinyKey(at),
+      value,
+      ttlMs: 24 * 3_600_000,
+    }));
+    return boat.txn({ do: steps }, callOptions);
+  };
+  const cacheBatchBytes = batchSize * (valueBytes + 290);
+  return { name, batchSize, writers: 16, add, turnover: async () => {}, cacheBatchBytes };
+}
+
 const largeValue = randomBytes(2 ** 20);
 
 export const shapes: readonly Shape[] = [
@@ -95,4 +120,7 @@ export const shapes: readonly Shape[] = [
     turnover: (boat, batch) => boat.delete({ prefix: `queue/user-${batch}-` }, callOptions),
   },
   jobs("delayed jobs with many priorities", (at) => ({ delayMs: 3000, priority: at % 1_000_000 })),
+  cache("a cache of tiny entries", { valueBytes: 1, batchSize: 500 }),
+  cache("a cache of 10 kB entries", { valueBytes: 10_000, batchSize: 10 }),
+  cache("a cache of 1 MiB entries", { valueBytes: 2 ** 20, batchSize: 1 }),
 ];

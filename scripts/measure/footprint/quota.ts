@@ -162,6 +162,7 @@ class Run {
   readonly #stored: number[] = [];
   #nextBatch = 0;
   #peakBytes = 0;
+  #quotaBytes = 0;
   /** Rejected when a node exits by itself, for example because the kernel has killed it. */
   readonly #failure = Promise.withResolvers<never>();
 
@@ -223,8 +224,10 @@ class Run {
     const { term } = await boat.status();
     await this.#peak("while it is filled", () => this.#fill(boat));
     const count = number(this.#stored.length * this.#shape.batchSize);
-    say(`  ${count} fit`);
-    this.#rows.push(row("keys or jobs that fit", count));
+    if (this.#shape.cacheBatchBytes === undefined) {
+      say(`  ${count} fit`);
+      this.#rows.push(row("keys or jobs that fit", count));
+    }
     await this.#peak("while data is replaced", () => this.#replace(boat));
     if (this.#program.backupBytes !== undefined)
       await this.#peak("during a full copy of the backup", () => this.#forceFullCopy());
@@ -294,6 +297,7 @@ class Run {
     for (; ; await Bun.sleep(200)) {
       const { space } = JSON.parse(await this.#run(status));
       if (space?.isEnforced !== true) continue;
+      this.#quotaBytes = space.quotaBytes;
       say(`  quota: ${sized(space.quotaBytes)}`);
       return void this.#rows.push(row("quota", sized(space.quotaBytes)));
     }
@@ -301,6 +305,8 @@ class Run {
 
   /** Adds new batches until the store is full. */
   #fill(boat: Boat): Promise<void> {
+    const { cacheBatchBytes } = this.#shape;
+    if (cacheBatchBytes !== undefined) return this.#fillCache(boat, cacheBatchBytes);
     return this.#withWriters(async () => {
       for (;;) {
         const batch = this.#nextBatch++;
@@ -312,6 +318,17 @@ class Run {
           throw error;
         }
       }
+    });
+  }
+
+  /** Writes as much as the quota to a cache, beside other data that takes the rest of the quota. */
+  async #fillCache(boat: Boat, batchBytes: number): Promise<void> {
+    if (this.#nextBatch === 0)
+      for (let at = 0; at < this.#quotaBytes / 4 / mib; at++)
+        await boat.put(tinyKey(at), randomBytes(mib), callOptions);
+    const end = this.#nextBatch + this.#quotaBytes / batchBytes;
+    await this.#withWriters(async () => {
+      while (this.#nextBatch < end) await this.#shape.add(boat, this.#nextBatch++);
     });
   }
 
