@@ -4,6 +4,7 @@
  *
  * tests/support/fixtures/level-N contains the data as written by the release for that level.
  */
+
 import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -15,6 +16,7 @@ import { expectLevel5DataToContinue, writeLevel5Data } from "./level-5-data.ts";
 import { expectLevel6DataToContinue, writeLevel6Data } from "./level-6-data.ts";
 import { expectLevel7DataToContinue, writeLevel7Data } from "./level-7-data.ts";
 import { expectLevel8DataToContinue, writeLevel8Data } from "./level-8-data.ts";
+import { writeLevel9Data } from "./level-9-data.ts";
 import { eventually } from "./real-cluster.ts";
 import { recordedError } from "./recorded-error.ts";
 import { fixturesFolder } from "./released-data.ts";
@@ -111,6 +113,7 @@ export async function writeApplicationData(
   if (level >= 6) await writeLevel6Data(boat, part);
   if (level >= 7) await writeLevel7Data(boat, part);
   if (level >= 8) await writeLevel8Data(boat, part);
+  if (level >= 9) await writeLevel9Data(boat, part);
   // This key outlives the abandoned job's lease, so once the key has expired, that lease has too.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>

@@ -53,7 +53,7 @@ export class Oracle {
   readonly #model: StoreModel;
   /** The most simulated time that can pass while a server's clock advances by one unit. */
   readonly #maxClockSlowdown: number;
-  /** True if the run includes old clients, whose replies omit the keys' timestamps. */
+  /** True if the run includes old clients, whose replies omit the keys' timestamps and authors. */
   readonly #hasOldClients: boolean;
 
   constructor({
@@ -260,7 +260,7 @@ export class Oracle {
 
   #checkReply(request: RequestRecord, result: Committed, expected: Reply): void {
     if (repliesEqual(result.reply, expected)) return;
-    if (this.#hasOldClients && repliesEqual(result.reply, replyWithoutTimes(expected))) return;
+    if (this.#hasOldClients && repliesEqual(result.reply, forOldClient(expected))) return;
     const what = `was answered ${formatReply(result.reply)}, expected ${formatReply(expected)}`;
     throw violation(isReadOperation(request.operation) ? "I19" : "I18", request, what);
   }
@@ -289,6 +289,12 @@ export class Oracle {
       throw new Violation("I19", `no client sent request ${name}, which is entry ${index}`);
     }
   }
+}
+
+function forOldClient(reply: Reply): Reply {
+  if (reply.kind !== "history") return replyWithoutTimes(reply);
+  const items = reply.items.map(({ author: _, ...version }) => version);
+  return replyWithoutTimes({ ...reply, items });
 }
 
 /** Creates a violation whose message names the request and continues with `what`. */
