@@ -13,7 +13,7 @@ import {
   type Reply,
   type TxnOperation,
 } from "./command.ts";
-import { queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
+import { queueKeysOf, queueNameOf, queueOfTake, queuePrefixOf } from "./queues/queue-keys.ts";
 import { keysOfTimedStep } from "./queues/timed-steps.ts";
 
 type Kind = Operation["kind"];
@@ -22,6 +22,12 @@ type Keys = readonly (string | KeyRange)[];
 type Declaration<Of extends Kind> = {
   /** The feature level that introduced the operation. levels.ts has the levels of later fields. */
   readonly level: number;
+  /**
+   * Returns the keys and ranges that the caller wants to read or change. A client keeps its calls on
+   * these keys in order (client/window/footprint.ts). Keys that the store picks itself, such as the
+   * jobs that a "take" claims, are not included.
+   */
+  readonly targets: (operation: Extract<Operation, { readonly kind: Of }>) => Keys;
   /**
    * Returns the keys and ranges whose current state affects the result. If one of these keys has
    * expired, the operation waits until the key has been deleted (leases/overdue.ts).
@@ -64,10 +70,12 @@ type OtherReply =
 
 const noKeys = (): Keys => [];
 const ownKey = ({ key }: { readonly key: string }): Keys => [key];
+const ownRange = (range: KeyRange): Keys => [range];
 const currentRange = (range: KeyRange & { readonly revision: Revision }): Keys =>
   range.revision === noRevision ? [range] : [];
 
 const read = { writes: "nothing", appliedReplies: [] } as const;
+const onOwnKey = { targets: ownKey, reads: ownKey } as const;
 /** A step that the store wraps in a transaction if it arrives on its own. */
 const wrappedStep = { writes: "store", appliedReplies: ["transacted"], isStep: true } as const;
 
@@ -75,21 +83,23 @@ const declarations = {
   get: {
     ...read,
     level: 1,
+    targets: ownKey,
     reads: ({ key, revision }) => (revision === noRevision ? [key] : []),
     isStep: true,
   },
-  list: { ...read, level: 1, reads: currentRange, isStep: true },
-  count: { ...read, level: 2, reads: currentRange, isStep: false },
-  history: { ...read, level: 1, reads: noKeys, isStep: false },
-  sizes: { ...read, level: 3, reads: noKeys, isStep: false },
-  leases: { ...read, level: 1, reads: noKeys, isStep: false },
-  "lease-keys": { ...read, level: 2, reads: noKeys, isStep: false },
-  "access-read": { ...read, level: 2, reads: noKeys, isStep: false },
-  identity: { ...read, level: 3, reads: noKeys, isStep: false },
-  time: { ...read, level: 3, reads: noKeys, isStep: false },
+  list: { ...read, level: 1, targets: ownRange, reads: currentRange, isStep: true },
+  count: { ...read, level: 2, targets: ownRange, reads: currentRange, isStep: false },
+  history: { ...read, level: 1, targets: ownKey, reads: noKeys, isStep: false },
+  sizes: { ...read, level: 3, targets: ownRange, reads: noKeys, isStep: false },
+  leases: { ...read, level: 1, targets: noKeys, reads: noKeys, isStep: false },
+  "lease-keys": { ...read, level: 2, targets: noKeys, reads: noKeys, isStep: false },
+  "access-read": { ...read, level: 2, targets: noKeys, reads: noKeys, isStep: false },
+  identity: { ...read, level: 3, targets: noKeys, reads: noKeys, isStep: false },
+  time: { ...read, level: 3, targets: noKeys, reads: noKeys, isStep: false },
   "queue-query": {
     ...read,
     level: 5,
+    targets: noKeys,
     reads({ topic, prefix }) {
       if (topic.endsWith("groups"))
         return [...pausesOf(queueNameOf(prefix)!), failedJobsOf(prefix)];
@@ -100,24 +110,31 @@ const declarations = {
 
   put: {
     level: 1,
+    targets: ownKey,
     reads: ({ key, condition }) => (condition.kind === "always" ? [] : [key]),
     writes: "store",
     appliedReplies: ["written"],
     isStep: true,
   },
-  update: { level: 2, reads: ownKey, writes: "store", appliedReplies: ["written"], isStep: true },
-  cas: { level: 1, reads: ownKey, writes: "store", appliedReplies: ["written"], isStep: false },
-  incr: { level: 1, reads: ownKey, writes: "store", appliedReplies: ["incremented"], isStep: true },
-  delete: { level: 1, reads: ownKey, writes: "upkeep", appliedReplies: ["deleted"], isStep: true },
+  update: { ...onOwnKey, level: 2, writes: "store", appliedReplies: ["written"], isStep: true },
+  cas: { ...onOwnKey, level: 1, writes: "store", appliedReplies: ["written"], isStep: false },
+  incr: { ...onOwnKey, level: 1, writes: "store", appliedReplies: ["incremented"], isStep: true },
+  delete: { ...onOwnKey, level: 1, writes: "upkeep", appliedReplies: ["deleted"], isStep: true },
   "delete-range": {
     level: 1,
-    reads: (range) => [range],
+    targets: ownRange,
+    reads: ownRange,
     writes: "upkeep",
     appliedReplies: ["range-deleted"],
     isStep: true,
   },
   txn: {
     level: 1,
+    targets: ({ compare, success, failure }): Keys => [
+      ...keysComparedBy(compare),
+      ...success.flatMap(targetsOf),
+      ...failure.flatMap(targetsOf),
+    ],
     reads: ({ compare, success, failure }): Keys => [
       ...keysComparedBy(compare),
       ...success.flatMap(keysReadBy),
@@ -128,12 +145,25 @@ const declarations = {
     appliedReplies: ["transacted"],
     isStep: true,
   },
-  abort: { level: 2, reads: noKeys, writes: "log-only", appliedReplies: [], isStep: true },
+  abort: {
+    level: 2,
+    targets: noKeys,
+    reads: noKeys,
+    writes: "log-only",
+    appliedReplies: [],
+    isStep: true,
+  },
 
-  schedule: { ...wrappedStep, level: 2, reads: (step) => keysOfTimedStep(step).keys },
+  schedule: {
+    ...wrappedStep,
+    level: 2,
+    targets: targetsOfJob,
+    reads: (step) => keysOfTimedStep(step).keys,
+  },
   take: {
     ...wrappedStep,
     level: 2,
+    targets: noKeys,
     reads(step) {
       const queue = queueOfTake(step);
       return queue === undefined ? [] : pausesOf(queue);
@@ -141,10 +171,11 @@ const declarations = {
   },
   // A rate limit's key stores the time of each request, so the result is the same whether or not
   // the expired key has been deleted.
-  admit: { ...wrappedStep, level: 2, reads: noKeys },
+  admit: { ...wrappedStep, level: 2, targets: ownKey, reads: noKeys },
   sweep: {
     ...wrappedStep,
     level: 5,
+    targets: noKeys,
     reads: ({ state, prefix }) => (state === "failed" ? [failedJobsOf(prefix)] : []),
     // `isUpkeep` makes an exception for the action "retry".
     writes: "upkeep",
@@ -169,7 +200,7 @@ function withoutKeys<const Replies extends readonly Reply["kind"][]>(
   writes: "store" | "upkeep",
   appliedReplies: Replies,
 ) {
-  return { level, reads: noKeys, writes, appliedReplies, isStep: false } as const;
+  return { level, targets: noKeys, reads: noKeys, writes, appliedReplies, isStep: false } as const;
 }
 
 /** Fails to compile if a kind of reply is neither in some `appliedReplies` nor an `OtherReply`. */
@@ -250,7 +281,24 @@ export function keysReadBy(operation: Operation): Keys {
   return reads(operation);
 }
 
-function keysComparedBy(compare: Compare): Keys {
+/** Returns the keys and ranges that the operation's caller wants to read or change. */
+export function targetsOf(operation: Operation): Keys {
+  const targets = declarations[operation.kind].targets as (operation: Operation) => Keys;
+  return targets(operation);
+}
+
+/**
+ * Jobs are related by their ID or their group, and a coalescing key is a group too. A group has no
+ * key, so a name below its queue's prefix stands for it.
+ */
+function targetsOfJob({ prefix, unique, group }: Extract<Operation, { kind: "schedule" }>): Keys {
+  const keys = unique === "" ? [] : [unique];
+  if (group !== undefined && group !== "")
+    keys.push(`${queuePrefixOf(queueNameOf(prefix) ?? "")}group/${group}`);
+  return keys;
+}
+
+export function keysComparedBy(compare: Compare): Keys {
   if ("keys" in compare) return [compare.keys];
   return "operand" in compare
     ? keysComparedBy(compare.operand)
