@@ -114,7 +114,7 @@ export const errorTable = {
     library: "revision-unavailable",
     commandLine: "revision-unavailable",
     exitCode: negative,
-    advice: "wait for the result of the `get` before you write its key again",
+    advice: "read again if a later value will do, or await the read before you write its key again",
   },
   "outcome-unknown": {
     library: "outcome-unknown",
@@ -202,7 +202,7 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     case "overwritten":
       return refusal(
         reason.kind,
-        "this client wrote the key again before the `get` could be sent, and the earlier value is no longer available",
+        "this client wrote the key again before the read could be sent, and the earlier value is no longer available",
       );
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));

@@ -29,15 +29,15 @@ export type Link = {
   hasSuccessor: boolean;
   /** The write's call (call.ts), from its arrival in the core until the link closes. */
   request: object | null;
-  /** The read's call (call.ts), until the link closes. */
+  /** The read's call (call.ts), while a later write may pass it (window/marker.ts). */
   reader: object | null;
-  /** Each of these is called once, at the next change of `state`. */
+  /** Each of these is called once, when `state` changes or the write is sent. */
   listeners: Set<() => void> | null;
 };
 
 export const noLinks: readonly Link[] = [];
 
-export const createLink = (kind: Link["kind"], reader: object | null = null): Link => ({
+export const createLink = (kind: Link["kind"]): Link => ({
   kind,
   state: "awaited",
   after: noLinks,
@@ -47,7 +47,7 @@ export const createLink = (kind: Link["kind"], reader: object | null = null): Li
   isUrgent: false,
   hasSuccessor: false,
   request: null,
-  reader,
+  reader: null,
   listeners: null,
 });
 
@@ -72,13 +72,31 @@ export function findLinks(links: readonly Link[], test: (link: Link) => boolean)
   return found;
 }
 
+/**
+ * Returns the last open link that passes the test, and looks only through closed links. It stops
+ * early, because many writes can share one link to many reads.
+ */
+export function findLastOpen(links: readonly Link[], test: (link: Link) => boolean): Link | null {
+  let found = links.findLast((link) => isOpen(link) && test(link));
+  if (found !== undefined || links.every(isOpen)) return found ?? null;
+  // The iteration also visits the links that are added to the set in the meantime.
+  const closed = new Set(links.filter((link) => !isOpen(link)));
+  for (const link of closed) {
+    found = link.after.findLast((earlier) => isOpen(earlier) && test(earlier));
+    if (found !== undefined) return found;
+    link.after = link.after.filter(isRelevant);
+    for (const earlier of link.after) if (!isOpen(earlier)) closed.add(earlier);
+  }
+  return null;
+}
+
 /** Returns the open links that a link follows, and forgets the closed ones in between. */
 export function predecessorsOf(link: Link): readonly Link[] {
   if (link.after.length > 0) link.after = findLinks(link.after, isOpen);
   return link.after;
 }
 
-/** Calls `listener` at the link's next change of state. Returns a function that cancels this. */
+/** Calls `listener` when the link next changes. Returns a function that cancels this. */
 export function onChangeOf(link: Link, listener: () => void): () => void {
   assert(isOpen(link), "a closed link does not change");
   link.listeners ??= new Set();
@@ -145,7 +163,15 @@ export function closeLink(link: Link): void {
   if (link.listeners !== null) notifyListeners(link);
 }
 
-function notifyListeners(link: Link): void {
+/** Closes a read's link. Whatever had to follow the read follows `marker` instead. */
+export function replaceLink(link: Link, marker: Link): void {
+  link.state = "closed";
+  link.reader = null;
+  link.after = [marker];
+  notifyListeners(link);
+}
+
+export function notifyListeners(link: Link): void {
   const { listeners } = link;
   link.listeners = null;
   for (const listener of listeners ?? []) listener();

@@ -185,6 +185,10 @@ export class Client {
     return this.#core.levelMax;
   }
 
+  get replyBytesMax(): number | null {
+    return this.#core.replyBytesMax;
+  }
+
   /** When the leader last replied to a write or a linearizable read. */
   get confirmedAt(): Millis {
     return this.#core.confirmedAt;

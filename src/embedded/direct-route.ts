@@ -94,12 +94,14 @@ class Link {
    * thread already has too much unread data.
    */
   send(datagrams: readonly DatagramToSend[], clientOf: (to: Address) => number): void {
-    const room = streamLimits.pendingBytesMax.client - this.#pendingBytes();
+    const { pendingBytesMax, reserveFactor } = streamLimits;
+    const pendingBytes = this.#pendingBytes();
     const accepted: DatagramToSend[] = [];
     let size = 1;
     for (const datagram of datagrams) {
       const end = size + headerBytes + datagram.body.length;
-      if (datagram.streamedAt !== undefined && end > room) continue;
+      const bytesMax = (datagram.usesReserve === true ? reserveFactor : 1) * pendingBytesMax.client;
+      if (datagram.streamedAt !== undefined && pendingBytes + end > bytesMax) continue;
       accepted.push(datagram);
       size = end;
     }

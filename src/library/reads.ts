@@ -18,6 +18,7 @@ import { readClock as clockReading } from "../store/operations/queues/timed-step
 import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
 import {
+  afterWritesToKey,
   type CallOptions,
   callOptions,
   type ReadOptions,
@@ -202,11 +203,12 @@ export async function remainingTtl(
   // Use a "list" operation rather than a "get", because only "list" can read a key without fetching
   // its value.
   const first = { ...listAllKeys, prefix: encoded, limit: 1 };
-  const readKey = async () => {
-    const [item] = (await reader(calls, options, "listed")(first)).items;
+  const readKey = async (how: CallOptions) => {
+    const [item] = (await reader(calls, how, "listed")(first)).items;
     return item?.key === encoded ? item : null;
   };
-  let item = await readKey();
+  // Only the first read waits for earlier writes. A retry must not fall behind its page of leases.
+  let item = await readKey({ ...afterWritesToKey, ...options });
   for (let attempt = 1; item !== null && item.lease !== noLease; attempt++) {
     if (attempt > racesMax)
       throw racesLostError("ttl", racesMax, {
@@ -219,7 +221,7 @@ export async function remainingTtl(
     // should contain the key's current lease.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, { now, items }] = await Promise.all([
-      attempt === 1 ? item : readKey(),
+      attempt === 1 ? item : readKey(options),
       reader(calls, options, "leases-listed")({ kind: "leases", after: item.lease - 1, limit }),
     ]);
     const found = items.find(({ lease }) => lease === current?.lease);

@@ -102,6 +102,11 @@ export type Proposal<Command> = WriteId & {
    */
   readonly isUpkeep?: boolean;
   /**
+   * True if the command only reads. Its reply is not cached, so a retry could see later writes. The
+   * reply may therefore use the reserve of its client's stream (`DatagramToSend.usesReserve`).
+   */
+  readonly isRead?: boolean;
+  /**
    * Whether this is a coordination command, such as acquiring a lock. These commands have their own
    * rate limit while writes are throttled.
    */

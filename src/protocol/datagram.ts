@@ -217,6 +217,11 @@ export type DatagramToSend = {
    * datagram, and its body must never be modified.
    */
   readonly streamedAt?: Millis | undefined;
+  /**
+   * Set for a streamed message that could not be produced again. It is queued even if other messages
+   * have filled the stream, up to `streamLimits.reserveFactor` times the usual limits.
+   */
+  readonly usesReserve?: boolean | undefined;
 };
 
 /**

@@ -40,7 +40,13 @@ type RoutesOptions<To, Key> = {
    * Queues a message to be sent with the current batch of datagrams. See `DatagramToSend` for the
    * parameters.
    */
-  readonly emit: (to: To, kind: DatagramKind, body: Uint8Array, streamedAt?: Millis) => void;
+  readonly emit: (
+    to: To,
+    kind: DatagramKind,
+    body: Uint8Array,
+    streamedAt?: Millis,
+    usesReserve?: boolean,
+  ) => void;
   /**
    * Maximum number of chunked messages pending per destination. Further ones are rejected. By
    * default, only the limits of `ReliableTransfer` apply.
@@ -54,7 +60,7 @@ export class Routes<To, Key extends string | number> {
   readonly #transfers: ReliableTransfer<Key>;
   #withoutChannel: Route;
   #toFirstRelease: Route;
-  #streamed: TransferDatagram<To>[] = [];
+  #streamed: (TransferDatagram<To> & { readonly usesReserve: boolean })[] = [];
 
   constructor(options: RoutesOptions<To, Key>) {
     const { group, bodyBytesMax, random } = options;
@@ -96,12 +102,20 @@ export class Routes<To, Key extends string | number> {
    * queued. `body` must never be modified afterwards.
    *
    * A small message is normally sent immediately. However, if `inOrder` is set and the route
-   * preserves order, the message is queued behind earlier messages.
+   * preserves order, the message is queued behind earlier messages. For `usesReserve`, see
+   * `DatagramToSend`.
    */
-  send(to: To, kind: DatagramKind, body: Uint8Array, inOrder = false): boolean {
+  send(
+    to: To,
+    kind: DatagramKind,
+    body: Uint8Array,
+    inOrder = false,
+    usesReserve = false,
+  ): boolean {
     const options = this.#options;
     const fits = body.length <= options.bodyBytesMax;
-    if ((inOrder || !fits) && this.routeTo(to).keepsOrder) this.#streamed.push({ to, kind, body });
+    if ((inOrder || !fits) && this.routeTo(to).keepsOrder)
+      this.#streamed.push({ to, kind, body, usesReserve });
     else if (fits) options.emit(to, kind, body);
     else {
       const key = options.keyOf(to);
@@ -157,7 +171,8 @@ export class Routes<To, Key extends string | number> {
   #emitLarge(chunks: readonly TransferDatagram<Key>[], now: Millis): void {
     const { emit, destinationOf } = this.#options;
     for (const { to, kind, body } of chunks) emit(destinationOf(to), kind, body);
-    for (const { to, kind, body } of this.#streamed) emit(to, kind, body, now);
+    for (const { to, kind, body, usesReserve } of this.#streamed)
+      emit(to, kind, body, now, usesReserve);
     this.#streamed = [];
   }
 

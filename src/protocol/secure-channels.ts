@@ -375,7 +375,8 @@ export class SecureChannels {
     this.#outgoing.push({ to: channel.address, bytes: this.#encrypt(channel, code, body) });
   }
 
-  #sendIn(channel: Channel, { to, cluster = 0, kind, body, streamedAt }: DatagramToSend): void {
+  #sendIn(channel: Channel, datagram: DatagramToSend): void {
+    const { to, cluster = 0, kind, body, streamedAt: at, usesReserve } = datagram;
     if (cluster !== 0 && cluster !== channel.remote.cluster)
       return this.#options.onDropped?.("unsent-other-cluster", to);
     const isForHolder =
@@ -391,10 +392,10 @@ export class SecureChannels {
     if (opening?.kind === "open") this.#outgoing.push({ to, bytes: opening.bytes });
     if (opening?.kind === "confirm")
       this.#outgoing.push({ to, bytes: this.#encrypt(channel, opening.code, opening.body) });
-    if (streamedAt === undefined)
+    if (at === undefined)
       this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });
     else if (!channel.hasStream) this.#options.onDropped?.("unsent-no-stream", to);
-    else if (!this.#streams.enqueue(this.#streamOf(channel), { kind, body, at: streamedAt }))
+    else if (!this.#streams.enqueue(this.#streamOf(channel), { kind, body, at, usesReserve }))
       this.#options.onDropped?.("unsent-stream-full", to);
     this.#reExchanges.onTraffic(this.#now, channel, channel.keys.sentCount);
   }

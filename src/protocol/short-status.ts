@@ -34,6 +34,11 @@ export type ShortStatus = {
   /** Why writes are being throttled. Null unless the node is a leader that is throttling them. */
   readonly slowdown: Slowdown | null;
   /**
+   * The size of the undelivered replies that the node holds for all its clients before it drops some.
+   * The full status omits it, and so do releases up to 0.10.0.
+   */
+  readonly replyBytesMax?: number;
+  /**
    * Set if the node is still starting up and replaying its log. Only `parseShortStatus` sets this.
    */
   readonly isReplaying?: true;
@@ -48,8 +53,16 @@ export const replayingRole = "replaying";
  */
 export function formatShortStatus(
   status: ShortStatus,
-): Record<"addresses" | "software" | "level" | "slowdown", readonly Sexp[]> {
-  const { addresses, release, supportedLevel, level, slowdown, unheard = [] } = status;
+): Record<"addresses" | "software" | "level" | "slowdown" | "replies", readonly Sexp[]> {
+  const {
+    addresses,
+    release,
+    supportedLevel,
+    level,
+    slowdown,
+    replyBytesMax,
+    unheard = [],
+  } = status;
   return {
     addresses: [
       tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address))),
@@ -62,6 +75,7 @@ export function formatShortStatus(
     level: [tagged("level", level)],
     slowdown:
       slowdown === null ? [] : [tagged("slows-writes", symbol(slowdown.cause), slowdown.node)],
+    replies: replyBytesMax === undefined ? [] : [tagged("reply-bytes", replyBytesMax)],
   };
 }
 
@@ -83,6 +97,7 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
   const unheard = (getField(value, "unheard") ?? []).flatMap((item) =>
     item.kind === "integer" ? item.value : [],
   );
+  const replyBytesMax = getIntegerField(value, "reply-bytes");
   return {
     id: id.value,
     ...(unheard.length > 0 && { unheard }),
@@ -91,6 +106,7 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
     supportedLevel,
     level,
     slowdown: parseSlowdown(value),
+    ...(replyBytesMax !== null && { replyBytesMax }),
     ...(getTextField(value, "role") === replayingRole && { isReplaying: true }),
   };
 }

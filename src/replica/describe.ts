@@ -159,10 +159,9 @@ export function describeSlowFollowers(followers: readonly SlowFollower[]): reado
  * one datagram.
  */
 export function describeForClients(status: ShortStatus, machine: readonly Sexp[]): string {
-  const { addresses, software, level, slowdown } = formatShortStatus(status);
-  return formatSexp(
-    tagged("node", status.id, ...addresses, ...software, ...level, ...machine, ...slowdown),
-  );
+  const { addresses, software, level, slowdown, replies } = formatShortStatus(status);
+  const fields = [...addresses, ...software, ...level, ...machine, ...slowdown, ...replies];
+  return formatSexp(tagged("node", status.id, ...fields));
 }
 
 type Software = Pick<ReplicaTransportSettings, "release" | "supportedLevel">;

@@ -5,6 +5,7 @@ import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import { lostCommitsToSexp } from "../protocol/lost-commits.ts";
 import type { ShortStatus } from "../protocol/short-status.ts";
+import { streamBudgets } from "../protocol/stream/streams.ts";
 import { recentEntries } from "./activity-recorder.ts";
 import type { ReplicaComponents } from "./components.ts";
 import {
@@ -105,6 +106,8 @@ export class StatusReporter<Machine extends StateMachine> {
       ...softwareOf(settings),
       level: applier.level,
       slowdown: snapshots.backlog.slowdown,
+      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
+      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
     };
   }
 

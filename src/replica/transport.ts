@@ -169,6 +169,8 @@ const orderedKinds: ReadonlySet<DatagramKind> = new Set([
  */
 const repairBytesMax = 1 << 20;
 
+type ResponsesByClient = Map<Address, ResponseOf<unknown>[]>;
+
 export class ReplicaTransport {
   /** Maximum total size of the entries in an append that fits in one datagram. */
   readonly appendBytesMax: number;
@@ -192,7 +194,9 @@ export class ReplicaTransport {
    * Responses queued in this turn, by client. Comparing addresses by identity works because the
    * socket reuses a single `Address` object per sender.
    */
-  #responses = new Map<Address, ResponseOf<unknown>[]>();
+  #responses: ResponsesByClient = new Map();
+  /** The same for the responses that may use the reserve of their stream. */
+  #reserveResponses: ResponsesByClient = new Map();
   /**
    * The time at which this server next announces its client-facing address to the other members, or
    * `noDeadline` if `clientAddress` is not set.
@@ -253,8 +257,8 @@ export class ReplicaTransport {
       keyOf: clientKey,
       destinationOf: addressOfClientKey,
       streamTo: (client) => streamTo(client, 0),
-      emit: (to, kind, body, streamedAt) =>
-        this.#outgoing.push({ to, receiver: 0, kind, body, streamedAt }),
+      emit: (to, kind, body, streamedAt, usesReserve) =>
+        this.#outgoing.push({ to, receiver: 0, kind, body, streamedAt, usesReserve }),
       onSplit: (isAccepted) => isAccepted || counters.add("chunked-responses-refused"),
     });
   }
@@ -480,17 +484,24 @@ export class ReplicaTransport {
 
   /**
    * Queues a response. Responses to the same client are batched into shared datagrams at the end of
-   * the turn.
+   * the turn. For `usesReserve`, see `DatagramToSend`.
    */
-  respond(to: Address, response: ResponseOf<unknown>): void {
-    const responses = this.#responses.get(to);
-    if (responses === undefined) this.#responses.set(to, [response]);
+  respond(to: Address, response: ResponseOf<unknown>, usesReserve = false): void {
+    const byClient = usesReserve ? this.#reserveResponses : this.#responses;
+    const responses = byClient.get(to);
+    if (responses === undefined) byClient.set(to, [response]);
     else responses.push(response);
   }
 
   #sendResponses(): void {
-    if (this.#responses.size === 0) return;
-    for (const [to, responses] of this.#responses) {
+    if (this.#responses.size > 0) this.#responses = this.#sendAll(this.#responses, false);
+    if (this.#reserveResponses.size > 0)
+      this.#reserveResponses = this.#sendAll(this.#reserveResponses, true);
+  }
+
+  /** Sends the responses, and returns an empty map for those of the next turn. */
+  #sendAll(byClient: ResponsesByClient, usesReserve: boolean): ResponsesByClient {
+    for (const [to, responses] of byClient) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
       // Encoding some replies, such as those to lists and transactions, requires knowing which
       // features the client supports. Caching the features avoids a lookup for every such reply.
@@ -505,13 +516,14 @@ export class ReplicaTransport {
         features,
         this.responseTrailer,
       );
-      for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
+      for (const body of smallFirst(bodies))
+        this.clients.send(to, "response-batch", body, false, usesReserve);
     }
     // Allocate a new Map, because calling `clear()` would keep old responses in memory. On each
     // `clear()`, the runtime links the Map's old hash table to the new one, so the tables form a
     // chain. If any table in the chain were promoted to the garbage collector's old generation, all
     // later tables and their responses would survive until the next full collection.
-    this.#responses = new Map();
+    return new Map();
   }
 
   sendStatus(status: { to: Address; id: number; text: string }): void {

@@ -213,6 +213,9 @@ export class SimClient {
       get store() {
         return core.store;
       },
+      get replyBytesMax() {
+        return core.replyBytesMax;
+      },
       send: (call, onCompleted) => {
         core.send(call, clock.now());
         const onResult = (result: RequestResult): void => onCompleted(result, call);

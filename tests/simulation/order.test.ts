@@ -1,6 +1,8 @@
 /** Runs the scenario for the order of a client's calls (I34, L11), and shows that it finds faults. */
 import { expect, spyOn, test } from "bun:test";
+import { ReplyBudget } from "../../src/client/window/reply-budget.ts";
 import { StoreMachine } from "../../src/store/machine.ts";
+import { drawHotKeyPlan, HotKeyScenario } from "../support/simulator/order/hot-key.ts";
 import { drawOrderPlan, OrderScenario } from "../support/simulator/order/scenario.ts";
 
 const outcomesOf = (plan) =>
@@ -33,5 +35,27 @@ test("the check fails if the leader proposes writes whose predecessors are missi
   using _ = spyOn(StoreMachine.prototype, "isSettled").mockReturnValue(true);
   expect(() => outcomesOf({ faults: ["busy"], trouble: "none" })).toThrow(
     expect.objectContaining({ invariant: "I34" }),
+  );
+});
+
+const serveHotKey = (plan) => () =>
+  new HotKeyScenario({ ...drawHotKeyPlan(1), servers: 1, delayMs: 10, ...plan }).run();
+
+test.each([
+  ["get", "expire", 300_000],
+  ["shared keys", "txn", 10_000],
+  ["own key", "put", 10],
+  ["list", "put", 10],
+])(
+  "requests with the read %j and the write %j share a hot key of %i bytes",
+  (read, write, valueBytes) => {
+    expect(serveHotKey({ read, write, valueBytes })).not.toThrow();
+  },
+);
+
+test("the check of a hot key fails if no write passes a read", () => {
+  using _ = spyOn(ReplyBudget.prototype, "tryToReserve").mockReturnValue(false);
+  expect(serveHotKey({ read: "get", write: "put", valueBytes: 10 })).toThrow(
+    expect.objectContaining({ invariant: "L12" }),
   );
 });

@@ -14,7 +14,7 @@ import {
   predecessorsOf,
 } from "../link.ts";
 import { payloadBytes } from "./cost.ts";
-import { footprintOf, footprintOfUrgent, roleOf } from "./footprint.ts";
+import { footprintOf, footprintOfRead, footprintOfUrgent, roleOf } from "./footprint.ts";
 import { KeyOrder } from "./key-order.ts";
 import { OpenWrites } from "./open-writes.ts";
 import { isPlace } from "./place.ts";
@@ -38,8 +38,8 @@ export class CallOrder {
   }
 
   #addRead(call: Call): void {
-    const footprint = footprintOf(call.operation);
-    const link = createLink("read", call);
+    const footprint = footprintOfRead(call);
+    const link = createLink("read");
     const isKeyed = call.role === "keyed-read";
     link.after = isKeyed ? this.#keys.add(link, footprint) : this.#keys.writesTo(footprint.read);
     link.isLarge = link.after.some(isLargeAndNeeded);
@@ -89,7 +89,7 @@ export class CallOrder {
 
   /** Keeps the later writes of this turn behind a scan that has to wait, if they change its range. */
   addWaitingScan(call: Call): void {
-    call.link = createLink("read", call);
+    call.link = createLink("read");
     this.#scansOfTurn.add(call.link, footprintOf(call.operation));
   }
 

@@ -1,7 +1,8 @@
 /**
  * Keeps the calls that wait for space in the window, and decides which is next in each *lane*.
  *
- * Small and large writes each have a lane, and leave it in order. All other calls take turns in
+ * Small and large writes each have a lane, and leave it in order. A write that had to step out to
+ * wait for its keys has already had its turn, so it returns to the front. All other calls take turns in
  * *groups*. As in FQ-CoDel (RFC 8290), a group's first turn has a lane of its own, so a few calls do
  * not wait for the bursts of older groups. All methods take constant time.
  */
@@ -26,6 +27,11 @@ export class Lanes {
     small: new LinkedList(),
     large: new LinkedList(),
   };
+  /** The writes that have returned, which come before the others. */
+  readonly #returned: Readonly<Record<WriteLane, LinkedList<Call>>> = {
+    small: new LinkedList(),
+    large: new LinkedList(),
+  };
   /** The groups that have calls. */
   readonly #groups: Readonly<Record<GroupLane, LinkedList<Group>>> = {
     "new-groups": new LinkedList(),
@@ -36,22 +42,30 @@ export class Lanes {
 
   /** Returns true if a new call would be next in the lane. */
   isClear(lane: Lane): boolean {
-    const { small, large } = this.#writes;
-    if (lane === "small") return small.first === null;
-    if (lane === "large") return small.first === null && large.first === null;
+    if (lane === "small") return this.#firstWrite("small") === null;
+    if (lane === "large") return this.isClear("small") && this.#firstWrite("large") === null;
     return this.#groups["new-groups"].first === null && this.#groups["old-groups"].first === null;
   }
 
   /** Returns the call that is next in a lane. A large write stays behind the earlier small ones. */
   nextIn(lane: Lane): Call | null {
     if (lane !== "small" && lane !== "large") return this.#groups[lane].first?.first ?? null;
-    const { first } = this.#writes[lane];
-    const firstSmall = this.#writes.small.first;
+    const first = this.#firstWrite(lane);
+    const firstSmall = this.#firstWrite("small");
     return first !== null && firstSmall !== null && firstSmall.serial < first.serial ? null : first;
+  }
+
+  #firstWrite(lane: WriteLane): Call | null {
+    return this.#returned[lane].first ?? this.#writes[lane].first;
   }
 
   addWrite(call: Call, lane: WriteLane): void {
     call.queue = this.#writes[lane];
+    call.queue.append(call);
+  }
+
+  returnWrite(call: Call, lane: WriteLane): void {
+    call.queue = this.#returned[lane];
     call.queue.append(call);
   }
 

@@ -1,17 +1,17 @@
 /**
- * A *marker* lets a write pass the `get` calls on its keys that are still waiting for earlier writes.
- * If the write waited for them instead, alternating reads and writes would take two round trips each.
+ * A *marker* lets a write pass the reads of its keys that are still waiting for earlier writes. If
+ * the write waited for them instead, alternating reads and writes would take two round trips each.
  *
  * The marker is a write that changes nothing, and goes into the log right before the passing write.
- * Its reply names the store's revision at that point, even after a retry. The `get` calls usually
+ * Its reply names the store's revision at that point, even after a retry. The passed reads usually
  * receive their values from reads that travel with the marker (marker-read.ts). If such a read is
- * lost or refused, they read at the marker's revision.
+ * lost or refused, they read at the marker's revision (revision-read.ts).
  */
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
-import type { Operation } from "../../store/operations/command.ts";
+import type { GetOperation, Operation } from "../../store/operations/command.ts";
 import { type Call, createCall, isUnsent } from "../call.ts";
-import { closeLink, createLink, type Link } from "../link.ts";
+import { createLink, findLinks, type Link, replaceLink } from "../link.ts";
 import type { Rejection, RequestResult } from "../request.ts";
 import { backlogLimits } from "./backlog.ts";
 
@@ -23,30 +23,52 @@ const markerOperation: Operation = {
   to: "\0",
 };
 
-/** Creates the marker for a write. Whatever had to follow the `get` calls now follows the marker. */
-export function createMarker(write: Link, gets: readonly Call[], now: Millis): Call {
+/**
+ * Returns true for a `get`, and for a transaction of only `get` steps without conditions. Other
+ * reads could not be repeated at the marker's revision.
+ */
+export function isPassable({ role, operation }: Call): boolean {
+  if (role !== "keyed-read") return false;
+  if (operation.kind !== "txn") return true;
+  const { compare, success } = operation;
+  const isUnconditional = compare.kind === "and" && compare.operands.length === 0;
+  return isUnconditional && success.every(({ kind }) => kind === "get");
+}
+
+/** Returns the keys of a passable read, in the order of its steps. */
+export function keysOf({ operation }: Call): readonly string[] {
+  const steps = operation.kind === "txn" ? operation.success : [operation];
+  return steps.map((step) => (step as GetOperation).key);
+}
+
+const linkOf = ({ link }: Call): Link => must(link, "a following read has a link");
+
+/** Returns the links that a read must follow, and that its marker must therefore follow. */
+export const writesBefore = (read: Call): readonly Link[] =>
+  findLinks(linkOf(read).after, ({ kind, state }) => kind !== "read" && state !== "closed");
+
+/** Creates the marker for these reads. Whatever had to follow them now follows the marker. */
+export function createMarker(reads: readonly Call[], now: Millis): Call {
   const link = createLink("write");
   link.state = "abandoned";
   link.isMarker = true;
-  link.isLarge = write.isLarge;
-  link.after = write.after.filter(({ kind }) => kind === "write");
-  for (const get of gets) {
-    const own = must(get.link, "a following call has a link");
-    get.stopFollowing?.();
-    get.link = null;
-    closeLink(own);
-    own.after = [link];
+  link.isLarge = reads.some((read) => linkOf(read).isLarge);
+  link.after = [...new Set(reads.flatMap(writesBefore))];
+  for (const read of reads) {
+    read.stopFollowing?.();
+    replaceLink(linkOf(read), link);
+    read.link = null;
   }
   const { defaultTimeoutMs } = backlogLimits;
   const marker = createCall(markerOperation, addMs(now, defaultTimeoutMs));
   marker.link = link;
   marker.lane = link.isLarge ? "large" : "small";
   marker.line = marker.lane;
-  marker.extendDeadline = (later) => addMs(later, gets.some(isUnsent) ? defaultTimeoutMs : 0);
+  marker.extendDeadline = (later) => addMs(later, reads.some(isUnsent) ? defaultTimeoutMs : 0);
   return marker;
 }
 
-/** Returns the revision at which the `get` calls must read, or the reason why they cannot. */
+/** Returns the revision that the passed reads must see, or the reason why they cannot. */
 export function readMarker(result: RequestResult): Revision | Rejection {
   if (result.kind === "committed" && result.reply.kind === "range-deleted")
     return result.reply.revision;
@@ -56,17 +78,3 @@ export function readMarker(result: RequestResult): Revision | Rejection {
   const isReplaced = result.kind === "unknown" && result.reason === "store-replaced";
   return { kind: isReplaced ? "store-replaced" : "overwritten" };
 }
-
-/** Returns true if a `get` has been passed, and the store no longer has the marker's revision. */
-export const isOverwritten = ({ role, operation }: Call, result: RequestResult): boolean =>
-  role === "keyed-read" &&
-  operation.kind === "get" &&
-  result.kind === "committed" &&
-  result.reply.kind === "revision-unavailable";
-
-export const overwritten: RequestResult = {
-  kind: "rejected",
-  reason: { kind: "overwritten" },
-  requestId: null,
-  nodes: [],
-};

@@ -33,6 +33,8 @@ export const streamLimits = {
   windowBytes: 8 << 20,
   /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
   pendingBytesMax: { peer: 16 << 20, client: 8 << 20 },
+  /** The limits on undelivered bytes are this much higher for a message that uses the reserve. */
+  reserveFactor: 2,
   ackRangesMax: 16,
   /**
    * How long a receiver may delay an acknowledgement in order to acknowledge several packets at

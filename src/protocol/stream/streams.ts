@@ -5,7 +5,7 @@
  */
 
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
-import { codeOfKind, type DatagramKind } from "../datagram.ts";
+import { codeOfKind, type DatagramKind, type DatagramToSend } from "../datagram.ts";
 import { basicFeatures, type PeerFeatures } from "../peer-features.ts";
 import { decodeAck, encodeAck, readPacketHeader, streamLimits } from "./packets.ts";
 import type { DatagramSizes } from "./path-mtu.ts";
@@ -168,17 +168,20 @@ export class Streams<Channel> {
    */
   enqueue(
     stream: Stream<Channel>,
-    message: { readonly kind: DatagramKind; readonly body: Uint8Array; readonly at: Millis },
+    message: Pick<DatagramToSend, "kind" | "body" | "usesReserve"> & { readonly at: Millis },
   ): boolean {
-    const { kind, body, at } = message;
+    const { kind, body, at, usesReserve } = message;
     const { group, sender } = stream;
+    const factor = usesReserve === true ? streamLimits.reserveFactor : 1;
     // A stream with little queued data is exempt from the memory limit that all clients share. That
     // way, slow readers cannot block other clients' small responses and events.
     const isShared = group === "client" && sender.heldBytes + body.length > smallBatchBytes;
     const isFull =
       body.length > streamLimits.messageBytesMax ||
-      sender.pendingBytes + body.length > streamLimits.pendingBytesMax[group] ||
-      (isShared && !this.#makeRoom(at, "pending", stream));
+      sender.pendingBytes + body.length > factor * streamLimits.pendingBytesMax[group] ||
+      (isShared &&
+        this.#clientBytes.pending >= factor * this.#clientBytesMax &&
+        !this.#makeRoom(at, "pending", stream));
     if (isFull) return false;
     sender.enqueue(at, codeOfKind(kind), body);
     this.#onChanged(stream);

@@ -5,11 +5,17 @@ import { test, times } from "../suite.ts";
 
 const large = "x".repeat(200_000);
 
-const wasUnordered = (t: Context, reason: string): void =>
-  t.wrongResult(
-    ["33629a68", "ea85b51c", "f4ce60a5", "b07268c6", "d64cebbd", "8238368c", "af227e35"],
-    reason,
-  );
+const unordered = [
+  "33629a68",
+  "ea85b51c",
+  "f4ce60a5",
+  "b07268c6",
+  "d64cebbd",
+  "8238368c",
+  "af227e35",
+] as const;
+
+const wasUnordered = (t: Context, reason: string): void => t.wrongResult(unordered, reason);
 
 test("calls on one key take effect in order, even if they are not awaited", async (t) => {
   wasUnordered(t, "Small writes and reads overtook a large write.");
@@ -45,4 +51,10 @@ test("a get between increments sees exactly the earlier ones", async (t) => {
   const pairs = times(100, () => Promise.all([t.boat.increment("n"), t.boat.get("n")]));
   const seen = (await Promise.all(pairs)).map(([count, entry]) => [count, entry?.json()]);
   expect(seen).toEqual(times(100, (at) => [at + 1, at + 1]));
+});
+
+test("`ttl` sees a write that has not been awaited", async (t) => {
+  t.wrongResult([...unordered, "5338acee"], "`ttl` overtook the write.");
+  const [, ms] = await Promise.all([t.boat.put("k", large, { ttlMs: 600_000 }), t.boat.ttl("k")]);
+  expect(ms).toBeWithin(500_000, 600_001);
 });

@@ -8,7 +8,11 @@ import { getOperation, putOperation } from "../../../src/store/operations/comman
 
 export const isProbe = ({ kind }) => kind === "noop" || kind === "list";
 
-const answer = { kind: "committed", reply: { kind: "range-deleted", revision: 7 } };
+const replies = { list: { kind: "listed", revision: 7, items: [] }, get: { kind: "absent" } };
+const answerTo = ({ kind }) => ({
+  kind: "committed",
+  reply: replies[kind] ?? { kind: "range-deleted", revision: 7 },
+});
 const timeout = { kind: "unknown", reason: "deadline", requestId: null };
 
 export function play(settings) {
@@ -31,6 +35,7 @@ export function play(settings) {
       return clock.now();
     },
     store: null,
+    replyBytesMax: 64 << 20,
     heapBytesMax: () => cluster.heapBytesMax,
     deliveryListeners,
     totalBlockedMs: () => 0,
@@ -52,7 +57,10 @@ export function play(settings) {
           const isAnswered = answerAt <= deadline;
           if (!isAnswered && extendDeadline?.(deadline, request) > deadline)
             return waitUntil(extendDeadline(deadline, request));
-          Object.assign(request, { state: "completed", result: isAnswered ? answer : timeout });
+          Object.assign(request, {
+            state: "completed",
+            result: isAnswered ? answerTo(operation) : timeout,
+          });
           onResult(request.result, request);
           clock.defer(onDelivered);
         });

@@ -50,7 +50,7 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     ),
     "only-greedy": toggle("run only the scenario with a greedy client (L10)"),
     "only-order": toggle(
-      "run only the scenario that checks the order of a client's calls (I34, L11)",
+      "run only the scenarios that check the order of a client's calls (I34, L11, L12)",
     ),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
@@ -182,7 +182,7 @@ function runOneSeed(
   const reports = failure === null ? [] : [describeFailure(run.plan, failure)];
   if (
     failure !== null &&
-    !["I33", "L7", "L8", "L9", "L10", "I34", "L11"].includes(failure.invariant) &&
+    !["I33", "L7", "L8", "L9", "L10", "I34", "L11", "L12"].includes(failure.invariant) &&
     shouldShrink &&
     !trace &&
     without.size === 0

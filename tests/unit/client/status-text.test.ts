@@ -50,7 +50,15 @@ test("the short status survives a round trip through formatting and parsing", ()
   const addresses = new Map([[3, "db:3"]]);
   for (const slowdown of [null, { cause: "lag", node: 3 }, { cause: "snapshot", node: 2 }]) {
     for (const release of [null, "1.2.3"]) {
-      const status = { id: 2, addresses, release, supportedLevel: 5, level: 1, slowdown };
+      const status = {
+        id: 2,
+        addresses,
+        release,
+        supportedLevel: 5,
+        level: 1,
+        slowdown,
+        ...(release !== null && { replyBytesMax: 1 << 21 }),
+      };
       expect(parseShortStatus(parseSexp(describeForClients(status, [])))).toEqual(status);
     }
   }

@@ -3,41 +3,18 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { testCluster } from "../../../src/testing.ts";
-import { clusterBehindLink, durationOf } from "../../support/harness/linked-cluster.ts";
+import { durationOf } from "../../support/harness/linked-cluster.ts";
+import {
+  dropHistory,
+  outcomeOf,
+  refuseLoggedReads,
+  start,
+  textOf,
+  times,
+} from "./order-support.ts";
 
 const large = new Uint8Array(1_000_000);
-const times = (length, make) => Array.from({ length }, (_, at) => make(at));
-const outcomeOf = (call) =>
-  call.then(
-    () => "ok",
-    ({ code, applied }) => `${code} ${applied}`,
-  );
-const textOf = async (call) => (await call)?.text() ?? null;
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
-
-/** `delay` holds back the datagrams that the first client sends while its function runs. */
-async function start(options = {}) {
-  const cluster = await clusterBehindLink(10, options);
-  const [boat, other] = [await cluster.connect(), await cluster.connect()];
-  for (const client of [boat, boat, boat, other]) await client.put("session", "");
-  const { network } = cluster.simulation;
-  const usual = network.deliveryModel;
-  async function delay(delayMs, makeCall) {
-    network.deliveryModel = {
-      planDeliveries: (sent, now) =>
-        sent.from.startsWith("127.0.1.1:")
-          ? [{ bytes: sent.bytes, delayMs }]
-          : usual.planDeliveries(sent, now),
-    };
-    const call = makeCall();
-    call.catch(() => undefined);
-    await cluster.advance(1);
-    network.deliveryModel = usual;
-    return [call];
-  }
-  const leader = cluster.simulation.server(await cluster.leader());
-  return { cluster, boat, other, delay, leader, [Symbol.dispose]: () => cluster.close() };
-}
 
 describe("a write that is delayed", () => {
   test("is not passed by a later write to its key, but by one to another key", async () => {
@@ -79,11 +56,12 @@ describe("a write that is delayed", () => {
     const { boat, other, delay } = world;
     await delay(80, () => boat.put("k", "first"));
     const aborting = new AbortController();
-    const between = [boat.get("k"), outcomeOf(boat.put("k", large, { signal: aborting.signal }))];
+    const read = boat.txn({ if: [{ key: "k", exists: true }], do: [{ get: "k" }] });
+    const between = outcomeOf(boat.put("k", large, { signal: aborting.signal }));
     aborting.abort();
     await boat.put("k", "last");
-    expect(await textOf(between[0])).toBe("first");
-    expect(await between[1]).toBe("aborted no");
+    expect((await read).results[0].text()).toBe("first");
+    expect(await between).toBe("aborted no");
     expect(await textOf(other.get("k"))).toBe("last");
   });
 
@@ -271,8 +249,11 @@ describe("a get", () => {
       await boat.get(key);
       await Promise.all([renew(key), boat.get(key), renew(key)]);
     };
-    const aloneMs = await durationOf(cluster, visit("0"));
-    expect(await durationOf(cluster, Promise.all(keys.map(visit)))).toBeLessThan(2 * aloneMs);
+    // A visit that no write can pass takes a round trip for each of its four calls.
+    const writeMs = await durationOf(cluster, renew("0"));
+    expect(await durationOf(cluster, Promise.all(keys.map(visit)))).toBeLessThanOrEqual(
+      4 * writeMs,
+    );
   });
 
   test("between small writes is not slowed down by an upload to other keys [slow]", async () => {
@@ -289,10 +270,7 @@ describe("a get", () => {
   /** Makes two `get` calls between writes, in a store that compacts its history at every write. */
   async function getWithoutHistory({ cluster, boat }, write) {
     await boat.put("k", "");
-    for (const { replica } of cluster.simulation.servers.values()) {
-      const { keys } = storeOf(replica);
-      keys.limits = { ...keys.limits, historyChangesMax: 0 };
-    }
+    dropHistory({ cluster });
     const calls = [write(), boat.get("k"), boat.get("k"), boat.put("k", "new"), boat.put("k", "")];
     return (await Promise.allSettled(calls))
       .slice(1, 3)
@@ -360,16 +338,6 @@ describe("a get", () => {
     expect(await gets).toEqual(names);
   });
 
-  /** Lets the leader refuse every read that goes through the log, or only the first one. */
-  function refuseLoggedReads({ replica }, countMax = Infinity) {
-    const { admission } = replica.clientService;
-    const passesThrottle = admission.passesThrottle.bind(admission);
-    let count = 0;
-    admission.passesThrottle = (write, proposal) =>
-      !(proposal.decoded?.operation?.kind === "list" && count++ < countMax) &&
-      passesThrottle(write, proposal);
-  }
-
   test("between two deletes does not wait while the leader throttles other writes", async () => {
     using world = await start();
     const { cluster, boat, leader } = world;
@@ -387,7 +355,7 @@ describe("a get", () => {
     expect(error).toMatchObject({
       code: "revision-unavailable",
       applied: "no",
-      message: expect.stringContaining("wait for the result of the `get`"),
+      message: expect.stringContaining("await the read before you write"),
     });
   });
 

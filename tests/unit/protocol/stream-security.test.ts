@@ -261,6 +261,23 @@ test("clients that keep starting larger messages cannot use more than twice the 
   expect(failed).toEqual([3]);
 });
 
+test.each([
+  ["its own stream", 64 << 20, 8],
+  ["all clients", 3 << 20, 3],
+])(
+  "a message may exceed the limit of %s by as much again if it uses the reserve",
+  (_, clientBytesMax, mebibytes) => {
+    const streams = new Streams({ sizes: { base: 1200, max: 1200 }, clientBytesMax });
+    const stream = streams.create("channel", "client");
+    const message = { kind: "response-batch", body: new Uint8Array((1 << 20) - 5), at: millis(0) };
+    const countAccepted = (usesReserve) =>
+      Array.from({ length: 30 }, () => streams.enqueue(stream, { ...message, usesReserve })).filter(
+        Boolean,
+      ).length;
+    expect([false, true, false].map(countAccepted)).toEqual([mebibytes, mebibytes, 0]);
+  },
+);
+
 test("a process that shuts down acknowledges the data that it has received", () => {
   const { wire, server, client } = connect();
   server.stream(addressOf(9), 0, "response-batch", body);

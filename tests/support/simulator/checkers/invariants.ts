@@ -47,6 +47,7 @@ export const invariants = {
   L9: "a member installs a snapshot during a sliced command, and can then lead and serve from its journal",
   L10: "beside a greedy client, the leader stays, locks are kept and small calls stay quick",
   L11: "no call waits forever or fails because of an earlier call",
+  L12: "requests that await their own calls keep up on a hot key, and hold up no other key",
   crash: "no input causes an exception",
 } as const;
 

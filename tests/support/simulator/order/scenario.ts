@@ -2,7 +2,7 @@
  * One client makes random calls on a few keys without awaiting them, while faults occur. The calls
  * must keep their order (I34), and none may wait forever. A call with the default timeout may only
  * fail during a failover, or if its session or its store has ended (L11). If the store keeps no
- * history, a `get` may also fail once its marker read has been lost or refused.
+ * history, a read may also fail once its marker read has been lost or refused.
  */
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
 import { denialIn } from "../../../../src/client/request.ts";
@@ -24,6 +24,7 @@ import {
 import { prefixInterval } from "../../../../src/store/operations/rights.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { type CheckedCall, describe, Executions, OrderChecker } from "./checker.ts";
+import { drawHotKeyPlan, HotKeyScenario } from "./hot-key.ts";
 
 const faultKinds = ["loss", "busy", "failover", "slow-disk", "timeouts", "ended-sessions"] as const;
 export type OrderFault = (typeof faultKinds)[number];
@@ -56,6 +57,7 @@ export type OrderPlan = ReturnType<typeof drawOrderPlan>;
 
 export function checkOrder(seed: number): void {
   new OrderScenario(drawOrderPlan(seed)).run();
+  new HotKeyScenario(drawHotKeyPlan(seed)).run();
 }
 
 const hasFailedUnexpectedly = ({ result, record }: CheckedCall): boolean =>
@@ -233,7 +235,10 @@ export class OrderScenario {
       case 6: {
         const success = [key, pick(random, this.#keys)].map((one) => getOperation(one));
         const scan = { ...listAllKeys, prefix: "app/" };
-        return pick(random, [scan, { kind: "txn", compare: always, success, failure: [] }]);
+        const gets = { kind: "txn", compare: always, success, failure: [] } as const;
+        // No write can pass a transaction that has a `list` step.
+        const unpassable = { ...gets, success: [...success, { ...scan, prefix: "app/c/" }] };
+        return pick(random, [scan, gets, gets, unpassable]);
       }
       case 7: {
         const isDenied = this.#plan.trouble === "denied-writes";

@@ -1,6 +1,10 @@
 /** Checks the order in which calls leave the window, against a model of a cluster. */
-import { describe, expect, test } from "bun:test";
-import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { describe, expect, mock, test } from "bun:test";
+import {
+  getOperation,
+  listAllKeys,
+  putOperation,
+} from "../../../../src/store/operations/command.ts";
 import { play } from "../../../support/harness/window-model.ts";
 
 const putOf = (key, bytes = 1) => putOperation(key, new Uint8Array(bytes));
@@ -116,15 +120,92 @@ describe("writes leave in order, but small ones pass large ones", () => {
     finish();
     expect(uploads[40].ms).toBeLessThan(small.at(-1000).ms);
   });
+});
 
-  test("a write does not wait for the whole burst that contains a get of its key", () => {
-    const { burst, call, finish } = play({ workMs: 0.1 });
-    const gets = burst(30_000, getOperation("k"));
-    const [get, write] = [call(getOperation("mine")), call(putOf("mine"))];
-    finish();
-    expect(get.ms).toBeLessThan(write.ms);
-    expect(write.ms).toBeLessThan(gets.at(-1).ms / 3);
+describe("a write that waits for a read", () => {
+  /** A read that no write can pass. */
+  const readOf = (key) => txnOf([getOperation(key)], [{ kind: "exists", keys: key }]);
+  const positionsOf = (sent, calls) =>
+    calls.map(({ record }) => sent.findIndex(({ serial }) => serial === record.serial));
+
+  test.each([
+    ["a get in flight", [getOperation("k")]],
+    ["a transaction with a condition", [putOf("k"), readOf("k")]],
+    ["a transaction with a list", [putOf("k"), txnOf([{ ...listAllKeys, prefix: "k" }])]],
+  ])("holds up neither other writes nor a place, if the read is %s", (_, earlier) => {
+    for (const bytes of [1, 20_000]) {
+      const { call, window, sent, finish, warmUp } = play({ latencyMs: 100 });
+      warmUp();
+      for (const operation of earlier) call(operation);
+      const waiting = [call(putOf("k", bytes)), call(txnOf([putOf("k"), putOf("tied")]))];
+      waiting.push(call(putOf("tied")));
+      const others = [call(putOf("small")), call(putOf("large", 20_000))];
+      const onSend = mock();
+      window.reserve({ deadline: 5000, timeout: "default", onSend, onResult() {} });
+      expect(onSend).toHaveBeenCalledTimes(1);
+      finish();
+      expect(others.map(({ ms }) => ms)).toEqual([100, 100]);
+      expect(waiting.map(({ ms }) => ms)).toEqual(Array(3).fill(100 * earlier.length + 100));
+      const positions = positionsOf(sent, waiting);
+      expect(positions).toEqual(positions.toSorted((a, b) => a - b));
+    }
   });
+
+  test.each([1, 20_000])("does not queue again behind a later burst (%i bytes)", (bytes) => {
+    const { burst, call, finish, warmUp } = play({ workMs: 1 });
+    warmUp();
+    call(getOperation("mine"));
+    const own = burst(5, putOf("mine", bytes));
+    const later = burst(6000, putOf("other", bytes));
+    finish();
+    expect(own.at(-1).ms).toBeLessThan(later.at(-1).ms / 4);
+  });
+
+  test("times out, and then no longer holds back the writes that follow it", () => {
+    const { call, finish, warmUp } = play({ latencyMs: 100 });
+    warmUp();
+    call(getOperation("k"));
+    const first = call(txnOf([putOf("k"), putOf("tied")]), 30);
+    const second = call(putOf("tied"));
+    finish();
+    expect(first).toMatchObject({ kind: "rejected", ms: 30 });
+    expect(second.kind).toBe("committed");
+  });
+
+  test("leaves as soon as the read is canceled, even if that was waiting for another key", () => {
+    const { call, clock, window, warmUp } = play({ latencyMs: 100 });
+    warmUp();
+    call(getOperation("slow"));
+    call(putOf("slow"));
+    const read = call(txnOf([getOperation("slow"), getOperation("k")]));
+    const write = call(putOf("k"));
+    clock.advance(10);
+    expect(write.record.state).toBe("following");
+    window.cancel(read.record);
+    clock.advance(100);
+    expect(write).toMatchObject({ kind: "committed", ms: 110 });
+  });
+
+  test("shares its link to many scans with the other writes in their range", () => {
+    const { burst, call, finish } = play({ workMs: 1 });
+    burst(600, scan);
+    const writes = Array.from({ length: 50 }, (_, at) => call(putOf(`row/${at}`)));
+    expect(writes.map(({ record }) => record.link.after.length)).toEqual(Array(50).fill(1));
+    finish();
+    expect(writes.filter(({ kind }) => kind !== "committed")).toEqual([]);
+  });
+});
+
+test("the writes that are held back for a watch leave in order", () => {
+  const { call, window, sent, finish } = play();
+  const release = window.holdWrites();
+  const keys = ["a", "a", "b", "a", "c"];
+  for (const key of keys) call(putOf(key));
+  expect(sent).toEqual([]);
+  release();
+  call(putOf("later"));
+  finish();
+  expect(sent.map(({ operation }) => operation.key)).toEqual([...keys, "later"]);
 });
 
 describe("reads and rate limits take turns", () => {
@@ -189,17 +270,20 @@ test("writes that alternate with gets of their key all take one round trip", () 
   warmUp();
   const pairs = Array.from({ length: 10 }, () => [call(putOf("k")), call(getOperation("k"))]);
   finish();
-  expect(pairs.map(([write, get]) => [write.ms, get.ms])).toEqual(Array(10).fill([100, 200]));
+  expect(pairs.map(([write, get]) => [write.ms, get.ms])).toEqual([
+    ...Array(9).fill([100, 100]),
+    [100, 200],
+  ]);
 });
 
 test.each([
-  [16, 100],
-  [17, 300],
+  [256, 100],
+  [257, 300],
 ])("a delete behind puts and gets of %i keys takes %i ms", (count, ms) => {
   const { call, finish, warmUp } = play({ latencyMs: 100 });
   warmUp();
   // The repetitions show that the reads of a marker give their space in the window back.
-  for (let round = 0; round < 100; round++) {
+  for (let round = 0; round < 5; round++) {
     for (let at = 0; at < count; at++) call(putOf(`row/${at}`));
     for (let at = 0; at < count; at++) call(getOperation(`row/${at}`));
     const deleted = call(deleteOf("row/"));

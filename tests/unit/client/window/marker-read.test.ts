@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { createCall } from "../../../../src/client/call.ts";
-import { mayBePassed, resultFor } from "../../../../src/client/window/marker-read.ts";
+import { groupEqualReads, resultFor } from "../../../../src/client/window/marker-read.ts";
 import { getOperation } from "../../../../src/store/operations/command.ts";
 
 const getOf = (key, pin?) => createCall(getOperation(key), 0, { pin });
@@ -9,8 +9,8 @@ const store = { isReplaced: false };
 /** The marker is at revision 7 of `store`. */
 function replyFor(get, { revision = 7, readIn = store } = {}) {
   const result = { kind: "committed", reply: { kind: "listed", revision, items: [] } };
-  const read = { call: { result, store: readIn } };
-  return resultFor(get, { read, marker: { store }, revision: 7 })?.reply ?? null;
+  const markerRead = { call: { result, store: readIn } };
+  return resultFor(get, { markerRead, marker: { store }, revision: 7 })?.reply ?? null;
 }
 
 test("a marker read counts only if it has run before the marker, in the same store", () => {
@@ -27,12 +27,17 @@ test("a marker read pins a `get` to its store, and does not answer one of a repl
   expect(replyFor(getOf("k", { store: { isReplaced: true } }))).toBeNull();
 });
 
-test("a write passes any number of `get` calls, but on at most 16 keys", () => {
-  const getsOn = (keyCount) => Array.from({ length: 100 }, (_, at) => getOf(`${at % keyCount}`));
-  expect([[], getsOn(1), getsOn(16), getsOn(17)].map(mayBePassed)).toEqual([
-    false,
-    true,
-    true,
-    false,
-  ]);
+test("only equal reads share a marker read", () => {
+  const txnOf = (...keys) =>
+    createCall({ kind: "txn", success: keys.map((key) => getOperation(key)) }, 0);
+  const reads = [
+    getOf("a"),
+    txnOf("a"),
+    txnOf("a", "b"),
+    txnOf("b", "a"),
+    txnOf("a,b"),
+    getOf("b"),
+  ];
+  const groups = groupEqualReads([...reads, getOf("a"), txnOf("a", "b")]);
+  expect(groups.map(({ length }) => length)).toEqual([2, 1, 2, 1, 1, 1]);
 });

@@ -1,0 +1,222 @@
+/** Read-only transactions, `ttl` and large values among one client's unawaited writes. */
+import { describe, expect, test } from "bun:test";
+import { durationOf } from "../../support/harness/linked-cluster.ts";
+import { LinkQueues } from "../../support/simulator/bottleneck.ts";
+import {
+  dropHistory,
+  outcomeOf,
+  refuseLoggedReads,
+  start,
+  textOf,
+  times,
+} from "./order-support.ts";
+
+const readAll = (boat, keys, options?) => boat.txn({ do: keys.map((get) => ({ get })) }, options);
+const textsOf = async (call) => (await call).results.map((entry) => entry?.text() ?? null);
+
+describe("a transaction of only get steps", () => {
+  test("between increments sees exactly the earlier ones, and takes no round trips in turn", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    dropHistory(world);
+    const reads = times(100, () => {
+      boat.increment("a");
+      boat.increment("b", 2);
+      return textsOf(readAll(boat, ["a", "b", "a", "missing"]));
+    });
+    expect(await durationOf(cluster, Promise.all(reads))).toBeLessThan(150);
+    const expected = times(100, (at) => [`${at + 1}`, `${2 * at + 2}`, `${at + 1}`, null]);
+    expect(await Promise.all(reads)).toEqual(expected);
+  });
+
+  test.each([
+    ["with its marker", 0],
+    ["from the history", Infinity],
+  ])("that reads %s has the result of an ordinary one", async (_, refusedCount) => {
+    using world = await start();
+    const boat = world.boat.namespace("app/");
+    const keys = ["a", "missing", "b"];
+    await boat.put("a", "old", { ttlMs: 60_000 });
+    await boat.put("b", "old");
+    const ordinary = await readAll(boat, keys);
+    refuseLoggedReads(world.leader, refusedCount);
+    boat.delete("missing");
+    const passed = [readAll(boat, keys), readAll(boat, keys)];
+    await Promise.all([boat.put("b", "new"), boat.delete("a"), boat.put("missing", "new")]);
+    const [first, second] = await Promise.all(passed);
+    expect(JSON.stringify(first)).toBe(JSON.stringify(ordinary));
+    expect(first.results[0].changedAt).toBe(ordinary.results[0].changedAt);
+    first.results[0].bytes.fill(0);
+    expect(second.results[0].text()).toBe("old");
+  });
+
+  test("fails like a get if it is refused, and then compacted", async () => {
+    using world = await start();
+    const { boat, leader } = world;
+    dropHistory(world);
+    refuseLoggedReads(leader, 1);
+    const calls = [
+      boat.put("a", ""),
+      readAll(boat, ["a", "b"]),
+      boat.put("b", ""),
+      boat.put("b", ""),
+    ];
+    const outcomes = await Promise.all(calls.map(outcomeOf));
+    expect(outcomes).toEqual(["ok", "revision-unavailable no", "ok", "ok"]);
+  });
+
+  test("that reads from the history keeps its own timeout", async () => {
+    using world = await start({ nodes: 1 });
+    const { cluster, boat, leader } = world;
+    refuseLoggedReads(leader);
+    boat.put("a", "old");
+    const reads = [{ timeoutMs: 60_000 }, {}].map((limit) => readAll(boat, ["a", "b"], limit));
+    const outcomes = Promise.all(reads.map(outcomeOf));
+    await boat.put("a", "new");
+    cluster.pause(1);
+    await cluster.advance("8s");
+    cluster.resume(1);
+    expect(await outcomes).toEqual(["ok", "unreachable no"]);
+    expect(await textsOf(reads[0])).toEqual(["old", null]);
+  });
+
+  test("is refused like an ordinary one if its values are too large, or a key is forbidden", async () => {
+    using world = await start({ nodes: 1 });
+    const { cluster, other } = world;
+    dropHistory(world);
+    for (const key of ["app/1", "app/2"]) await other.put(key, new Uint8Array(1_400_000));
+    const secret = await other.createKey("app", { write: "app/" });
+    const boat = await cluster.connect({ secret });
+    for (const keys of [
+      ["app/1", "app/2", "app/k"],
+      ["forbidden", "app/k"],
+    ]) {
+      const ordinary = await outcomeOf(readAll(boat, keys));
+      const calls = [boat.put("app/k", ""), readAll(boat, keys), boat.put("app/k", "")];
+      expect(ordinary).not.toBe("ok");
+      expect(await Promise.all(calls.map(outcomeOf))).toEqual(["ok", ordinary, "ok"]);
+    }
+  });
+
+  test("sees a write to one key that is still waiting when another key is written", async () => {
+    using world = await start();
+    const { boat, delay } = world;
+    await delay(80, () => boat.get("a"));
+    boat.put("a", "before");
+    const read = textsOf(readAll(boat, ["a", "b"]));
+    await Promise.all([boat.put("b", "after"), boat.put("a", "after")]);
+    expect(await read).toEqual(["before", null]);
+  });
+
+  test("does not see the transaction of the job that made it, even if a write passes it", async () => {
+    using world = await start();
+    const { cluster, boat, other, delay } = world;
+    await boat.queue("q").add(1, { id: "job", keepIdMs: 60_000 });
+    const started = Promise.withResolvers();
+    const finished = Promise.withResolvers();
+    await boat.queue("q").work(async (_, { tx }) => {
+      tx.put("b", "job");
+      started.resolve();
+      await finished.promise;
+    }, {});
+    await Promise.all([started.promise, cluster.advance(100)]);
+    await delay(80, () => boat.put("a", "before"));
+    const read = textsOf(readAll(boat, ["a", "b"]));
+    finished.resolve();
+    await cluster.advance(1);
+    await delay(300, () => boat.put("a", "after"));
+    await other.queue("q").result("job");
+    expect(await read).toEqual(["before", null]);
+  });
+});
+
+describe("a write that waits for a read", () => {
+  /** Each pair takes two round trips, because no write can pass a transaction with a condition. */
+  const slowPairs = (boat, count) =>
+    times(count, () => {
+      boat.txn({ if: [{ key: "n", exists: true }], do: [{ get: "n" }] }).catch(() => undefined);
+      return boat.increment("n");
+    });
+
+  test("holds up no put, job or lock", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    const pairs = Promise.all(slowPairs(boat, 30));
+    const others = [boat.put("k", ""), boat.queue("q").add(1), boat.lock("l", () => undefined)];
+    expect(await durationOf(cluster, Promise.all(others))).toBeLessThan(100);
+    expect(await pairs).toEqual(times(30, (at) => at + 1));
+  });
+
+  test.each([
+    ["`dispose`", async (boat, work) => boat.dispose(void work())],
+    ["a lock's release", (boat, work) => boat.lock("l", () => void work())],
+  ])("is followed by %s", async (_, finish) => {
+    using world = await start();
+    await finish(world.boat, () => slowPairs(world.boat, 10));
+    expect(await textOf(world.other.get("n"))).toBe("10");
+  });
+});
+
+test("no get between writes fails while other gets overflow the node's stream [slow]", async () => {
+  using world = await start({ nodes: 1 });
+  const { cluster, boat } = world;
+  dropHistory(world);
+  for (const key of ["hot", "file"]) await boat.put(key, new Uint8Array(300_000));
+  await cluster.advance("1s");
+  const links = new LinkQueues({
+    bytesPerMs: 50_000,
+    queueBytes: 4 << 20,
+    datagramBytesMax: 65_000,
+  });
+  cluster.simulation.network.deliveryModel = {
+    planDeliveries(sent, now) {
+      const delayMs = links.pass(sent, now);
+      return delayMs === null ? [] : [{ bytes: sent.bytes, delayMs: 1 + delayMs }];
+    },
+  };
+  const calls = [boat.get("hot")];
+  for (let step = 0; step < 40; step++) {
+    calls.push(...times(3, () => boat.get("file")));
+    await cluster.advance(2);
+  }
+  for (let step = 0; step < 10; step++)
+    calls.push(boat.expire("hot", { ttlMs: 60_000 }), boat.get("hot"));
+  expect(new Set(await Promise.all(calls.map(outcomeOf)))).toEqual(new Set(["ok"]));
+});
+
+describe("`ttl`", () => {
+  test.each([
+    ["an increment", (boat) => boat.increment("new", 1, { ttlMs: 60_000 }), "new", 60],
+    ["an expire", (boat) => boat.expire("old", { ttlMs: 60_000 }), "old", 60],
+    ["a range delete", (boat) => boat.delete({ prefix: "o" }), "old", null],
+  ])("sees %s that was not awaited", async (_, write, key, seconds) => {
+    using world = await start();
+    const boat = world.boat.namespace("app/");
+    await boat.put("old", "");
+    await world.delay(80, () => write(boat));
+    const ms = await boat.ttl(key);
+    expect(ms === null ? null : Math.round(ms / 1000)).toBe(seconds);
+  });
+
+  test("does not wait for a write to a longer key, and holds up no write", async () => {
+    using world = await start();
+    const { cluster, boat, delay } = world;
+    await delay(5000, () => boat.put("k/longer", ""));
+    expect(await durationOf(cluster, boat.ttl("k"))).toBeLessThan(20);
+    const [ttl] = await delay(5000, () => boat.ttl("k"));
+    expect(await durationOf(cluster, boat.put("k", ""))).toBeLessThan(20);
+    await ttl;
+  });
+
+  test("succeeds while its own client replaces the key's TTL all the time", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    const ttls = [];
+    for (let step = 0; step < 300; step++) {
+      boat.put("k", "", { ttlMs: 60_000 });
+      if (step % 20 === 0) ttls.push(boat.ttl("k"));
+      await cluster.advance(1);
+    }
+    for (const ms of await Promise.all(ttls)) expect(ms).toBeWithin(59_000, 60_001);
+  });
+});
