@@ -355,7 +355,7 @@ describe("a get", () => {
     expect(error).toMatchObject({
       code: "revision-unavailable",
       applied: "no",
-      message: expect.stringContaining("await the read before you write"),
+      message: expect.stringContaining("wait for the read before you write"),
     });
   });
 

@@ -329,7 +329,8 @@ describe("the steps per call", () => {
     const { body } = datagrams.find(({ kind }) => kind === "status-response")!;
     expect(body.length).toBeLessThan(300);
     const { text } = statusResponseSchema.decode(body)!;
-    expect(parseStoreStatus(text)).toEqual(parseStoreStatus(replica!.describe()));
+    const full = parseStoreStatus(replica!.describe());
+    expect(parseStoreStatus(text)).toEqual({ ...full, replyBytesMax: 64 << 20 });
     expect(parseStoreStatus(text)?.addresses).toHaveLength(3);
   });
 });
