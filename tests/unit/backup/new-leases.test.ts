@@ -43,3 +43,15 @@ test("a lease is created once, and is recreated only if it disappears before its
   made.onEnded(saved(4, 1000, 9000), 4);
   expect(await find(saved(4, 1000, 9000))).toBe("created");
 });
+
+test.each([
+  ["its own cluster", 3, 4],
+  ["another cluster", 2, "created"],
+  ["an unknown cluster", null, "created"],
+])(
+  "a key joins a lease with the same ID and TTL only in its own cluster (from %s)",
+  async (_, cluster, lease) => {
+    const made = new NewLeases(destinationOf({ leases }));
+    expect(await made.find(saved(4), cluster, async () => 70)).toBe(lease);
+  },
+);

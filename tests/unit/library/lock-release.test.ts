@@ -1,4 +1,4 @@
-/** Tests a release that is still waiting for the lock's writes when the cluster stops responding. */
+/** Tests the release of a lock that has to wait for its client's writes, or has waited for them. */
 import { expect, test } from "bun:test";
 import { clusterBehindLink, durationOf } from "../../support/harness/linked-cluster.ts";
 
@@ -27,4 +27,17 @@ test("the default timeout of a release counts from the cluster's last response",
   cluster.pause(1);
   boat.put("unanswered", "", { timeoutMs: 30_000 }).catch(() => {});
   expect(await durationOf(cluster, lock.release())).toBeWithin(5010, 5100);
+});
+
+test("a lock that has waited behind a burst is held beyond its `waitMs`, and can be released", async () => {
+  await using cluster = await clusterBehindLink(20, { nodes: 1 });
+  const [boat, other] = [await cluster.connect(), await cluster.connect()];
+  const tryToLock = () => other.lock("l", { waitMs: 0 }, () => "free").catch(({ code }) => code);
+  const burst = Array.from({ length: 1100 }, (_, at) => boat.put(`row/${at}`, ""));
+  const lock = await boat.lock("l", { waitMs: 1000 });
+  await Promise.all(burst);
+  await cluster.advance("2s");
+  expect([lock.signal.aborted, await tryToLock()]).toEqual([false, "not-acquired"]);
+  await lock.release();
+  expect(await tryToLock()).toBe("free");
 });

@@ -203,6 +203,19 @@ describe("a copy of a journal", () => {
     overwriteWith(disk, backup);
     expect(errorCodeOf(() => start(disk))).toBe("journal-rolled-back");
   });
+
+  test("whose segment is an earlier one is rejected even if it is longer than the latest", () => {
+    const disk = newDisk();
+    const bench = start(disk);
+    work(bench, 20);
+    const [backup, backupEnd] = [copied(disk), bench.journal.end];
+    while (bench.journal.end.segment === backupEnd.segment) work(bench, 1);
+    stop(bench);
+    expect(bench.journal.end.bytes).toBeLessThan(backupEnd.bytes);
+    for (const name of disk.list().filter((file) => file.endsWith(".log"))) disk.remove(name);
+    overwriteWith(disk, backup);
+    expect(errorCodeOf(() => start(disk))).toBe("journal-rolled-back");
+  });
 });
 
 describe("accepting a copied journal", () => {
