@@ -20,6 +20,7 @@ const meanings: Readonly<Record<WarningCode, string>> = {
   "job-not-added": "`tx.add` skipped a duplicate ID.",
   "limits-removed": "`setLimits` removed a limit that the call omitted.",
   "literal-prefix": "An access key's prefix looks like a pattern or a list.",
+  "lock-not-released": "`dispose` left a lock to expire after its TTL.",
   "lock-unanswered": "A request for a lock got no response.",
   "mirror-failing": "A mirror keeps failing, and may be out of date.",
   "move-without-limits": "The destination of `moveQueue` lacks BullMQ's limits.",

@@ -328,6 +328,12 @@ export class Client {
     this.#loop.run();
   }
 
+  /** See `ClientCore.cancelWrites`. */
+  cancelWrites(): void {
+    this.#core.cancelWrites(this.now);
+    this.#loop.schedule();
+  }
+
   /** See `ClientCore.addresses`. */
   get addresses(): ClientCore["addresses"] {
     return this.#core.addresses;

@@ -612,7 +612,8 @@ export class Boat {
    *
    * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
    * its locks and waits for those callbacks to return. Finally, the client waits for its
-   * earlier writes, releases all locks and leases, and closes its connection. Other pending calls
+   * earlier writes, releases all locks and leases, and closes its connection. It cancels writes that
+   * would keep a lock from being released in time, and warns if a lock stays held. Other pending calls
    * fail. Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run

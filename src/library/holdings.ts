@@ -3,7 +3,12 @@
 import { describeValue } from "../base/describe-value.ts";
 import type { Millis } from "../base/ids.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
-import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
+import {
+  formatLockName,
+  type LockName,
+  queuePrefix,
+  waiterKey,
+} from "../client/locks/lock-queue.ts";
 import { undoGrant, withdraw } from "../client/locks/withdrawal.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
 import { holderOf } from "../connection/client.ts";
@@ -26,9 +31,9 @@ import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { NestedLocks } from "./nested-locks.ts";
-import type { ReleaseLimits } from "./recipes/disposal.ts";
+import { lastStepDelayMsMax, lastStepMs, type ReleaseLimits } from "./recipes/disposal.ts";
 import { sleep } from "./recipes/host.ts";
-import { limitedWarnings, type warn } from "./recipes/warnings.ts";
+import { limitedWarnings, warn } from "./recipes/warnings.ts";
 import { isTraced, traced } from "./tracing.ts";
 
 type Work<T> = (held: Held) => T | Promise<T>;
@@ -56,6 +61,9 @@ const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"
  */
 const windDownMs = 10_000;
 
+/** A warning about locks that were not released names at most this many. */
+const namedLocksMax = 20;
+
 /** @internal */
 export class Holdings {
   readonly #calls: Calls;
@@ -70,6 +78,7 @@ export class Holdings {
   readonly #nested: NestedLocks;
   readonly #warn: typeof warn;
   #isDisposing = false;
+  #hasWarned = false;
   #releases: Promise<unknown> | null = null;
 
   constructor(calls: Calls) {
@@ -120,13 +129,14 @@ export class Holdings {
   /**
    * Aborts the callbacks that are running under this client's locks and waits for them to return.
    * Then releases all locks and leases. This method never throws, because a lock or lease that
-   * cannot be released expires after its TTL.
+   * cannot be released expires after its TTL. It warns about such locks.
    */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
     const { client, closed, timeoutMs, window } = this.#calls;
     const sendsUntil = client.now + Math.min(timeoutMs, limits?.workMs ?? windDownMs);
     this.#isDisposing = true;
-    for (const lock of this.#locks) lock.abort();
+    const locks = [...this.#locks];
+    for (const lock of locks) lock.abort();
     // Wait for the aborted callbacks to return before releasing anything. A callback that is still
     // running may depend on the client's leases, or on other locks that the application acquired
     // directly.
@@ -136,22 +146,72 @@ export class Holdings {
         Promise.allSettled(running),
         limits?.workMs ?? Math.max(windDownMs, timeoutMs),
       );
-    if (window.hasBacklog || window.hasWrites(null))
-      await this.#finishWrites(sendsUntil - client.now);
+    const hasCalls = window.hasBacklog || window.hasWrites(null);
+    if (hasCalls) await this.#waitForWrites(sendsUntil - client.now);
+    const hasWrites = window.hasWrites(null) || locks.some((lock) => lock.hasOpenWrites);
+    if (hasCalls) this.#calls.discardWaiting("all");
     if (closed.aborted) return;
+    const leases = [...this.#leases];
     this.#releases ??= this.#release();
-    await (limits === undefined ? this.#releases : this.#waitFor(this.#releases, limits.releaseMs));
+    const taken = (): Lock[] => locks.filter((lock) => lock.isTaken);
+    const isDelayed = (): boolean => hasWrites && taken().length > 0;
+    await this.#waitForReleases(this.#releases, limits, isDelayed());
+    if (isDelayed()) await this.#releaseBehindWrites(taken(), leases, limits);
+    await this.#warnAbout(taken());
   }
 
-  /** Gives the earlier writes `ms` to complete. Those that have not been sent by then fail. */
-  async #finishWrites(ms: number): Promise<void> {
+  /** Gives the earlier writes `ms` to complete. The reads that have not been sent fail at once. */
+  #waitForWrites(ms: number): Promise<unknown> {
     const calls = this.#calls;
     calls.discardWaiting("reads");
-    await this.#waitFor(
+    return this.#waitFor(
       new Promise<void>((resolve) => calls.window.afterWrites(null, resolve)),
       ms,
     );
-    calls.discardWaiting("all");
+  }
+
+  /** If writes delay a release, the wait ends early enough to leave time for canceling them. */
+  #waitForReleases(
+    releases: Promise<unknown>,
+    limits: ReleaseLimits | undefined,
+    isDelayed: boolean,
+  ): Promise<unknown> {
+    if (limits === undefined) return releases;
+    const { releaseMs, timeoutAt } = limits;
+    const leftMs = timeoutAt + lastStepDelayMsMax - this.#calls.client.now;
+    return this.#waitFor(releases, isDelayed ? Math.min(releaseMs, leftMs) : releaseMs);
+  }
+
+  /**
+   * Cancels the writes that hold up the locks, which are then released as usual. A callback that
+   * awaits such a write gets an error, so it can return and release its lock too.
+   */
+  #releaseBehindWrites(
+    locks: readonly Lock[],
+    leases: readonly Lease[],
+    limits?: ReleaseLimits,
+  ): Promise<unknown> {
+    const { client, timeoutMs } = this.#calls;
+    this.#calls.cancelWrites();
+    // The revocation of a lease is a write too, so it may just have been canceled.
+    const ends = [...leases.map((lease) => lease.revoke()), ...locks.map((lock) => lock.finished)];
+    const leftMs = (limits?.timeoutAt ?? Number.POSITIVE_INFINITY) - client.now;
+    const waitMs = Math.max(Math.min(leftMs, timeoutMs, windDownMs), lastStepMs);
+    return this.#waitFor(Promise.allSettled(ends), waitMs);
+  }
+
+  async #warnAbout(locks: readonly Lock[]): Promise<void> {
+    if (locks.length === 0 || this.#hasWarned) return;
+    this.#hasWarned = true;
+    const names = [...new Set(locks.map(({ name }) => `the ${formatLockName(name)}`))];
+    const more = names.length > namedLocksMax ? ` and ${names.length - namedLocksMax} more` : "";
+    warn(
+      "lock-not-released",
+      `\`dispose\` could not release ${names.slice(0, namedLocksMax).join(", ")}${more} in time, so other clients may have to wait for the TTL`,
+      "A release needs the lock's callback to return, and the cluster to respond. To wait longer, pass a longer `timeoutMs` to `dispose`.",
+    );
+    // The runtime prints a warning in a later tick, and many programs exit right after `dispose`.
+    await this.#waitFor(undefined, 0);
   }
 
   async #hold<T>(
@@ -292,7 +352,7 @@ export class Holdings {
     ]);
   }
 
-  #waitFor(until: Promise<unknown>, ms: number): Promise<unknown> {
+  #waitFor(until: Promise<unknown> | undefined, ms: number): Promise<unknown> {
     const { client, machine, closed } = this.#calls;
     return machine.wait(sleep({ clock: client.clock, closed }, ms, { until }));
   }

@@ -19,6 +19,7 @@ export type WarningCode =
   | "job-not-added"
   | "limits-removed"
   | "literal-prefix"
+  | "lock-not-released"
   | "lock-unanswered"
   | "mirror-failing"
   | "move-without-limits"

@@ -18,6 +18,7 @@ test.each([
   async (options, workMs, warningCount) => {
     const warnings = stub(process, "emitWarning", () => {});
     const clock = new ManualClock();
+    const timeoutAt = clock.time + options.timeoutMs;
     const stopWithin = mock(() => clock.advance(300).then(() => ["job"]));
     const [workers, releaseAll] = [{ running: new Set([{ stopWithin }]) }, mock()];
     expect([
@@ -27,7 +28,7 @@ test.each([
     expect(stopWithin.mock.calls).toEqual([
       [{ timeoutMs: options.timeoutMs, requestMs: workMs ? 1000 : 70 }],
     ]);
-    expect(releaseAll.mock.calls).toEqual([[workMs && { workMs, releaseMs: 1000 }]]);
+    expect(releaseAll.mock.calls).toEqual([[workMs && { workMs, releaseMs: 1000, timeoutAt }]]);
     expect(warnings.mock.calls).toMatchObject(
       Array(warningCount).fill([
         expect.stringMatching(/^dispose: .*\. The default limits apply$/),

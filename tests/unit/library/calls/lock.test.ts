@@ -1,6 +1,6 @@
 /** Tests lock errors, timeouts and cleanup with a scripted `LockHolder`. */
 import { afterEach, describe, expect, test } from "bun:test";
-import { restoreStubs, settle, track } from "../../../support/harness/stubs.ts";
+import { restoreStubs, settle, stub, track } from "../../../support/harness/stubs.ts";
 import { requestsOf } from "../recipe-support.ts";
 import { closedText, play } from "./scripted-holdings.ts";
 import { formatError, listenerCount, refusalOf } from "./support.ts";
@@ -141,9 +141,12 @@ describe("a lock", () => {
     "with a %d ms timeout and disposal limits %j gives its callback %d ms to finish",
     async (timeoutMs, limits, ms) => {
       const { holdings, clock, holder } = await hold({ timeoutMs }, () => new Promise(() => {}));
+      const warnings = stub(process, "emitWarning", () => {});
       const disposed = track(holdings.releaseAll(limits));
       expect(clock.delays).toEqual([ms]);
       await clock.advance(ms);
+      expect(warnings.mock.calls).toMatchObject([[expect.stringContaining('lock "l"'), {}]]);
+      await clock.advance(0);
       expect([disposed.isSettled, holder.state]).toEqual([true, "requested"]);
     },
   );
