@@ -12,6 +12,8 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { type AdminResult, queryStatus, runAdminRequest } from "../connection/node-client.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { sleep } from "../platform/deferred.ts";
+import { lookupDirectly } from "../platform/direct-lookup.ts";
+import { HostResolver } from "../platform/resolve-host.ts";
 import type { AdminRefusalReason } from "../protocol/admin-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
@@ -29,7 +31,17 @@ const membershipTiming = {
   discoverMs: 30_000,
   responseMs: 500,
   roundMs: 5_000,
+  /** How often to check whether a host name has been resolved, while none has. */
+  resolvedMs: 20,
 } as const;
+
+const resolver = new HostResolver({ lookupOutOfTurn: lookupDirectly });
+
+/**
+ * Returns false until the host name has been resolved, which this call starts. A request to a silent
+ * name would wait for its lookup, although another member could respond at once.
+ */
+const isResolved = ({ host }: Address): boolean => resolver.addressesOf(host).length > 0;
 
 /** The state of the node's data folder at startup. */
 export type StartState = { readonly isFirstStart: boolean; readonly isLogEmpty: boolean };
@@ -163,7 +175,7 @@ export function isPromoted(
 /**
  * Returns the addresses to send membership requests to. The member addresses recorded in the log
  * come first, followed by the addresses from the command-line flags. The node's own address is left
- * out.
+ * out, and so are the host names that have not been resolved yet.
  */
 function targetAddresses({ config, replica }: MembershipOptions): readonly Address[] {
   const known = memberIds(replica.state.membership.current).flatMap(
@@ -171,7 +183,7 @@ function targetAddresses({ config, replica }: MembershipOptions): readonly Addre
   );
   const configured = [...(config.join?.addresses ?? []), ...config.peers.values()];
   return [...known, ...configured].filter(
-    (candidate) => !addressesEqual(candidate, config.advertise),
+    (candidate) => !addressesEqual(candidate, config.advertise) && isResolved(candidate),
   );
 }
 
@@ -230,14 +242,11 @@ export async function discoverClusterId(
   while (performance.now() < deadline) {
     if (signal.aborted) throw new StartCanceled();
     const timeoutMs = membershipTiming.responseMs;
-    for (const result of await queryStatus({
-      nodes: addresses,
-      keys,
-      timeoutMs,
-    })) {
+    const nodes = addresses.filter(isResolved);
+    for (const result of await queryStatus({ nodes, keys, timeoutMs })) {
       if (result.kind === "answered" && result.cluster !== 0) return result.cluster;
     }
-    await sleep(membershipTiming.responseMs);
+    await sleep(nodes.length === 0 ? membershipTiming.resolvedMs : membershipTiming.responseMs);
   }
   throw new OperatorError({
     code: "no-cluster",

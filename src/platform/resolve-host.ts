@@ -114,12 +114,21 @@ async function awaitLookup(
   return addresses;
 }
 
+function takesLongerThan(work: Promise<unknown>, ms: number): Promise<boolean> {
+  const { promise, resolve } = deferred<boolean>();
+  const cancel = systemClock.scheduleAt(addMs(systemClock.now(), ms), () => resolve(true));
+  void work.then(() => resolve(false));
+  return promise.finally(cancel);
+}
+
 type ResolvedHost = {
   /** The addresses from the last successful lookup. */
   addresses: readonly string[];
   usedAt: Millis;
   refreshAt: Millis;
   isFailing: boolean;
+  /** True while a lookup out of turn is scheduled or running. */
+  isOutOfTurn?: boolean;
   /** The latest lookup, which may still be pending. */
   lookup?: Promise<readonly string[]>;
   /** Resolves once the first call of `resolve` has stopped waiting. */
@@ -141,12 +150,18 @@ export class HostResolver {
   readonly #hosts = new Map<string, ResolvedHost>();
   readonly #queue: LookupQueue;
   readonly #clock: Pick<Clock, "now">;
+  readonly #lookupOutOfTurn: Lookup | undefined;
   readonly #onFailure: (host: string) => void;
   readonly #onFirstAddresses: ((host: string, addresses: readonly string[]) => void) | undefined;
 
   constructor(
     options: {
       readonly lookup?: Lookup;
+      /**
+       * Used for a name without an address if its lookup is slow, or waits behind a silent name. It
+       * must not occupy a thread, because any number of names can be silent.
+       */
+      readonly lookupOutOfTurn?: Lookup;
       readonly clock?: Pick<Clock, "now">;
       /**
        * Called when a lookup fails. Consecutive failures for the same name are reported only once.
@@ -159,6 +174,7 @@ export class HostResolver {
     this.#clock = options.clock ?? systemClock;
     this.#queue =
       options.lookup === undefined ? systemLookups : new LookupQueue(options.lookup, this.#clock);
+    this.#lookupOutOfTurn = options.lookupOutOfTurn;
     this.#onFailure = options.onFailure ?? (() => undefined);
     this.#onFirstAddresses = options.onFirstAddresses;
   }
@@ -210,9 +226,23 @@ export class HostResolver {
     const wantedMs = lookupTiming.refreshMs.min;
     known.refreshAt = addMs(now, wantedMs / 2);
     const lookup = this.#queue.request(host, addMs(now, wantedMs));
+    void this.#tryOutOfTurn(host, known, lookup);
     if (lookup === known.lookup) return;
     known.lookup = lookup;
     void lookup.then((addresses) => this.#onResult(host, known, addresses));
+  }
+
+  /** Finds a name's first addresses if `inTurn` is late. The result of `inTurn` then replaces them. */
+  async #tryOutOfTurn(host: string, known: ResolvedHost, inTurn: Promise<unknown>): Promise<void> {
+    const lookup = this.#lookupOutOfTurn;
+    if (lookup === undefined || known.addresses.length > 0 || known.isOutOfTurn === true) return;
+    known.isOutOfTurn = true;
+    const addresses = (await takesLongerThan(inTurn, lookupTiming.turnMs))
+      ? await lookup(host)
+      : [];
+    known.isOutOfTurn = false;
+    if (addresses.length > 0 && known.addresses.length === 0)
+      this.#onResult(host, known, addresses);
   }
 
   #onResult(host: string, known: ResolvedHost, addresses: readonly string[]): void {
