@@ -5,6 +5,7 @@
  * without waiting for the end of the iteration.
  */
 
+import { containerMemoryBytes } from "#resources";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
@@ -59,6 +60,8 @@ export type ClientMachine = Machine & {
   readonly holder?: string;
   /** The heap that long-lived objects may fill. Omitted if the runtime reports no limit. */
   readonly heapBytesMax?: () => number | undefined;
+  /** The memory limit of the process's container, or null if there is none. */
+  readonly containerMemoryBytes?: () => number | null;
   /**
    * Registers a listener that is called when a test changes the wall-clock time. The timers of
    * `clock` do not notice such a change, so code that is waiting for a wall-clock deadline should
@@ -79,6 +82,7 @@ export const realMachine: ClientMachine = {
   openSocket: openClientSocket,
   wait: (promise) => promise,
   heapBytesMax,
+  containerMemoryBytes,
 };
 
 /** The cluster to connect to, and the settings for the connection. */
@@ -115,6 +119,8 @@ export class Client {
   readonly totalBlockedMs: (now: Millis) => number;
   /** See `ClientMachine.heapBytesMax`. */
   readonly heapBytesMax: ClientMachine["heapBytesMax"];
+  /** See `ClientMachine.containerMemoryBytes`. */
+  readonly containerMemoryBytes: ClientMachine["containerMemoryBytes"];
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
@@ -142,9 +148,10 @@ export class Client {
   readonly #keys: RoleKeys;
 
   private constructor(core: ClientCore, socket: SecureSocket, target: ClientTarget) {
-    const { clock, heapBytesMax } = machineOf(target);
+    const { clock, heapBytesMax, containerMemoryBytes } = machineOf(target);
     this.#keys = target.keys;
     this.heapBytesMax = heapBytesMax;
+    this.containerMemoryBytes = containerMemoryBytes;
     this.clock = clock;
     this.#loop = new EventLoop(clock, (now) => this.#turn(now));
     this.#core = core;

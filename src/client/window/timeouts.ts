@@ -17,7 +17,25 @@ export type TimeoutsHost = FlightHost & {
   readonly clock: Clock;
   /** Returns the heap that long-lived objects may fill, if the runtime reports a limit. */
   readonly heapBytesMax?: (() => number | undefined) | undefined;
+  /** Returns the memory limit of the process's container, if there is one. */
+  readonly containerMemoryBytes?: (() => number | null) | undefined;
 };
+
+/** The limits for a lasting backlog. Values are not on the heap, but they do fill a container. */
+type MemoryLimits = { readonly heapBytesMax: number; readonly totalBytesMax: number };
+
+/** If the runtime reports no heap limit, the container's limit takes its place. */
+function memoryLimitsOf(host: TimeoutsHost): MemoryLimits {
+  const { bytesMax, memoryShareMax, runtimeBytes } = backlogLimits;
+  const shareOf = (bytes: number): number => Math.floor(memoryShareMax * bytes);
+  const none = Number.POSITIVE_INFINITY;
+  const heapBytes = host.heapBytesMax?.();
+  if (heapBytes !== undefined)
+    return { heapBytesMax: Math.min(shareOf(heapBytes), bytesMax), totalBytesMax: none };
+  const containerBytes = host.containerMemoryBytes?.() ?? none;
+  const usableBytes = Math.max(containerBytes - runtimeBytes, containerBytes / 2);
+  return { heapBytesMax: bytesMax, totalBytesMax: shareOf(usableBytes) };
+}
 
 const { defaultTimeoutMs, waitMsMax } = backlogLimits;
 
@@ -37,8 +55,8 @@ export class Timeouts {
   };
   /** The other unsent calls, which have timers of their own. */
   readonly #fixed = new Set<Call>();
-  /** The limit on `#heapBytes`. The runtime is only asked once a backlog has lasted. */
-  #heapBytesMax: number | null = null;
+  /** The runtime is only asked for its limits once a backlog has lasted. */
+  #memoryLimits: MemoryLimits | null = null;
   #bytes = 0;
   #heapBytes = 0;
   /** The active time since which there have always been unsent calls. */
@@ -80,16 +98,15 @@ export class Timeouts {
     else this.#fixDeadline(call, "too-much-memory");
   }
 
-  /** The heap's limit spares a single burst, whose calls already exist and would only fail. */
+  /** The `MemoryLimits` spare a single burst, whose calls already exist and would only fail. */
   #exceededLimit(activeAt: number): number | undefined {
-    const { bytesMax, heapShareMax } = backlogLimits;
+    const { bytesMax } = backlogLimits;
     if (this.#bytes > bytesMax) return bytesMax;
     if (activeAt - this.#backlogSince <= defaultTimeoutMs) return undefined;
-    this.#heapBytesMax ??= Math.min(
-      Math.floor(heapShareMax * (this.#host.heapBytesMax?.() ?? Number.POSITIVE_INFINITY)),
-      bytesMax,
-    );
-    return this.#heapBytes > this.#heapBytesMax ? this.#heapBytesMax : undefined;
+    this.#memoryLimits ??= memoryLimitsOf(this.#host);
+    const { heapBytesMax, totalBytesMax } = this.#memoryLimits;
+    if (this.#heapBytes > heapBytesMax) return heapBytesMax;
+    return this.#heapBytes + this.#bytes > totalBytesMax ? totalBytesMax : undefined;
   }
 
   remove(call: Call): void {

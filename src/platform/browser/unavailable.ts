@@ -45,3 +45,6 @@ export class AsyncLocalStorage<Store> {
 /** Stub for `hostname` in `node:os`. */
 export const hostname = (): string => "browser";
 export const networkInterfaces = (): Record<string, never> => ({});
+
+/** Stub for the `#resources` import. A browser has no container. */
+export const containerMemoryBytes = (): null => null;

@@ -37,6 +37,7 @@ export function play(settings) {
     store: null,
     replyBytesMax: 64 << 20,
     heapBytesMax: () => cluster.heapBytesMax,
+    containerMemoryBytes: () => cluster.containerMemoryBytes ?? null,
     deliveryListeners,
     totalBlockedMs: () => 0,
     explainTimeout: () => ({ kind: "no-answer", stage: "sent" }),

@@ -49,7 +49,7 @@ export class Process {
   readonly target: ClientTarget;
   readonly machine: Omit<
     Required<ClientMachine>,
-    "onTimeSkipped" | "onOpened" | "openDirectRoute" | "heapBytesMax"
+    "onTimeSkipped" | "onOpened" | "openDirectRoute" | "heapBytesMax" | "containerMemoryBytes"
   >;
   isDead = false;
   hasPaused = false;

@@ -210,6 +210,24 @@ test.each([
   expect(late[0]).toMatchObject(sheds ? shed : { kind: "committed" });
 });
 
+test.each([
+  ["small calls", { containerMemoryBytes: 16 << 20 }, put, 3000, "limit of 2 MiB"],
+  ["large values", { containerMemoryBytes: 528 << 20 }, largePut, 200, "limit of 100 MiB"],
+  ["values that fit", { containerMemoryBytes: 1 << 30 }, largePut, 250, null],
+  ["values in a large container", { containerMemoryBytes: 2 ** 34 }, largePut, 1000, null],
+  ["values without a container", {}, largePut, 1000, null],
+  ["a heap limit", { containerMemoryBytes: 16 << 20, heapBytesMax: 1 << 30 }, put, 3000, null],
+])("a container's limit replaces a missing heap limit: %s", (_, limits, call, count, text) => {
+  const { clock, burst, finish } = play({ workMs: call === put ? 10 : 100, ...limits });
+  const first = burst(count, call);
+  clock.advance(5100);
+  const [late] = burst(1, call);
+  finish();
+  expect(kindsOf(first)).toEqual(["committed"]);
+  const shed = { kind: "rejected", ms: 5000, text: expect.stringContaining(text ?? "") };
+  expect(late).toMatchObject(text === null ? { kind: "committed" } : shed);
+});
+
 test("a blocked event loop does not make a backlog count as lasting", () => {
   const { clock, host, burst, finish } = play({ workMs: 2, heapBytesMax: 40 << 20 });
   burst(8000, put);
