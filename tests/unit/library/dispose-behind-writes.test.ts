@@ -102,6 +102,7 @@ describe("`dispose` releases the locks", () => {
     world.upload({ count: 1, signal: stop.signal }).map(outcomeOf);
     await world.cluster.advance(100);
     stop.abort();
+    await world.boat.lock("acquired after the write", ttl);
     await world.boat.dispose({ timeoutMs: 0 });
     expect([await entryCount(world), warnings]).toEqual([0, []]);
   });
@@ -160,6 +161,15 @@ describe("`dispose` releases the locks", () => {
     world.upload({ count: 30, bytes: 10_000 }).map(outcomeOf);
     await boat.dispose({ timeoutMs: 0 });
     expect([await entryCount(world), await world.keysIn("alive")]).toEqual([0, []]);
+  });
+
+  test("without waiting for the response timeout of a large write", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    await boat.lock("a", ttl);
+    world.upload({ count: 1, bytes: 1_400_000 }).map(outcomeOf);
+    expect(await durationOf(cluster, boat.dispose({ timeoutMs: 0 }))).toBeWithin(2000, 2400);
+    expect([await entryCount(world), warnings]).toEqual([0, []]);
   });
 
   test("even if the link loses the first attempt to cancel the writes", async () => {
@@ -226,6 +236,7 @@ describe("`dispose` warns", () => {
       {
         code: "lock-not-released",
         text: '`dispose` could not release the lock "a", the semaphore "s" in time, so other clients may have to wait for the TTL',
+        detail: expect.stringContaining("pass a longer `timeoutMs`"),
       },
     ]);
     expect(await entryCount(world)).toBe(3);
