@@ -114,7 +114,8 @@ export const errorTable = {
     library: "revision-unavailable",
     commandLine: "revision-unavailable",
     exitCode: negative,
-    advice: "read again if a later value will do, or wait for the read before you write its key again",
+    advice:
+      "read again if a later value will do, or wait for the read before you write its key again",
   },
   "outcome-unknown": {
     library: "outcome-unknown",
