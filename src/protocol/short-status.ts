@@ -39,6 +39,11 @@ export type ShortStatus = {
   /** Why writes are being throttled. Null unless the node is a leader that is throttling them. */
   readonly slowdown: Slowdown | null;
   /**
+   * The size of the undelivered replies that the node holds for all its clients before it drops some.
+   * The full status omits it, and so do releases up to 0.10.0.
+   */
+  readonly replyBytesMax?: number;
+  /**
    * Set if the node is still starting up and replaying its log. Only `parseShortStatus` sets this.
    */
   readonly isReplaying?: true;
@@ -53,8 +58,19 @@ export const replayingRole = "replaying";
  */
 export function formatShortStatus(
   status: ShortStatus,
-): Record<"addresses" | "software" | "level" | "settled" | "slowdown", readonly Sexp[]> {
-  const { addresses, release, supportedLevel, level, slowdown, unheard = [] } = status;
+): Record<
+  "addresses" | "software" | "level" | "settled" | "slowdown" | "replies",
+  readonly Sexp[]
+> {
+  const {
+    addresses,
+    release,
+    supportedLevel,
+    level,
+    slowdown,
+    replyBytesMax,
+    unheard = [],
+  } = status;
   return {
     addresses: [
       tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address))),
@@ -68,6 +84,7 @@ export function formatShortStatus(
     settled: status.isLevelSettled === true ? [tagged("level-is-settled")] : [],
     slowdown:
       slowdown === null ? [] : [tagged("slows-writes", symbol(slowdown.cause), slowdown.node)],
+    replies: replyBytesMax === undefined ? [] : [tagged("reply-bytes", replyBytesMax)],
   };
 }
 
@@ -89,6 +106,7 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
   const unheard = (getField(value, "unheard") ?? []).flatMap((item) =>
     item.kind === "integer" ? item.value : [],
   );
+  const replyBytesMax = getIntegerField(value, "reply-bytes");
   return {
     id: id.value,
     ...(unheard.length > 0 && { unheard }),
@@ -98,6 +116,7 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
     level,
     ...(getField(value, "level-is-settled") !== null && { isLevelSettled: true }),
     slowdown: parseSlowdown(value),
+    ...(replyBytesMax !== null && { replyBytesMax }),
     ...(getTextField(value, "role") === replayingRole && { isReplaying: true }),
   };
 }

@@ -159,19 +159,17 @@ export function describeSlowFollowers(followers: readonly SlowFollower[]): reado
  * one datagram.
  */
 export function describeForClients(status: ShortStatus, machine: readonly Sexp[]): string {
-  const { addresses, software, level, settled, slowdown } = formatShortStatus(status);
-  return formatSexp(
-    tagged(
-      "node",
-      status.id,
-      ...addresses,
-      ...software,
-      ...level,
-      ...settled,
-      ...machine,
-      ...slowdown,
-    ),
-  );
+  const { addresses, software, level, settled, slowdown, replies } = formatShortStatus(status);
+  const fields = [
+    ...addresses,
+    ...software,
+    ...level,
+    ...settled,
+    ...machine,
+    ...slowdown,
+    ...replies,
+  ];
+  return formatSexp(tagged("node", status.id, ...fields));
 }
 
 type Software = Pick<ReplicaTransportSettings, "release" | "supportedLevel">;
