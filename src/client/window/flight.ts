@@ -90,6 +90,11 @@ export class Flight {
     return this.#size.closedUntil;
   }
 
+  /** See `setFull`. */
+  get isFull(): boolean {
+    return this.#isFull;
+  }
+
   /** A drain can take seconds, so the other lanes stay open until the busiest one is empty. */
   #isOpenDuringDrain(lane: Lane): boolean {
     return lane !== this.#busiest && this.#loads[this.#busiest].calls > 0;

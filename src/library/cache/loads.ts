@@ -123,7 +123,7 @@ export class Loads {
       return json;
     } finally {
       const isCurrent = this.#remove(key, group);
-      if (json !== undefined && isCurrent && isStored && !this.#calls.window.hasBacklog)
+      if (json !== undefined && isCurrent && isStored && !this.#calls.window.isFull)
         this.#store(json, lookup);
     }
   }

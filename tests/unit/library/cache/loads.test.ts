@@ -170,6 +170,14 @@ test("the write is skipped while the client has a backlog", async () => {
   expect(await stored()).toBeUndefined();
 });
 
+test("a call that only waits for its own key is no backlog", async () => {
+  const { result, finish } = await startLoad();
+  const calls = Promise.all([t.boat.increment("views"), t.boat.get("views")]);
+  finish();
+  await Promise.all([result, calls]);
+  expect(await stored()).toBe("slow");
+});
+
 test("an aborted call leaves the load to the others", async () => {
   const controller = new AbortController();
   const { result, finish } = await startLoad({ signal: controller.signal });
