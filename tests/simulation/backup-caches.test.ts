@@ -171,7 +171,10 @@ test("a dry run and the restore of a prefix leave the caches alone", async () =>
 test("keys under the prefix are restored below level 9, and otherwise skipped with a warning", async () => {
   const [saved, { target }] = [await createFilled(8), memoryTarget()];
   await saved.backUp(target);
-  expect((await saved.restore(target, { overwrites: true })).warnings).toEqual([]);
+  expect(await saved.restore(target, { overwrites: true })).toMatchObject({
+    counts: { added: 0, unchanged: 4 },
+    warnings: [],
+  });
   expect(saved.content()).toHaveLength(4);
   const site = await createEmpty();
   const { counts, warnings } = await site.restore(target);

@@ -44,6 +44,8 @@ test("unstorage lists, watches, expires and clears the cache's entries", async (
   await t.cluster.advance("1s");
   expect(events).toEqual(["update a:1", "update b:1", "update b:2", "remove b:2", "remove a:1"]);
   expect(await keys()).toEqual(["~boat-cache/other/:a:1", "~boat-cache/pages/:b:1"]);
+  await driver.removeItem("b:1");
+  expect(await driver.hasItem("b:1")).toBe(false);
   await driver.dispose();
 });
 

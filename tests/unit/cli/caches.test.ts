@@ -77,6 +77,11 @@ test("`import` skips the keys under the caches' prefix, and says so", async () =
   expect(await boat.count()).toBe(1);
 });
 
+test("below feature level 9, there are no metrics for caches", async () => {
+  const { boat } = await start(8);
+  expect(await boat.metrics()).not.toMatch(/^rusty_boat_cache_/m);
+});
+
 test("below feature level 9, `import` writes those keys", async () => {
   const { boat, run } = await start(8);
   expect((await run(["import", "-"], { stdin: input })).stderr).toBe("");

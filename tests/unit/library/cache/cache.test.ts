@@ -40,7 +40,10 @@ test("a name and a key can be as long together as a stored key allows", async ()
   const name = "n".repeat(storeLimits.keyBytesMax - "~boat-cache//:k".length);
   expect(await t.boat.cache(name).get("k")).toBeNull();
   expect((await errorOf(t.boat.cache(name).get("kk"))).message).toContain("at most 1 bytes");
-  expect((await errorOf(() => t.boat.cache(`${name}n`))).code).toBe("key-too-long");
+  expect(await errorOf(() => t.boat.cache(`${name}n`))).toMatchObject({
+    code: "key-too-long",
+    message: expect.stringContaining("cache: `name` must be at most"),
+  });
 });
 
 test("an entry is listed like any other key, and expires after its TTL", async () => {

@@ -174,9 +174,10 @@ describe("jobs that add follow-up jobs in a full store", () => {
   });
 
   test.each([
-    ["`tx.add`", (tx) => tx.add(t.boat.queue("q2"), followUp.repeat(30))],
-    ["`add`", () => t.boat.queue("q2").add(followUp)],
-  ])("with %s to another queue, the error names the largest queue", async (_, handler) => {
+    ["`tx.add` to another queue", (tx) => tx.add(t.boat.queue("q2"), followUp.repeat(30))],
+    ["`add` to another queue", () => t.boat.queue("q2").add(followUp)],
+    ["`tx.put`", (tx) => tx.put("k", followUp.repeat(30))],
+  ])("with %s, the error names the largest queue", async (_, handler) => {
     const [message] = await runInFullStore(handler, 1);
     expect(message).toContain('Queue "q" uses');
     expect(message).not.toContain(advice);
