@@ -4,7 +4,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
 import { Destination } from "../../src/backup/destination.ts";
 import { loadBackup } from "../../src/backup/load.ts";
-import { CompactedError } from "../../src/backup/source.ts";
+import { BackupSource, CompactedError } from "../../src/backup/source.ts";
 import type { BackupTarget } from "../../src/backup/target.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
@@ -118,6 +118,20 @@ test("a node that is down does not delay a copy that leaves out entries", async 
   const began = cluster.now;
   using copy = await machineOf(target).wait(source.copy(allKeys, { omitsCaches: true }));
   expect([[...copy.pages()], cluster.now - began < 900]).toEqual([[], true]);
+});
+
+test("a node that has not applied the level yet does not hide the caches", async () => {
+  const statusAt = (level: number): string =>
+    `(node 1 (role follower) (term 1) (commit 1) (log (last 1)) (supported-level 9) (level ${level}))`;
+  const nodes = {
+    now: 0,
+    report: () => [8, 9].map((level) => ({ address: level })),
+    submitToNode: async ({ address }) => ({
+      kind: "node-response",
+      response: { kind: "status", text: statusAt(address) },
+    }),
+  };
+  expect(await new BackupSource({ nodes, throwIfAborted() {} }).hasCaches()).toBe(true);
 });
 
 test("a revision between many writes to a cache can be restored", async () => {

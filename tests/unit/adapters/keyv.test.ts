@@ -20,3 +20,10 @@ test("keyv: a fractional TTL is accepted", async () => {
   await using cluster = await testCluster();
   expect(await new KeyvBoat(await cluster.connect()).set("k", "v", 1500.5)).toBe(true);
 });
+
+test("keyv: delete() returns whether the key existed", async () => {
+  await using cluster = await testCluster();
+  const store = new KeyvBoat(await cluster.connect());
+  await store.set("k", "v");
+  expect([await store.delete("k"), await store.delete("k")]).toEqual([true, false]);
+});

@@ -1,5 +1,7 @@
 /** Tests how concurrent calls of `getOrLoad` share their work, and what they do after a failure. */
-import { expect, mock, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
+import { Calls } from "../../../../src/library/calls.ts";
+import { TimeoutError } from "../../../../src/library/errors.ts";
 import { useWarnings } from "../jobs/support.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
 
@@ -242,4 +244,16 @@ test("closing the client ends its reads with an error, and its writes without a 
   expect([await result, (await reading).code]).toEqual(["slow", "closed"]);
   await t.cluster.advance(100);
   expect(warnings).toEqual([]);
+});
+
+test("a read whose revision has left the history is a miss", async () => {
+  const reply = { kind: "revision-unavailable", revision: 2 };
+  using _ = spyOn(Calls.prototype, "send").mockResolvedValueOnce({ kind: "committed", reply });
+  expect([await cache().get("k"), warnings]).toEqual([null, []]);
+});
+
+test("a read that a node of another release refuses is an error", async () => {
+  const refused = new TimeoutError("refused", { code: "refused", applied: "no" });
+  using _ = spyOn(Calls.prototype, "send").mockRejectedValueOnce(refused);
+  expect(await errorOf(read(expect.unreachable))).toBe(refused);
 });
