@@ -71,7 +71,7 @@ test("if other data fills the store, `put` returns false, and `getOrLoad` still 
   expect(await cache.get("k")).toBeNull();
 });
 
-test("a `get` between writes never sees a later value", async () => {
+test("a `get` between writes never sees a later value [slow]", async () => {
   const cache = t.boat.cache("c");
   const calls = times(300, (at) => [cache.put("k", `${at}`.padEnd(20_000)), cache.get("k")]);
   for (const [at, [, read]] of calls.entries())

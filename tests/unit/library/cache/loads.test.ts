@@ -89,9 +89,9 @@ test("a call joins a running load without a request, also through a namespace", 
   expect([await first, await second]).toEqual([1, 1]);
 });
 
-test("a burst on one key loads once, and stores the value", async () => {
+test("a burst on one key loads once, and stores the value [slow]", async () => {
   const load = mock(() => 1);
-  expect(await Promise.all(times(5000, () => read(load)))).toEqual(times(5000, () => 1));
+  expect(new Set(await Promise.all(times(30_000, () => read(load))))).toEqual(new Set([1]));
   expect([load.mock.calls.length, await stored()]).toEqual([1, 1]);
 });
 
