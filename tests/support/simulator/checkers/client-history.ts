@@ -2,10 +2,12 @@
  * Converts client requests into a history for the linearizability checker, which does not look at
  * the log. The history covers only single-key operations, and omits stale reads and lists.
  */
+
 import { unreachable } from "../../../../src/base/assert.ts";
 import { toBinaryString } from "../../../../src/base/bytes.ts";
 import { crc32 } from "../../../../src/base/checksum.ts";
 import { noRevision } from "../../../../src/base/ids.ts";
+import { isCacheKey } from "../../../../src/store/operations/cache-keys.ts";
 import type { Operation, Reply } from "../../../../src/store/operations/command.ts";
 import { isInRange } from "../../../../src/store/operations/command.ts";
 import type {
@@ -32,6 +34,8 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
     for (const operation of toRegisterOperations(request)) {
       const { key } = operation;
       if (key.startsWith(incrKeyPrefix)) continue;
+      // A register cannot be evicted. The oracle checks the reads of cache entries against the model.
+      if (isCacheKey(key)) continue;
       // The register model cannot represent a lease, which may delete its keys at any time, or a
       // range delete, which removes many keys together.
       if (leased.has(key) || deletedRanges.some((range) => isInRange(range, key))) continue;
