@@ -9,6 +9,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { actorOfAuthor } from "../../../src/store/access/actors.ts";
+import { capacityFact } from "../../../src/store/facts/capacity.ts";
 import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
 import { cacheBytes, usedBytes, usedBytesWithCaches } from "../../../src/store/keys/quota.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
@@ -155,6 +156,14 @@ describe("eviction", () => {
     expect([bench.entries(), bench.isTimerDue]).toEqual([[], false]);
   });
 
+  test("before the store knows the time, only an entry's TTL is not a lease", () => {
+    const bench = new Bench();
+    const expiry = { kind: "ttl", ttlMs: 9000 };
+    const leasesAfter = (key) =>
+      bench.write(put(key, 1, { expiry })) && bench.store.leases.byId.size;
+    expect([entry("a"), "other"].map(leasesAfter)).toEqual([0, 1]);
+  });
+
   test("a step can move an entry's value to another key", () => {
     const bench = new Bench();
     const value = new Uint8Array(20_000).fill(7);
@@ -253,6 +262,16 @@ describe("deleting a range", () => {
     // The tombstones take about 10.5 MiB, of which a node has 8 MiB to spare.
     expect(before - cacheBytes(bench.store)).toBeWithin(2 << 20, 2.5 * 2 ** 20);
     expect(bench.keysBelow("k")).toEqual([]);
+  });
+
+  test("does not evict the entries that it deletes itself", () => {
+    const bench = new Bench().setQuota(16 << 20, 1 << 16);
+    bench.fill("k".repeat(1000), 10_000);
+    bench.write(put(entry("k", "a"), 1));
+    for (let at = 0; at < 40; at++) bench.write(put(entry(at), 100_000));
+    const reply = bench.write({ ...clear(""), from: "k", to: cachePrefixOf("b") });
+    // The tombstones lack 0.64 MB, which takes seven of the other entries.
+    expect([reply.keys, bench.entries("a"), bench.entries().length]).toEqual([10_001, [], 33]);
   });
 
   test("a restore takes a store with only entries for empty, and deletes them", () => {
@@ -409,6 +428,21 @@ describe("what operators see", () => {
     expect(status(old)).toEqual(["(reserved-keys 3)"]);
     const { pacing } = current.machine;
     expect([pacing.memoryBytes(), pacing.evictableBytes()]).toEqual([bytes, bytes]);
+  });
+
+  test("the breakdown of the space, which a restore relies on, leaves the caches out", () => {
+    const bench = new Bench().setQuota(100_000);
+    const space = () =>
+      formatSexp(
+        capacityFact(
+          { machine: () => bench.machine, members: () => [1] },
+          () => bench.store.quota,
+        ).describe()[0],
+      );
+    bench.write(put("a", 27));
+    expect(space()).not.toContain("breakdown");
+    bench.write(put(entry("a"), 5000));
+    expect(space()).toContain("(breakdown (stored 100) (index 0)");
   });
 
   test("caches raise no warning, and are not blamed for a store that other data fills", () => {
