@@ -203,7 +203,7 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     case "overwritten":
       return refusal(
         reason.kind,
-        "this client wrote the key again before the read could be sent, and the earlier value is no longer available",
+        "this client wrote the key again before the read was answered, and the earlier value is no longer available",
       );
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));

@@ -121,6 +121,8 @@ export class Client {
   readonly heapBytesMax: ClientMachine["heapBytesMax"];
   /** See `ClientMachine.containerMemoryBytes`. */
   readonly containerMemoryBytes: ClientMachine["containerMemoryBytes"];
+  /** See `ClientMachine.unixMs`. */
+  readonly unixMs: () => number;
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
@@ -148,8 +150,9 @@ export class Client {
   readonly #keys: RoleKeys;
 
   private constructor(core: ClientCore, socket: SecureSocket, target: ClientTarget) {
-    const { clock, heapBytesMax, containerMemoryBytes } = machineOf(target);
+    const { clock, heapBytesMax, containerMemoryBytes, unixMs = Date.now } = machineOf(target);
     this.#keys = target.keys;
+    this.unixMs = unixMs;
     this.heapBytesMax = heapBytesMax;
     this.containerMemoryBytes = containerMemoryBytes;
     this.clock = clock;

@@ -213,6 +213,7 @@ export class SimClient {
       get store() {
         return core.store;
       },
+      unixMs: clock.unixMs,
       get replyBytesMax() {
         return core.replyBytesMax;
       },

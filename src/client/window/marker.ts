@@ -9,9 +9,10 @@
  */
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
-import type { GetOperation, Operation } from "../../store/operations/command.ts";
+import { type GetOperation, type Operation, ownExpiryOf } from "../../store/operations/command.ts";
 import { type Call, createCall, isUnsent } from "../call.ts";
 import { createLink, findLinks, type Link, replaceLink } from "../link.ts";
+import { requestOf } from "../pending-requests.ts";
 import type { Rejection, RequestResult } from "../request.ts";
 import { backlogLimits } from "./backlog.ts";
 
@@ -46,6 +47,20 @@ const linkOf = ({ link }: Call): Link => must(link, "a following read has a link
 /** Returns the links that a read must follow, and that its marker must therefore follow. */
 export const writesBefore = (read: Call): readonly Link[] =>
   findLinks(linkOf(read).after, ({ kind, state }) => kind !== "read" && state !== "closed");
+
+/**
+ * Returns true if a write before the read sets an expiry time that has already passed. The leader
+ * deletes such a key only after it has applied the write, so a marker read would still find it.
+ */
+export const followsPastExpiry = (read: Call, unixMs: number): boolean =>
+  writesBefore(read).some((write) => setsPastExpiry(requestOf(write).operation, unixMs));
+
+function setsPastExpiry(step: Operation, unixMs: number): boolean {
+  if (step.kind === "txn")
+    return [...step.success, ...step.failure].some((inner) => setsPastExpiry(inner, unixMs));
+  const expiry = ownExpiryOf(step);
+  return expiry?.kind === "at" && expiry.expiresAt <= unixMs;
+}
 
 /** Creates the marker for these reads. Whatever had to follow them now follows the marker. */
 export function createMarker(reads: readonly Call[], now: Millis): Call {

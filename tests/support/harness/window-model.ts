@@ -35,6 +35,7 @@ export function play(settings) {
       return clock.now();
     },
     store: null,
+    unixMs: clock.unixMs,
     replyBytesMax: 64 << 20,
     heapBytesMax: () => cluster.heapBytesMax,
     containerMemoryBytes: () => cluster.containerMemoryBytes ?? null,

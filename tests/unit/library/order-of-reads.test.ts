@@ -130,6 +130,34 @@ describe("a transaction of only get steps", () => {
   });
 });
 
+describe("a read between two writes", () => {
+  const writes = {
+    put: (boat, expiresAt) => boat.put("k", "1", { expiresAt }),
+    expire: (boat, expiresAt) => boat.expire("k", { expiresAt }),
+    transaction: (boat, expiresAt) => boat.txn({ do: [{ put: "k", value: "1", expiresAt }] }),
+  };
+
+  test.each(Object.keys(writes))(
+    "treats a key as missing if a %s has set a past expiry",
+    async (name) => {
+      using world = await start();
+      const { cluster, boat } = world;
+      async function readBetween(expiresAt) {
+        await boat.put("k", "1");
+        const startedAt = cluster.now;
+        writes[name](boat, expiresAt);
+        const reads = [textOf(boat.get("k")), textsOf(readAll(boat, ["k"]))];
+        await boat.put("k", "2");
+        return { ms: cluster.now - startedAt, seen: (await Promise.all(reads)).flat() };
+      }
+      const future = await readBetween(cluster.timeOfDay + 60_000);
+      expect(future.seen).toEqual(["1", "1"]);
+      expect(future.ms).toBeLessThan(20);
+      expect((await readBetween(cluster.timeOfDay - 1000)).seen).toEqual([null, null]);
+    },
+  );
+});
+
 describe("a write that waits for a read", () => {
   /** Each pair takes two round trips, because no write can pass a transaction with a condition. */
   const slowPairs = (boat, count) =>
