@@ -145,7 +145,6 @@ export const coverageCounters = {
   "evictions-for-lower-quota": "cache entries evicted because the quota fell",
   "entries-unfit": "cache entries that could not be stored",
   "watch-puts-omitted": "puts of cache entries that a watch omitted",
-  "caches-held-back": "clusters that stayed at level 8, because the caches' prefix held keys",
   jumps: "jumps of the revision",
   incremented: "values incremented",
   "not-incremented": "increments rejected: not an integer, or out of range",
@@ -223,7 +222,6 @@ export const coverageCounters = {
 
 /** The counters for situations that occur in fewer than 1 in 50 seeds. */
 const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
-  "caches-held-back",
   "snapshots-at-stop",
   "repairs-refused",
   "journal-reads-failed",

@@ -217,7 +217,9 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
   const leases = drawLeasePlan(random);
   const spares = (growsFromOne ? 2 : 1) + random.below(4);
   const caches = drawCaches(seededRandom(seed + 2 ** 29 + 5));
-  const start = drawStart(seededRandom(seed + 2 ** 36));
+  // A log that is not new usually stays at the first feature level, which has no caches.
+  const needsNewLog = caches.percent > 0 && !caches.startsEarly;
+  const start = needsNewLog ? newLog : drawStart(seededRandom(seed + 2 ** 36));
   return {
     seed,
     servers,
@@ -288,7 +290,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
  * `startsEarly` is set, the clients also write under the caches' prefix below feature level 9.
  */
 function drawCaches(random: Random): { readonly percent: number; readonly startsEarly: boolean } {
-  return { percent: pick(random, [0, 0, 0, 0, 40, 80]), startsEarly: random.below(4) === 0 };
+  return { percent: pick(random, [0, 0, 0, 0, 70, 95]), startsEarly: random.below(4) === 0 };
 }
 
 /**
@@ -300,7 +302,7 @@ function drawCapacities(
   { isRequired, hasCaches }: Readonly<Record<"isRequired" | "hasCaches", boolean>>,
 ): readonly Capacity[] {
   if (!bernoulli(random, 0.2) && !isRequired && !hasCaches) return [];
-  const bytesMin = pick(random, hasCaches ? [1200, 2500, 4000] : [300, 800, 2500]);
+  const bytesMin = pick(random, hasCaches ? [1500, 2000, 2500] : [300, 800, 2500]);
   return Array.from({ length: serversMax }, () => {
     const memoryBytes = bytesMin + random.below(bytesMin);
     return { memoryBytes, diskBytes: memoryBytes, historyBytes: 4000 + random.below(20_000) };

@@ -68,7 +68,6 @@ export class StoreChecker implements MachineModel {
       reference.raiseLevel(entry.index, entry.body, this.#limitsAt(entry.body));
       if (!hadCaches && reference.cacheSize > 0)
         throw new Violation("I28", `entry ${entry.index} turns existing keys into cache entries`);
-      if (entry.body === 8) this.#coverage.add("caches-held-back");
     }
     if (entry.kind !== "command") return;
     const command = must(decodeCommand(entry.body), "a committed command can be decoded");

@@ -25,6 +25,8 @@ const tenantPrefix = "tenant/";
 const tenantCache = `${tenantPrefix}pages`;
 /** Several leases may exist at once, so an ID near the newest index often names one. */
 const recentLeases = 8;
+/** More than the caches' share in most runs. */
+const oversizedBytes = 3000;
 
 export class CacheRequests {
   readonly #model: StoreModel;
@@ -85,7 +87,8 @@ export class CacheRequests {
       const expected = this.#model.versionAt(key, Number.POSITIVE_INFINITY)?.value;
       return { kind: "cas", key, expected: expected ?? this.#value(), value: this.#value() };
     }
-    if (drawn > 5) return this.#step(caches, isNamed);
+    if (drawn === 2) return putOperation(this.#storedEntry(caches), new Uint8Array(oversizedBytes));
+    if (drawn > 6) return this.#step(caches, isNamed);
     const success = Array.from({ length: 2 + random.below(4) }, () => this.#step(caches, isNamed));
     return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
   }
@@ -97,7 +100,8 @@ export class CacheRequests {
     switch (random.below(16)) {
       case 0:
       case 1:
-        return putOperation(other, this.#value());
+        // Larger values would often leave no space for any entry.
+        return putOperation(other, this.#value().slice(0, 200));
       case 2:
       case 3:
         return { kind: "delete", key: pick(random, [key, other, other]) };
@@ -126,10 +130,18 @@ export class CacheRequests {
     return cachePrefixOf(pick(this.#random, caches)) + this.#random.below(6);
   }
 
+  /** Picks an entry that exists, if there is one. */
+  #storedEntry(caches: readonly string[]): string {
+    const prefix = cachePrefixOf(pick(this.#random, caches));
+    const isStored = (key: string): boolean =>
+      key.startsWith(prefix) && this.#model.versionAt(key, Number.POSITIVE_INFINITY)?.value != null;
+    return this.#model.keys.find(isStored) ?? this.#entry(caches);
+  }
+
   /** Generates a value that is unique within the run. A few are too large for a small store. */
   #value(): Uint8Array {
     const name = encodeUtf8(`entry ${++this.#valueCount}`);
-    const bytesMax = pick(this.#random, [20, 20, 20, 200, 200, 1500]);
+    const bytesMax = pick(this.#random, [20, 20, 200, 200, 400, 1000]);
     const value = new Uint8Array(name.length + this.#random.below(bytesMax));
     value.set(name);
     return value;
