@@ -8,11 +8,15 @@ import { getOperation, putOperation } from "../../../src/store/operations/comman
 
 export const isProbe = ({ kind }) => kind === "noop" || kind === "list";
 
-const replies = { list: { kind: "listed", revision: 7, items: [] }, get: { kind: "absent" } };
-const answerTo = ({ kind }) => ({
-  kind: "committed",
-  reply: replies[kind] ?? { kind: "range-deleted", revision: 7 },
-});
+/** Every key has the same value, or none. */
+function answerTo({ kind }, value: Uint8Array | undefined) {
+  const replies = {
+    list: { kind: "listed", revision: 7, items: value ? [{ value }] : [] },
+    get: value ? { kind: "found", value } : { kind: "absent" },
+  };
+  return { kind: "committed", reply: replies[kind] ?? { kind: "range-deleted", revision: 7 } };
+}
+
 const timeout = { kind: "unknown", reason: "deadline", requestId: null };
 
 export function play(settings) {
@@ -61,7 +65,7 @@ export function play(settings) {
             return waitUntil(extendDeadline(deadline, request));
           Object.assign(request, {
             state: "completed",
-            result: isAnswered ? answerTo(operation) : timeout,
+            result: isAnswered ? answerTo(operation, cluster.value) : timeout,
           });
           onResult(request.result, request);
           clock.defer(onDelivered);

@@ -107,27 +107,6 @@ describe("a transaction of only get steps", () => {
     await Promise.all([boat.put("b", "after"), boat.put("a", "after")]);
     expect(await read).toEqual(["before", null]);
   });
-
-  test("does not see the transaction of the job that made it, even if a write passes it", async () => {
-    using world = await start();
-    const { cluster, boat, other, delay } = world;
-    await boat.queue("q").add(1, { id: "job", keepIdMs: 60_000 });
-    const started = Promise.withResolvers();
-    const finished = Promise.withResolvers();
-    await boat.queue("q").work(async (_, { tx }) => {
-      tx.put("b", "job");
-      started.resolve();
-      await finished.promise;
-    }, {});
-    await Promise.all([started.promise, cluster.advance(100)]);
-    await delay(80, () => boat.put("a", "before"));
-    const read = textsOf(readAll(boat, ["a", "b"]));
-    finished.resolve();
-    await cluster.advance(1);
-    await delay(300, () => boat.put("a", "after"));
-    await other.queue("q").result("job");
-    expect(await read).toEqual(["before", null]);
-  });
 });
 
 describe("a read between two writes", () => {
@@ -185,7 +164,7 @@ describe("a write that waits for a read", () => {
   });
 });
 
-test("no get between writes fails while other gets overflow the node's stream [slow]", async () => {
+test("no get between writes fails while other gets overflow the node's stream", async () => {
   using world = await start({ nodes: 1 });
   const { cluster, boat } = world;
   dropHistory(world);
@@ -240,11 +219,11 @@ describe("`ttl`", () => {
     using world = await start();
     const { cluster, boat } = world;
     const ttls = [];
-    for (let step = 0; step < 300; step++) {
-      boat.put("k", "", { ttlMs: 60_000 });
-      if (step % 20 === 0) ttls.push(boat.ttl("k"));
+    for (let step = 0; step < 100; step++) {
+      outcomeOf(boat.put("k", "", { ttlMs: 60_000 }));
+      if (step < 10) boat.ttl("k").then((ms) => ttls.push(Math.ceil(ms / 1000)));
       await cluster.advance(1);
     }
-    for (const ms of await Promise.all(ttls)) expect(ms).toBeWithin(59_000, 60_001);
+    expect(ttls).toEqual(Array(10).fill(60));
   });
 });

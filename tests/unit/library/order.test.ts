@@ -71,6 +71,7 @@ describe("a write that is delayed", () => {
     ["a get at a revision", (boat) => boat.get("k", { at: 2 })],
     ["a rate limit", (boat) => boat.rateLimit("k", { limit: 1, windowMs: 1000 })],
     ["a lease", (boat) => boat.lease({ ttlMs: 10_000 })],
+    ["a job with another ID", (boat) => boat.queue("q").add(2, { id: "other" })],
     ["the status of its job", (boat) => boat.queue("q").get("id")],
   ])("does not hold up %s", async (_, call) => {
     using world = await start();
