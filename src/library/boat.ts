@@ -12,6 +12,7 @@ import type {
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import { Cache } from "./cache/cache.ts";
+import { Clears } from "./cache/clears.ts";
 import { Loads } from "./cache/loads.ts";
 import { withStack } from "./call-stack.ts";
 import {
@@ -112,6 +113,7 @@ export class Boat {
   readonly #watches: Watches;
   readonly #monitor: Monitor;
   readonly #loads: Loads;
+  readonly #clears: Clears;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
   /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
@@ -129,6 +131,7 @@ export class Boat {
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
       this.#loads = new Loads(calls);
+      this.#clears = new Clears();
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         boat: this,
@@ -168,6 +171,7 @@ export class Boat {
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;
     this.#loads = root.#loads;
+    this.#clears = root.#clears;
     this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
@@ -377,7 +381,10 @@ export class Boat {
     const calls = this.#calls;
     const viewOf = (prefix: string, requests: Requests): Boat =>
       new Boat(calls, { root: this.#root, prefix, requests });
-    return new Cache({ calls, loads: this.#loads, viewOf }, this.#named(name));
+    return new Cache(
+      { calls, loads: this.#loads, clears: this.#clears, viewOf },
+      this.#named(name),
+    );
   }
 
   /**

@@ -267,7 +267,8 @@ async function deleteIfRevision(
   throw conditionFailedError(name, item?.key === key ? item.revision : 0);
 }
 
-async function deleteLargeRange(
+/** @internal Deletes a range in one request if possible, and otherwise in parts. */
+export async function deleteLargeRange(
   calls: NamespacedRequests,
   range: KeyRange,
   options: CallOptions,

@@ -270,7 +270,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_cache_evictions_total"],
     type: "counter",
-    help: "Cache entries that were evicted to make space for other writes.",
+    help: "Cache entries that this node has evicted since it loaded its store.",
     samples: ({ status }) => status.caches?.evictions ?? [],
   },
   {

@@ -5,12 +5,7 @@
 
 import { cacheLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../store/operations/cache-keys.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../store/operations/command.ts";
+import { getOperation, putOperation, storeLimits } from "../../store/operations/command.ts";
 import { nameEnd } from "../../store/operations/queues/queue-keys.ts";
 import { untilAborted } from "../abort.ts";
 import {
@@ -48,6 +43,8 @@ import { checkNameType } from "../holdings.ts";
 import { namespacedRequests } from "../namespace.ts";
 import type { AsJson } from "../queue/json-types.ts";
 import type { PublicCalls } from "../recipes/host.ts";
+import { deleteLargeRange } from "../writes.ts";
+import type { Clears } from "./clears.ts";
 import type { Loads } from "./loads.ts";
 
 /** Options for a cache's `put`. */
@@ -79,6 +76,7 @@ const otherNames: Replacements = { ttl: "`ttlMs`, in milliseconds" };
 export type CacheHost = {
   readonly calls: Calls;
   readonly loads: Loads;
+  readonly clears: Clears;
   /** Returns a client that sends its requests through `requests`, and watches under `prefix`. */
   readonly viewOf: (prefix: string, requests: Requests) => PublicCalls;
 };
@@ -179,7 +177,10 @@ export class Cache {
     return await this.#delete(storedKey, options);
   }
 
-  /** Deletes all entries of this cache at once. */
+  /**
+   * Deletes all entries of this cache. A large cache takes several requests. Until the call has
+   * resolved, this client's reads then miss, and new entries may be deleted too.
+   */
   clear(options: CallOptions = {}): Promise<void> {
     return this.clearPrefix("", options);
   }
@@ -190,26 +191,30 @@ export class Cache {
     const prefix = this.#prefix + encodeBound(start, { call, name: "prefix" });
     checkOptions(options, callOptions, call);
     this.#host.loads.discardAll(prefix);
-    const operation: Operation = {
-      kind: "delete-range",
-      prefix,
-      from: "",
-      to: "",
-      isUnbounded: true,
-    };
-    const { reply } = await withStack(this.#host.calls.send(operation, options, atCacheLevel));
-    if (reply.kind !== "range-deleted") throw replyError(reply, operation);
+    const { read, send } = this.#requests();
+    await this.#host.clears.run(prefix, (clear) => {
+      const sendPart: Requests["send"] = async (operation, limits, how) => {
+        const committed = await send(operation, limits, how);
+        clear.isAtomic ??= committed.reply.kind === "range-deleted";
+        return committed;
+      };
+      return deleteLargeRange({ read, send: sendPart }, { prefix, from: "", to: "" }, options);
+    });
   }
 
   /** @internal Returns calls with which the adapters list and watch the entries. */
   entries(): Pick<PublicCalls, "list" | "watch"> {
-    const { calls, viewOf } = this.#host;
-    const requests: Requests = {
+    const requests = namespacedRequests(this.#requests(), this.#prefix);
+    return this.#host.viewOf(cachePrefixOf(this.#name), requests);
+  }
+
+  #requests(): Requests {
+    const { calls } = this.#host;
+    return {
       read: (operation, options, pin) => calls.send(operation, options, { ...atCacheLevel, pin }),
       send: (operation, options, how) =>
         calls.send(operation, options, { ...atCacheLevel, ...how }),
     };
-    return viewOf(cachePrefixOf(this.#name), namespacedRequests(requests, this.#prefix));
   }
 
   #storedKey(key: string, call: string): string {
@@ -219,10 +224,12 @@ export class Cache {
   }
 
   async #read(key: string, options: CallOptions, how: SendOptions): Promise<Entry | null> {
+    const clears = this.#host.clears.covering(key);
     try {
       const { reply } = await this.#host.calls.send(getOperation(key), options, how);
       if (reply.kind === "absent") return null;
       if (reply.kind !== "found") throw replyError(reply);
+      if (clears.some(({ isAtomic }) => isAtomic !== true)) return null;
       return entryAt(key.slice(this.#prefix.length), reply);
     } catch (error) {
       // The client's later writes have passed this read, and the value before them is gone.

@@ -54,11 +54,31 @@ test("an entry is listed like any other key, and expires after its TTL", async (
   expect((await t.boat.list()).map(({ key }) => key)).toEqual(["~boat-cache/äpp/pages/:long"]);
 });
 
-test("`clear` removes more entries than an ordinary range delete can [slow]", async () => {
+test("`clear` deletes a large cache in parts, and later reads see none of its entries", async () => {
+  const [cache, other] = [t.boat.cache("app/c"), t.boat.cache("other")];
+  // Long keys reach the limit of one range delete sooner.
+  const keys = times(30, (at) => `${at}`.padStart(storeLimits.deletedKeyBytesMax / 8, "0"));
+  await Promise.all([other.put("k", "kept"), ...keys.map((key) => cache.put(key, '"old"'))]);
+  const { revision } = await t.boat.put("before", "");
+  const cleared = cache.clear();
+  const reads = [
+    t.boat.namespace("app/").cache("c").get(keys.at(-1)),
+    cache.getOrLoad(keys.at(-1), () => undefined, minute),
+    other.get("k").then((entry) => entry.text()),
+  ];
+  expect(await Promise.all(reads)).toEqual([null, undefined, "kept"]);
+  for (let read = 0; read < 10; read++) expect(await cache.get(keys.at(-1))).toBeNull();
+  await cleared;
+  expect(await t.boat.count({ prefix: "~boat-cache/app/" })).toBe(0);
+  expect((await t.boat.put("after", "")).revision).toBeGreaterThan(revision + 2);
+  await cache.put("k", "new");
+  expect((await cache.get("k")).text()).toBe("new");
+});
+
+test("an entry that is written right after the `clear` of a small cache can be read", async () => {
   const cache = t.boat.cache("c");
-  await Promise.all(times(storeLimits.rangeKeysMax + 1, (at) => cache.put(`${at}`, "")));
-  await cache.clear();
-  expect(await t.boat.count()).toBe(0);
+  const [, , entry] = await Promise.all([cache.clear(), cache.put("k", "new"), cache.get("k")]);
+  expect(entry.text()).toBe("new");
 });
 
 test("if other data fills the store, `put` returns false, and `getOrLoad` still answers", async () => {
