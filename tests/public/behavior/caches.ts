@@ -99,6 +99,8 @@ test.withKeys(
     await boat.put("upload", "x".repeat(195_000));
     expect(await cache.put("29", page)).toBe(false);
     expect([await cache.get("29"), (await boat.get("session"))?.text()]).toEqual([null, "ann"]);
+    // Other tests expect that `doctor` finds no full quota in their shared store.
+    await boat.delete("upload");
   },
 );
 
