@@ -499,7 +499,7 @@ export class ReplicaTransport {
       this.#reserveResponses = this.#sendAll(this.#reserveResponses, true);
   }
 
-  /** Sends the responses, and returns an empty map for those of the next turn. */
+  /** Sends the responses, and returns an empty map for the next turn. */
   #sendAll(byClient: ResponsesByClient, usesReserve: boolean): ResponsesByClient {
     for (const [to, responses] of byClient) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;

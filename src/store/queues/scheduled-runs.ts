@@ -58,7 +58,7 @@ export function isScheduledRun(writes: KeyWrites, stored: KeyTable, level: numbe
   const name = schedule.key.slice(keys.repeat.length);
   const idsPrefix = `${keys.id}${name}@`;
   if (pointer === undefined || !pointer.key.startsWith(idsPrefix)) return false;
-  // A run's ID ends with its time, so the preceding ID is that of the previous run.
+  // A run's ID ends with its time, so the preceding ID belongs to the previous run.
   const [previous] = stored.readableKeysBefore(pointer.key, stored.revision);
   return !(previous?.startsWith(idsPrefix) && isWaiting(stored, keys, previous));
 }
