@@ -14,6 +14,7 @@ const layers = [
   "raft",
   "machine",
   "protocol",
+  "operations",
   "storage",
   "replica",
   "store",
@@ -89,8 +90,7 @@ const modulesWithVariables: Record<string, string> = {
   "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
   "platform/inherited-descriptors.ts": "the descriptors with which the process was started",
   "platform/libc.ts": "the C library, which is loaded once",
-  "store/operations/queues/queue-keys.ts":
-    "the cached result of a pure function, which is read-only",
+  "operations/queues/queue-keys.ts": "the cached result of a pure function, which is read-only",
   "simulator/disk.ts": "inode numbers, which are only compared for equality",
 };
 
@@ -125,13 +125,12 @@ function importErrors(file: string, text: string): string[] {
     }
     if (layer === "platform" && folder === "client")
       errors.push(`${path}: the platform knows no client`);
-    const isInsideStore = folder === "store" && !path.includes("/store/operations/");
     if (
-      isInsideStore &&
+      folder === "store" &&
       impure.concat("client").includes(layer) &&
       !storeUsers.some((user) => file.startsWith(user))
     )
-      errors.push(`${path}: a client imports only store/operations/`);
+      errors.push(`${path}: a client imports only operations/`);
     if (path.startsWith(".") || path in manifest.imports) continue;
     const isSystem = path === "bun" || path.startsWith("bun:") || path.startsWith("node:");
     if (isSystem && !impure.includes(layer) && pureModules[file] !== path) {

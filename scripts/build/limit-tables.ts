@@ -18,19 +18,19 @@ import { backoffMsDefault, checkWorkOptions } from "../../src/library/queue/work
 import { latestLevel } from "../../src/machine/feature-level.ts";
 import { budgetsFor } from "../../src/node/budgets.ts";
 import { nodeLimits } from "../../src/node/config.ts";
-import { channelLimits } from "../../src/protocol/channel/limits.ts";
-import { membershipLimits } from "../../src/raft/membership.ts";
-import { requestLimits } from "../../src/replica/admission/limits.ts";
-import { accessLimits } from "../../src/store/operations/access-commands.ts";
-import { storeLimits } from "../../src/store/operations/limits.ts";
-import { groupBytesMax } from "../../src/store/operations/queues/timed-steps.ts";
+import { accessLimits } from "../../src/operations/access-commands.ts";
+import { storeLimits } from "../../src/operations/limits.ts";
+import { groupBytesMax } from "../../src/operations/queues/timed-steps.ts";
 import {
   attachedKeyBytes,
   leaseBytes,
   sizeRulesAt,
-} from "../../src/store/operations/sizes/size-rules.ts";
-import { userLimits } from "../../src/store/operations/user-commands.ts";
-import { watcherLimits } from "../../src/store/operations/watch-messages.ts";
+} from "../../src/operations/sizes/size-rules.ts";
+import { userLimits } from "../../src/operations/user-commands.ts";
+import { watcherLimits } from "../../src/operations/watch-messages.ts";
+import { channelLimits } from "../../src/protocol/channel/limits.ts";
+import { membershipLimits } from "../../src/raft/membership.ts";
+import { requestLimits } from "../../src/replica/admission/limits.ts";
 import { table } from "./reference-pages.ts";
 
 const count = (value: number): string => value.toLocaleString("en-US");

@@ -10,8 +10,8 @@ import {
 import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, emptyBytes } from "../../src/base/bytes.ts";
 import { noRevision, revision } from "../../src/base/ids.ts";
-import { noLease } from "../../src/store/operations/command.ts";
-import { changePageSchema } from "../../src/store/operations/watch-messages.ts";
+import { noLease } from "../../src/operations/command.ts";
+import { changePageSchema } from "../../src/operations/watch-messages.ts";
 import { choice, integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
 import { temporaryFolder } from "../shared/leftovers.ts";
 import {

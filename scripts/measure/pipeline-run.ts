@@ -9,6 +9,7 @@ import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { addMs, type Millis, millis, type NodeId, nodeId } from "../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { ClientCore } from "../../src/client/client-core.ts";
+import { type Operation, putOperation } from "../../src/operations/command.ts";
 import type { DatagramToSend, Endpoint, ReceivedDatagram } from "../../src/protocol/datagram.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
 import type { ReplicaEffects, ReplicaInput } from "../../src/replica/inputs-and-effects.ts";
@@ -16,7 +17,6 @@ import { Replica } from "../../src/replica/replica.ts";
 import { SimDisk } from "../../src/simulator/disk.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../src/store/machine.ts";
-import { type Operation, putOperation } from "../../src/store/operations/command.ts";
 
 const cluster = 5;
 const datagramBytesMax = 60_000;

@@ -3,10 +3,10 @@
 import { type LogIndex, logIndex, millis, type Term, term } from "../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { benchKey } from "../../src/cli/commands/client/load-generator.ts";
+import type { StoreCommand } from "../../src/operations/command.ts";
+import { putOperation } from "../../src/operations/command.ts";
+import { encodeCommand } from "../../src/operations/encoding.ts";
 import type { Entry } from "../../src/raft/types.ts";
-import type { StoreCommand } from "../../src/store/operations/command.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
-import { encodeCommand } from "../../src/store/operations/encoding.ts";
 
 /** The session ID. It is the index of the first log entry, which registers the session. */
 const session = 1;

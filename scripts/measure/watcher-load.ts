@@ -7,15 +7,12 @@
 import type { Address } from "../../src/base/address.ts";
 import { type LogIndex, logIndex, revision } from "../../src/base/ids.ts";
 import { datagramBytesDefault } from "../../src/base/network.ts";
+import { watchCancelSchema, watchRequestSchema } from "../../src/operations/watch-messages.ts";
 import { openSecureSocket, thisMachine } from "../../src/platform/secure-socket.ts";
 import { randomId } from "../../src/platform/system.ts";
 import type { DatagramKind, DatagramToSend } from "../../src/protocol/datagram.ts";
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
 import { unpacker } from "../../src/protocol/messagepack.ts";
-import {
-  watchCancelSchema,
-  watchRequestSchema,
-} from "../../src/store/operations/watch-messages.ts";
 
 export type WatcherLoad = {
   /** Returns the total number of log entries received by all watchers. */

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { type Boat, type ChangeBatch, connect } from "../../src/index.ts";
-import { queueKeysOf } from "../../src/store/operations/queues/queue-keys.ts";
+import { queueKeysOf } from "../../src/operations/queues/queue-keys.ts";
 import { type Cluster, connectOptionsOf, nodesOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine, toggle } from "../shared/command-line.ts";
 import { endPrograms, Program, report } from "../shared/processes.ts";

@@ -44,6 +44,7 @@ import { concat, emptyBytes, fromBinaryString, toBinaryString } from "../base/by
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, isUint48, noStore, type Revision, type StoreId } from "../base/ids.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
+import { type ChangePage, changePageSchema } from "../operations/watch-messages.ts";
 import { applicationGarbage } from "../platform/application-garbage.ts";
 import {
   computeChecksum,
@@ -54,7 +55,6 @@ import {
   writeChecksums,
   writeFrame,
 } from "../storage/record.ts";
-import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
 import type { Recipients } from "./encryption/recipients.ts";
 
 export type FileOwner = {

@@ -13,8 +13,8 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../store/operations/command.ts";
-import { chooseJump } from "../store/operations/revision-jump.ts";
+} from "../operations/command.ts";
+import { chooseJump } from "../operations/revision-jump.ts";
 import type { Destination } from "./destination.ts";
 import { JobKeys } from "./job-keys.ts";
 import type { KeyChange, LiveKeys } from "./live-keys.ts";

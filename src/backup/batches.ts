@@ -1,5 +1,5 @@
 /** Divides the changes of an import or a restore into batches. */
-import { firstLevelLimits } from "../store/operations/command.ts";
+import { firstLevelLimits } from "../operations/command.ts";
 import type { KeyChange } from "./live-keys.ts";
 
 /**

@@ -5,8 +5,8 @@
 import { pluralize } from "../base/plural.ts";
 import type { ListedReply } from "../client/pages.ts";
 import type { ReadPage } from "../connection/pages.ts";
-import { cachesPrefix, isCacheKey } from "../store/operations/cache-keys.ts";
-import { prefixInterval } from "../store/operations/rights.ts";
+import { cachesPrefix, isCacheKey } from "../operations/cache-keys.ts";
+import { prefixInterval } from "../operations/rights.ts";
 
 /** Returns whether the cluster's level has caches. It is asked only if a key has their prefix. */
 export type HasCaches = () => Promise<boolean>;

@@ -4,8 +4,8 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { classifyReply, type Failure } from "../client/failure.ts";
 import type { Connection } from "../connection/connection.ts";
 import { type Page, readPages } from "../connection/pages.ts";
-import type { ListOperation, Operation, Reply } from "../store/operations/command.ts";
-import { restoringCaller } from "../store/operations/identity.ts";
+import type { ListOperation, Operation, Reply } from "../operations/command.ts";
+import { restoringCaller } from "../operations/identity.ts";
 import { skippingEntries } from "./cache-entries.ts";
 import { BackupSource, type NodeAccess } from "./source.ts";
 

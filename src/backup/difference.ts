@@ -4,8 +4,8 @@
  */
 import { bytesEqual } from "../base/bytes.ts";
 import { latestLevel } from "../machine/feature-level.ts";
-import { type KeyVersion, noLease } from "../store/operations/command.ts";
-import { leaseBytes, sizeRulesAt } from "../store/operations/sizes/size-rules.ts";
+import { type KeyVersion, noLease } from "../operations/command.ts";
+import { leaseBytes, sizeRulesAt } from "../operations/sizes/size-rules.ts";
 
 /**
  * The effect of a restore on one key. `version` is the key's version in the backup. For a "deleted"

@@ -35,13 +35,8 @@ import { explainDuration, parseDuration } from "../base/duration.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
 import { parseTimestamp } from "../base/timestamp.ts";
-import {
-  type KeyVersion,
-  type LeaseId,
-  noLease,
-  storeLimits,
-} from "../store/operations/command.ts";
-import { withExpiry } from "../store/operations/key-timestamps.ts";
+import { type KeyVersion, type LeaseId, noLease, storeLimits } from "../operations/command.ts";
+import { withExpiry } from "../operations/key-timestamps.ts";
 
 const formatName = "rusty-boat";
 export const exportVersion = 1;

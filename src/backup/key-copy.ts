@@ -14,11 +14,11 @@ import { noRevision, type Revision } from "../base/ids.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
 import { pluralize } from "../base/plural.ts";
 import { formatInterval } from "../client/denial.ts";
+import { isCacheKey } from "../operations/cache-keys.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../operations/command.ts";
+import { keyVersion } from "../operations/encoding.ts";
+import { keyInterval } from "../operations/rights.ts";
 import { applicationGarbage } from "../platform/application-garbage.ts";
-import { isCacheKey } from "../store/operations/cache-keys.ts";
-import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
-import { keyVersion } from "../store/operations/encoding.ts";
-import { keyInterval } from "../store/operations/rights.ts";
 import { LeaseTtls } from "./lease-ttls.ts";
 import { Spool } from "./spool.ts";
 

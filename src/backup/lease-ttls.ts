@@ -3,7 +3,7 @@
  * can be as many leases as keys. Nodes list leases in ascending order, and such leases take 16 bytes
  * each in an array, which is a fraction of what they would take in a `Map`.
  */
-import type { LeaseId } from "../store/operations/command.ts";
+import type { LeaseId } from "../operations/command.ts";
 
 export class LeaseTtls implements Iterable<readonly [LeaseId, number]> {
   /** Pairs of a lease and its TTL, sorted by lease. */

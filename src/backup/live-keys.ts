@@ -29,9 +29,9 @@ import {
   putOperation,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/operations/command.ts";
-import { splitLeaseId } from "../store/operations/lease-tags.ts";
-import { parseQueueKey, queueKeysOf, queuesPrefix } from "../store/operations/queues/queue-keys.ts";
+} from "../operations/command.ts";
+import { splitLeaseId } from "../operations/lease-tags.ts";
+import { parseQueueKey, queueKeysOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { tryGuardedWrite } from "./older-levels.ts";
@@ -302,7 +302,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
 
 /**
  * Returns whether the key holds the state of a rate limit. See
- * store/operations/rate-window.ts for the value format.
+ * operations/rate-window.ts for the value format.
  */
 const isRateLimit = ({ key, value }: KeyChange): boolean =>
   key.startsWith(ratePrefix) &&

@@ -5,7 +5,7 @@
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision, StoreId } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
-import { type KeyVersion, storeLimits } from "../store/operations/command.ts";
+import { type KeyVersion, storeLimits } from "../operations/command.ts";
 import {
   type BackupBlock,
   type BackupHeader,

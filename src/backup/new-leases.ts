@@ -9,7 +9,7 @@
  * first key with a TTL and then attach the other keys to the resulting lease. The first key and the
  * lease are created atomically, so an interruption never leaves behind a lease without keys.
  */
-import { type LeaseId, type ListedLease, noLease } from "../store/operations/command.ts";
+import { type LeaseId, type ListedLease, noLease } from "../operations/command.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 

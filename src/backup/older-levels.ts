@@ -8,11 +8,11 @@ import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
 import { cacheLevel, firstLevel } from "../machine/feature-level.ts";
-import type { TimeReply } from "../store/operations/clock-operations.ts";
-import type { Operation, Reply, TxnOperation } from "../store/operations/command.ts";
-import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
-import { groupOfSchedule, queueKeysOf } from "../store/operations/queues/queue-keys.ts";
-import type { UserAnswer } from "../store/operations/user-commands.ts";
+import type { TimeReply } from "../operations/clock-operations.ts";
+import type { Operation, Reply, TxnOperation } from "../operations/command.ts";
+import { noIdentity, type StoreIdentity } from "../operations/identity.ts";
+import { groupOfSchedule, queueKeysOf } from "../operations/queues/queue-keys.ts";
+import type { UserAnswer } from "../operations/user-commands.ts";
 
 type ReplyOf<Kind> = Extract<Reply, { kind: Kind }>;
 

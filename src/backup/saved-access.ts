@@ -12,8 +12,7 @@ import {
   readUsers,
   type SendAccess,
 } from "../connection/named-keys.ts";
-import { array, boolean, struct, type ValueOf } from "../protocol/schema.ts";
-import { principalFields } from "../store/operations/access-commands.ts";
+import { principalFields } from "../operations/access-commands.ts";
 import {
   passwordHash,
   permissionSchema,
@@ -21,7 +20,8 @@ import {
   type UserAnswer,
   type UserQuery,
   userName,
-} from "../store/operations/user-commands.ts";
+} from "../operations/user-commands.ts";
+import { array, boolean, struct, type ValueOf } from "../protocol/schema.ts";
 import { DamagedBackupError, isEncryptedName } from "./backup-file.ts";
 import { BackupKeyError } from "./encryption/errors.ts";
 import { orNoHash } from "./older-levels.ts";

@@ -6,9 +6,9 @@
 
 import { noStore } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
-import { noLease, type OwnExpiry } from "../store/operations/command.ts";
-import { rateLimitPrefix, storeLimits } from "../store/operations/limits.ts";
-import { parseQueueKey } from "../store/operations/queues/queue-keys.ts";
+import { noLease, type OwnExpiry } from "../operations/command.ts";
+import { rateLimitPrefix, storeLimits } from "../operations/limits.ts";
+import { parseQueueKey } from "../operations/queues/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { KeyExamples } from "./key-copy.ts";

@@ -16,15 +16,7 @@ import type { Client } from "../connection/client.ts";
 import { orNoNamedKeys } from "../connection/older-levels.ts";
 import { readPages } from "../connection/pages.ts";
 import { Patience } from "../connection/patience.ts";
-import { applicationGarbage } from "../platform/application-garbage.ts";
-import {
-  type BackupAnswer,
-  type BackupQuery,
-  backupChunkBytes,
-  ttlQueryLeasesMax,
-} from "../protocol/backup-messages.ts";
-import { SnapshotDecoder } from "../storage/snapshot.ts";
-import { isCacheKey } from "../store/operations/cache-keys.ts";
+import { isCacheKey } from "../operations/cache-keys.ts";
 import {
   isInRange,
   type KeyRange,
@@ -37,9 +29,17 @@ import {
   type Reply,
   readRevisionOperation,
   storeLimits,
-} from "../store/operations/command.ts";
-import type { StoreIdentity } from "../store/operations/identity.ts";
-import { changePageSchema } from "../store/operations/watch-messages.ts";
+} from "../operations/command.ts";
+import type { StoreIdentity } from "../operations/identity.ts";
+import { changePageSchema } from "../operations/watch-messages.ts";
+import { applicationGarbage } from "../platform/application-garbage.ts";
+import {
+  type BackupAnswer,
+  type BackupQuery,
+  backupChunkBytes,
+  ttlQueryLeasesMax,
+} from "../protocol/backup-messages.ts";
+import { SnapshotDecoder } from "../storage/snapshot.ts";
 import { type SectionVisitor, visitSections } from "../store/snapshot-sections.ts";
 import { skippingEntries } from "./cache-entries.ts";
 import { KeyCopy } from "./key-copy.ts";

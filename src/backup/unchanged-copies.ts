@@ -7,15 +7,15 @@
  */
 import { createHash } from "node:crypto";
 import { toBinaryString } from "../base/bytes.ts";
-import { type KeyVersion, noLease } from "../store/operations/command.ts";
-import { isLockEntry } from "../store/operations/limits.ts";
+import { type KeyVersion, noLease } from "../operations/command.ts";
+import { isLockEntry } from "../operations/limits.ts";
 import {
   parsePointer,
   parseQueueKey,
   pointerBytesMax,
   type QueueKeyKind,
   splitAtTimes,
-} from "../store/operations/queues/queue-keys.ts";
+} from "../operations/queues/queue-keys.ts";
 import { DamagedBackupError } from "./backup-file.ts";
 import type { BackupFile, Catalog } from "./catalog.ts";
 import { isForOtherKeys } from "./encryption/key-check.ts";

@@ -15,7 +15,7 @@ export type Term = Brand<"Term">;
 /** The index of a log entry, starting at 1. Index 0 is the position before the first entry. */
 export type LogIndex = Brand<"LogIndex">;
 /**
- * A store revision, which increases with every change to the store (store/operations/command.ts). 0
+ * A store revision, which increases with every change to the store (operations/command.ts). 0
  * means no revision, as for a key that does not exist.
  */
 export type Revision = Brand<"Revision">;

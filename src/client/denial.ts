@@ -2,9 +2,9 @@
 import { unreachable } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
 import { formatSexp, stringOrBytes } from "../base/sexpr.ts";
-import type { Denial } from "../store/operations/denial.ts";
-import type { KeyInterval } from "../store/operations/rights.ts";
-import { prefixOfInterval } from "../store/operations/rights.ts";
+import type { Denial } from "../operations/denial.ts";
+import type { KeyInterval } from "../operations/rights.ts";
+import { prefixOfInterval } from "../operations/rights.ts";
 
 /**
  * A permission denial with an extra flag, `isOfChild`. When a node denies access to a client that

@@ -17,13 +17,10 @@ import {
   type Reply,
   storeLimits,
   type TxnRefusal,
-} from "../store/operations/command.ts";
-import { addedJobBytes } from "../store/operations/queues/indexed-keys.ts";
-import { parseGroup, queueNameOf } from "../store/operations/queues/queue-keys.ts";
-import {
-  type InvalidOperationReason,
-  invalidOperationReasons,
-} from "../store/operations/validation.ts";
+} from "../operations/command.ts";
+import { addedJobBytes } from "../operations/queues/indexed-keys.ts";
+import { parseGroup, queueNameOf } from "../operations/queues/queue-keys.ts";
+import { type InvalidOperationReason, invalidOperationReasons } from "../operations/validation.ts";
 import { explainDenial } from "./denial.ts";
 import { findRejectedKey } from "./own-key.ts";
 import {

@@ -5,10 +5,10 @@
  */
 import type { Millis } from "../base/ids.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import type { Operation } from "../operations/command.ts";
+import { levelOfOperation } from "../operations/levels.ts";
+import { isEtcdCaller } from "../operations/rights.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
-import type { Operation } from "../store/operations/command.ts";
-import { levelOfOperation } from "../store/operations/levels.ts";
-import { isEtcdCaller } from "../store/operations/rights.ts";
 import type { Call, RequestSpec } from "./call.ts";
 import type { Node } from "./nodes.ts";
 import { hasUnknownOutcome } from "./pending-requests.ts";

@@ -2,7 +2,7 @@
  * Pagination of list requests. The client's state machines use this module directly. Async code
  * uses the loop in connection/pages.ts.
  */
-import type { ListOperation, Reply } from "../store/operations/command.ts";
+import type { ListOperation, Reply } from "../operations/command.ts";
 
 export type ListedReply = Extract<Reply, { kind: "listed" }>;
 

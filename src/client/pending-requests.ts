@@ -11,11 +11,11 @@ import { type Millis, millis, noDeadline } from "../base/ids.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
-import { probeOperation, type StoreCommand } from "../store/operations/command.ts";
-import { canChangeStore } from "../store/operations/declarations.ts";
-import { encodeCommand } from "../store/operations/encoding.ts";
-import type { OutgoingRequest } from "../store/operations/messages.ts";
-import { isPlainPut } from "../store/operations/plain-put.ts";
+import { probeOperation, type StoreCommand } from "../operations/command.ts";
+import { canChangeStore } from "../operations/declarations.ts";
+import { encodeCommand } from "../operations/encoding.ts";
+import type { OutgoingRequest } from "../operations/messages.ts";
+import { isPlainPut } from "../operations/plain-put.ts";
 import {
   type Attempt,
   type Call,

@@ -1,6 +1,6 @@
 /** The client's timeouts and limits. */
 import { assert } from "../base/assert.ts";
-import { storeLimits } from "../store/operations/command.ts";
+import { storeLimits } from "../operations/command.ts";
 
 export const clientTiming = {
   /**

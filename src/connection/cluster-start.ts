@@ -5,7 +5,7 @@
  */
 import { addMs } from "../base/ids.ts";
 import { classifyResult } from "../client/failure.ts";
-import { getOperation } from "../store/operations/command.ts";
+import { getOperation } from "../operations/command.ts";
 import type { Client } from "./client.ts";
 
 const warningMs = 10_000;

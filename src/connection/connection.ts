@@ -11,7 +11,7 @@ import { addMs } from "../base/ids.ts";
 import { classifyResult, type RequestFailure } from "../client/failure.ts";
 import type { RenewalHost } from "../client/locks/lease-renewals.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../client/request.ts";
-import type { Operation } from "../store/operations/command.ts";
+import type { Operation } from "../operations/command.ts";
 import type { Client } from "./client.ts";
 import { type Feature, featureLevels, ifSupported } from "./features.ts";
 

@@ -8,17 +8,17 @@
 
 import { assert, must } from "../base/assert.ts";
 import type { Random } from "../base/random.ts";
-import { formatSecret } from "../platform/secret-text.ts";
-import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
-import { deriveChildKey, isChildSize, seedBytes } from "../protocol/named-keys.ts";
 import {
   type AccessAnswer,
   childSchema,
   type ListedPrincipal,
-} from "../store/operations/access-commands.ts";
-import type { Operation, Reply } from "../store/operations/command.ts";
-import { type Grant, namePrefixes } from "../store/operations/rights.ts";
-import type { ListedUser } from "../store/operations/user-commands.ts";
+} from "../operations/access-commands.ts";
+import type { Operation, Reply } from "../operations/command.ts";
+import { type Grant, namePrefixes } from "../operations/rights.ts";
+import type { ListedUser } from "../operations/user-commands.ts";
+import { formatSecret } from "../platform/secret-text.ts";
+import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
+import { deriveChildKey, isChildSize, seedBytes } from "../protocol/named-keys.ts";
 import { askForPrincipals, orNoNamedKeys } from "./older-levels.ts";
 
 export type SendAccess = (
@@ -27,7 +27,7 @@ export type SendAccess = (
 
 /**
  * The caller's identity and rights. Use `rightsOf(grants)` and `covers`
- * (store/operations/rights.ts) to check whether it may read or write a key.
+ * (operations/rights.ts) to check whether it may read or write a key.
  */
 export type Self = Extract<AccessAnswer, { kind: "self" }>;
 
@@ -108,7 +108,7 @@ export function findWidePrefix(prefix: string, option: string): string | null {
 
 export type NewKey = {
   readonly name: string;
-  /** The key's access rights. See `prefixGrants` in store/operations/rights.ts. */
+  /** The key's access rights. See `prefixGrants` in operations/rights.ts. */
   readonly grants: readonly Grant[];
   /** The key's lifetime, or null if it never expires. */
   readonly ttlMs: number | null;

@@ -13,13 +13,9 @@ import {
   type Operation,
   type PutOperation,
   type Reply,
-} from "../store/operations/command.ts";
-import { itemBytes } from "../store/operations/sizes/size-rules.ts";
-import {
-  groupOf,
-  type SizesOperation,
-  type SizesReply,
-} from "../store/operations/sizes/sizes-read.ts";
+} from "../operations/command.ts";
+import { itemBytes } from "../operations/sizes/size-rules.ts";
+import { groupOf, type SizesOperation, type SizesReply } from "../operations/sizes/sizes-read.ts";
 import { ifSupported } from "./features.ts";
 import { joinPages, type Page, type PageOptions, type ReadPage, readPages } from "./pages.ts";
 

@@ -1,11 +1,11 @@
 /** Measures how much space each key prefix uses, for `client du` and the web UI. */
 
-import { covers, type Intervals, intersect, prefixInterval } from "../store/operations/rights.ts";
+import { covers, type Intervals, intersect, prefixInterval } from "../operations/rights.ts";
 import {
   LargestPrefixes,
   type PrefixSize,
   type SizesReply,
-} from "../store/operations/sizes/sizes-read.ts";
+} from "../operations/sizes/sizes-read.ts";
 import { type SizesSource, sizesReader } from "./older-levels.ts";
 
 export type PrefixSizes = {

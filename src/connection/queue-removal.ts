@@ -2,9 +2,9 @@
  * Removes an entire queue in several steps. Requires feature level 5. Used by `remove`, and by
  * range deletes that are split into multiple requests.
  */
-import type { Operation } from "../store/operations/command.ts";
-import { queueKeysOf } from "../store/operations/queues/queue-keys.ts";
-import type { SweepStep, SweptReply } from "../store/operations/queues/queue-operations.ts";
+import type { Operation } from "../operations/command.ts";
+import { queueKeysOf } from "../operations/queues/queue-keys.ts";
+import type { SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 
 /**
  * The request functions needed to remove a queue, supplied by the caller. Keys are binary strings.

@@ -14,14 +14,14 @@ import {
   type ReadOperation,
   type Reply,
   storeLimits,
-} from "../store/operations/command.ts";
+} from "../operations/command.ts";
 import {
   covers,
   type Intervals,
   intersect,
   type KeyInterval,
   rangeInterval,
-} from "../store/operations/rights.ts";
+} from "../operations/rights.ts";
 
 type Read = (operation: ReadOperation) => Promise<Reply>;
 

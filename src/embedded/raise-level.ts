@@ -14,9 +14,9 @@ import type { FeatureLevel } from "../base/ids.ts";
 import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import type { Logger } from "../node/logger.ts";
 import type { Admission } from "../node/start-node.ts";
+import { cachesPrefix } from "../operations/cache-keys.ts";
 import { deferred } from "../platform/deferred.ts";
 import { systemClock } from "../platform/system.ts";
-import { cachesPrefix } from "../store/operations/cache-keys.ts";
 import { pause } from "./sharing/greeting.ts";
 import type { Guests } from "./sharing/guests.ts";
 

@@ -11,7 +11,7 @@
  *    GET  /session         the caller's permissions
  *    GET  /feed            a stream of all nodes' activity, one JSON object per line
  *    GET  /client          a WebSocket that relays a client's datagrams (relay.ts)
- *    POST /request         a store operation in its wire encoding (store/operations/encoding.ts)
+ *    POST /request         a store operation in its wire encoding (operations/encoding.ts)
  *    POST /control         kill, partition and other actions, as JSON (ControlAction)
  * ```
  *
@@ -45,14 +45,14 @@ import { Members } from "../connection/members.ts";
 import { requestError } from "../library/errors.ts";
 import { keyCallsOf } from "../library/key-calls.ts";
 import { QueueMetrics } from "../library/monitoring/queue-metrics.ts";
+import { type Operation, storeLimits } from "../operations/command.ts";
+import { isReadOperation } from "../operations/declarations.ts";
+import { operationSchema, replySchema } from "../operations/encoding.ts";
+import { replyWithoutTimes } from "../operations/key-timestamps.ts";
+import { needsOperator } from "../operations/validation.ts";
 import { hostToBind } from "../platform/local-hosts.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import { type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
-import { type Operation, storeLimits } from "../store/operations/command.ts";
-import { isReadOperation } from "../store/operations/declarations.ts";
-import { operationSchema, replySchema } from "../store/operations/encoding.ts";
-import { replyWithoutTimes } from "../store/operations/key-timestamps.ts";
-import { needsOperator } from "../store/operations/validation.ts";
 import {
   type HttpRole,
   includesRole,

@@ -9,8 +9,8 @@
 import { describeValue } from "../base/describe-value.ts";
 import { formatDuration } from "../base/duration.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
-import { storeLimits } from "../store/operations/command.ts";
-import { isValidIncrement, isValidTtl } from "../store/operations/validation.ts";
+import { storeLimits } from "../operations/command.ts";
+import { isValidIncrement, isValidTtl } from "../operations/validation.ts";
 import { isSignal } from "./abort.ts";
 import { BoatError, shorten } from "./errors.ts";
 import { warnOnce } from "./recipes/warnings.ts";

@@ -4,11 +4,7 @@ import { dataFlag, withFlags } from "../base/data-flag.ts";
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/stores/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
-import type {
-  QueueQuery,
-  SweepStep,
-  SweptReply,
-} from "../store/operations/queues/queue-operations.ts";
+import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import { Cache } from "./cache/cache.ts";

@@ -5,7 +5,7 @@ import { nextRevision } from "../base/ids.ts";
 import { LockQueue, listQueueOperation, queuePrefix } from "../client/locks/lock-queue.ts";
 import type { ListedReply } from "../client/pages.ts";
 import { joinPages, readPages } from "../connection/pages.ts";
-import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
+import type { KeyVersion, ListOperation } from "../operations/command.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { withStack } from "./call-stack.ts";

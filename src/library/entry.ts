@@ -5,7 +5,7 @@
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { describeValue } from "../base/describe-value.ts";
-import { type KeyTimes, type KeyVersion, storeLimits } from "../store/operations/command.ts";
+import { type KeyTimes, type KeyVersion, storeLimits } from "../operations/command.ts";
 import { type Argument, checkValue, fieldError, tagOf, tooLongError } from "./arguments.ts";
 import { type BoatError, notJsonError } from "./errors.ts";
 import { type JsonLimit, toJson } from "./json-value.ts";

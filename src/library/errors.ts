@@ -15,11 +15,8 @@ import {
   type RequestFailure,
 } from "../client/failure.ts";
 import type { NodeReport, RequestResult } from "../client/request.ts";
-import type { Operation, Reply } from "../store/operations/command.ts";
-import {
-  type InvalidOperationReason,
-  invalidOperationReasons,
-} from "../store/operations/validation.ts";
+import type { Operation, Reply } from "../operations/command.ts";
+import { type InvalidOperationReason, invalidOperationReasons } from "../operations/validation.ts";
 
 /**
  * Whether a failed request took effect. "no" means that the request did not take effect and never

@@ -13,7 +13,7 @@ import { undoGrant, withdraw } from "../client/locks/withdrawal.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
 import { holderOf } from "../connection/client.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
-import { type LeaseId, noLease, storeLimits } from "../store/operations/command.ts";
+import { type LeaseId, noLease, storeLimits } from "../operations/command.ts";
 import {
   argumentError,
   checkArgument,

@@ -3,11 +3,7 @@
  * access keys. The CLI implements the same interface on top of its own requests.
  */
 import type { RemovalRequests } from "../connection/queue-removal.ts";
-import type {
-  QueueQuery,
-  SweepStep,
-  SweptReply,
-} from "../store/operations/queues/queue-operations.ts";
+import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
 import type { Entry, Listed, ListedKey } from "./entry.ts";
 import {

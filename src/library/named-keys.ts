@@ -7,11 +7,11 @@ import { describeValue } from "../base/describe-value.ts";
 import { explainDenial } from "../client/denial.ts";
 import { realMachine } from "../connection/client.ts";
 import * as keys from "../connection/named-keys.ts";
+import { accessLimits, areKeyGrants } from "../operations/access-commands.ts";
+import { keysDenial } from "../operations/denial.ts";
+import { findExcess, type Grant, prefixGrants, rightsOf } from "../operations/rights.ts";
 import { wellKnownKeys } from "../protocol/encryption.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
-import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";
-import { keysDenial } from "../store/operations/denial.ts";
-import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/operations/rights.ts";
 import {
   argumentError,
   checkArgument,

@@ -5,7 +5,7 @@
  */
 import type { Committed } from "../connection/connection.ts";
 import { isLevelTooLow } from "../connection/features.ts";
-import type { Operation, TxnOperation } from "../store/operations/command.ts";
+import type { Operation, TxnOperation } from "../operations/command.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
 

@@ -1,16 +1,12 @@
 /**
  * Sends the store operations that query and sweep a queue's jobs
- * (store/operations/queues/queue-operations.ts). All keys here are binary strings.
+ * (operations/queues/queue-operations.ts). All keys here are binary strings.
  */
 
 import { noRevision } from "../base/ids.ts";
 import { outpacedText, type RemovalRequests, sweepOperation } from "../connection/queue-removal.ts";
-import type { Reply } from "../store/operations/command.ts";
-import type {
-  QueueQuery,
-  SweepStep,
-  SweptReply,
-} from "../store/operations/queues/queue-operations.ts";
+import type { Reply } from "../operations/command.ts";
+import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { withStack } from "./call-stack.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError, replyError } from "./errors.ts";

@@ -1,5 +1,5 @@
 /** Validates and encodes the key ranges that users pass to the library. */
-import type { KeyRange } from "../store/operations/command.ts";
+import type { KeyRange } from "../operations/command.ts";
 import { type Argument, argumentError, checkFields, checkValue } from "./arguments.ts";
 import { encodeBound } from "./entry.ts";
 

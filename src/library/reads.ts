@@ -4,7 +4,7 @@ import { idLimits } from "../base/ids.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
 import { countPages, readPagesInOrder } from "../connection/older-levels.ts";
 import { joinPages, type Page, readHistory } from "../connection/pages.ts";
-import type { TimeOperation, TimeReply } from "../store/operations/clock-operations.ts";
+import type { TimeOperation, TimeReply } from "../operations/clock-operations.ts";
 import {
   getOperation,
   type KeyRange,
@@ -13,8 +13,8 @@ import {
   type Operation,
   type Reply,
   storeLimits,
-} from "../store/operations/command.ts";
-import { readClock as clockReading } from "../store/operations/queues/timed-steps.ts";
+} from "../operations/command.ts";
+import { readClock as clockReading } from "../operations/queues/timed-steps.ts";
 import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
 import {

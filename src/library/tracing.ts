@@ -3,7 +3,7 @@
  * and `rusty-boat:run`. The messages use OpenTelemetry attribute names.
  */
 import { tracingChannel } from "node:diagnostics_channel";
-import type { Operation } from "../store/operations/command.ts";
+import type { Operation } from "../operations/command.ts";
 import { decodeKey } from "./entry.ts";
 import { BoatError } from "./errors.ts";
 

@@ -14,15 +14,15 @@ import {
   storeLimits,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/operations/command.ts";
-import type { Blocker, CoalesceMode, TimeScale } from "../store/operations/queues/timed-steps.ts";
-import { admitModes } from "../store/operations/queues/timed-steps.ts";
+} from "../operations/command.ts";
+import type { Blocker, CoalesceMode, TimeScale } from "../operations/queues/timed-steps.ts";
+import { admitModes } from "../operations/queues/timed-steps.ts";
 import {
   type InvalidOperationReason,
   invalidOperationReasons,
   payloadBytes,
   validateOperation,
-} from "../store/operations/validation.ts";
+} from "../operations/validation.ts";
 import {
   type Argument,
   argumentError,

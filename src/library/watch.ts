@@ -12,17 +12,17 @@ import {
 } from "../client/watches/watch-cursor.ts";
 import { PreviousValues } from "../connection/previous-values.ts";
 import type { WatchStream } from "../connection/watch-stream.ts";
-import { deferred } from "../platform/deferred.ts";
-import { interruptibleBy } from "../platform/interruptible.ts";
 import {
   type GetOperation,
   type Reply,
   readRevisionOperation,
   type StoredValue,
   storeLimits,
-} from "../store/operations/command.ts";
-import type { KeyFilter } from "../store/operations/key-filter.ts";
-import { watcherLimits } from "../store/operations/watch-messages.ts";
+} from "../operations/command.ts";
+import type { KeyFilter } from "../operations/key-filter.ts";
+import { watcherLimits } from "../operations/watch-messages.ts";
+import { deferred } from "../platform/deferred.ts";
+import { interruptibleBy } from "../platform/interruptible.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits, checkValue } from "./arguments.ts";
 import { withStack } from "./call-stack.ts";

@@ -10,7 +10,7 @@ import {
   type Operation,
   type PutCondition,
   putOperation,
-} from "../store/operations/command.ts";
+} from "../operations/command.ts";
 import {
   checkArgument,
   checkFlag,

@@ -4,13 +4,13 @@
  */
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
+import { storeLimits } from "../operations/command.ts";
+import { reserveBytesOf } from "../operations/limits.ts";
+import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
+import { watcherLimits } from "../operations/watch-messages.ts";
 import { requestLimits } from "../replica/admission/limits.ts";
 import { backlogLimits } from "../replica/snapshots/backlog.ts";
 import { defaultSnapshotSettings, snapshotLimits } from "../replica/snapshots/snapshot-file.ts";
-import { storeLimits } from "../store/operations/command.ts";
-import { reserveBytesOf } from "../store/operations/limits.ts";
-import { sizeRulesAt } from "../store/operations/sizes/size-rules.ts";
-import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
 

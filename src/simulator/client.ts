@@ -29,11 +29,11 @@ import {
 } from "../client/watches/watch.ts";
 import type { Watches } from "../client/watches/watches.ts";
 import type { WindowHost } from "../client/window/call-window.ts";
+import type { KeyVersion, Operation, StoreLimits } from "../operations/command.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
-import type { KeyVersion, Operation, StoreLimits } from "../store/operations/command.ts";
 import type { SimClock } from "./clock.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 

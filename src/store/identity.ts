@@ -13,22 +13,22 @@ import { formatAddress } from "../base/address.ts";
 import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
 import { lineageLevel } from "../machine/feature-level.ts";
 import { removeSessions, type Sessions } from "../machine/sessions.ts";
-import type { Configuration } from "../raft/types.ts";
-import { deleteUnboundedRange, type Keyspace } from "./keys/keyspace.ts";
-import { resumeQuota } from "./keys/quota.ts";
-import type { EntryContext } from "./leases/lease-commands.ts";
-import { removeLease } from "./leases/leases.ts";
-import { cachesPrefix } from "./operations/cache-keys.ts";
-import { emptyRevision, type Reply } from "./operations/command.ts";
+import { cachesPrefix } from "../operations/cache-keys.ts";
+import { emptyRevision, type Reply } from "../operations/command.ts";
 import {
   type IdentityOperation,
   type IdentityReply,
   type StoreIdCommand,
   type StoreIdentity,
   suspendsQuota,
-} from "./operations/identity.ts";
-import { type Lineage, type Origin, withMembers } from "./operations/lineage.ts";
-import { type JumpOperation, unixMsOfJump } from "./operations/revision-jump.ts";
+} from "../operations/identity.ts";
+import { type Lineage, type Origin, withMembers } from "../operations/lineage.ts";
+import { type JumpOperation, unixMsOfJump } from "../operations/revision-jump.ts";
+import type { Configuration } from "../raft/types.ts";
+import { deleteUnboundedRange, type Keyspace } from "./keys/keyspace.ts";
+import { resumeQuota } from "./keys/quota.ts";
+import type { EntryContext } from "./leases/lease-commands.ts";
+import { removeLease } from "./leases/leases.ts";
 
 type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;

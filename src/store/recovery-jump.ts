@@ -8,15 +8,15 @@ import { must } from "../base/assert.ts";
 import { addToIndex, type FeatureLevel } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
+import { hasAuthor } from "../operations/author-header.ts";
+import type { Operation, StoreCommand } from "../operations/command.ts";
+import { decodeCommand, encodeCommand } from "../operations/encoding.ts";
+import { storeLimits } from "../operations/limits.ts";
+import { viewPlainPut } from "../operations/plain-put.ts";
+import { chooseJump, randomStoreId } from "../operations/revision-jump.ts";
 import type { Entry } from "../raft/types.ts";
 import { highestSafeLevel } from "./caches/reserved-prefix.ts";
 import { createKeyspace, type Keyspace } from "./keys/keyspace.ts";
-import { hasAuthor } from "./operations/author-header.ts";
-import type { Operation, StoreCommand } from "./operations/command.ts";
-import { decodeCommand, encodeCommand } from "./operations/encoding.ts";
-import { storeLimits } from "./operations/limits.ts";
-import { viewPlainPut } from "./operations/plain-put.ts";
-import { chooseJump, randomStoreId } from "./operations/revision-jump.ts";
 
 type Recovery = {
   readonly snapshotRevision: number;

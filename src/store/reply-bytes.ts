@@ -4,7 +4,7 @@
  */
 
 import { replyBytesMin } from "../machine/sessions.ts";
-import type { Reply } from "./operations/command.ts";
+import type { Reply } from "../operations/command.ts";
 
 export function replyBytes(reply: Reply): number {
   let bytes = replyBytesMin;

@@ -3,8 +3,8 @@
  * again. Replicating that write once more would delay further replies, and cause further retries.
  */
 import { isSettled } from "../machine/sessions.ts";
-import { encodeCommand } from "./operations/encoding.ts";
-import { viewRequestId } from "./operations/plain-put.ts";
+import { encodeCommand } from "../operations/encoding.ts";
+import { viewRequestId } from "../operations/plain-put.ts";
 import type { Store } from "./store.ts";
 
 /** A command of this size fits into one datagram, so a lookup for each would save little. */

@@ -26,12 +26,11 @@
 
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import type { Revision } from "../base/ids.ts";
-import type { KeyView } from "./keys/keyspace.ts";
-import { realTimeMin } from "./operations/clock-operations.ts";
-import { type LeaseId, noLease, type StoredValue } from "./operations/command.ts";
-import { formatPointer, formatWaiting } from "./operations/queues/queue-keys.ts";
-import type { QueueRules } from "./operations/queues/queue-rules.ts";
-import type { TimedReply, TimedStep } from "./operations/queues/timed-steps.ts";
+import { realTimeMin } from "../operations/clock-operations.ts";
+import { type LeaseId, noLease, type StoredValue } from "../operations/command.ts";
+import { formatPointer, formatWaiting } from "../operations/queues/queue-keys.ts";
+import type { QueueRules } from "../operations/queues/queue-rules.ts";
+import type { TimedReply, TimedStep } from "../operations/queues/timed-steps.ts";
 import {
   arrivalBytesMax,
   clockAgeMsMax,
@@ -46,7 +45,8 @@ import {
   rankedLater,
   rankedReady,
   readClock,
-} from "./operations/queues/timed-steps.ts";
+} from "../operations/queues/timed-steps.ts";
+import type { KeyView } from "./keys/keyspace.ts";
 import { deadlineAt, realTime, type StoreClock } from "./time/clock.ts";
 
 /** A transaction's read-write view of the store. */

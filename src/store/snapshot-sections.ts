@@ -107,6 +107,20 @@ import type {
   SectionLoader,
   SectionReader,
 } from "../machine/state-machine.ts";
+import {
+  emptyRevision,
+  type KeyVersion,
+  type LeaseId,
+  noLease,
+  storeLimits,
+} from "../operations/command.ts";
+import { memberUrlsSchema, replySchema } from "../operations/encoding.ts";
+import { identitySchema, noIdentity, type StoreIdentity } from "../operations/identity.ts";
+import { withExpiry } from "../operations/key-timestamps.ts";
+import { withLeaseTag } from "../operations/lease-tags.ts";
+import { lineageSchema, noLineage } from "../operations/lineage.ts";
+import { queuesPrefix } from "../operations/queues/queue-keys.ts";
+import { isValidTtl } from "../operations/validation.ts";
 import { array, oneOf, positive, struct, text } from "../protocol/schema.ts";
 import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access/access-table.ts";
 import { deserializeUsers, serializeUsers } from "./access/user-operations.ts";
@@ -121,20 +135,6 @@ import {
   readTtls,
   serializeTtls,
 } from "./leases/ttl-blocks.ts";
-import {
-  emptyRevision,
-  type KeyVersion,
-  type LeaseId,
-  noLease,
-  storeLimits,
-} from "./operations/command.ts";
-import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
-import { identitySchema, noIdentity, type StoreIdentity } from "./operations/identity.ts";
-import { withExpiry } from "./operations/key-timestamps.ts";
-import { withLeaseTag } from "./operations/lease-tags.ts";
-import { lineageSchema, noLineage } from "./operations/lineage.ts";
-import { queuesPrefix } from "./operations/queues/queue-keys.ts";
-import { isValidTtl } from "./operations/validation.ts";
 import { deserializeTurns, restoreTurns, serializeTurns } from "./queues/turn-blocks.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
 import { unsetClock, wallClockTimeOf } from "./time/clock.ts";

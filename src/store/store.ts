@@ -26,6 +26,36 @@ import {
   type Sessions,
 } from "../machine/sessions.ts";
 import type { EntryPosition } from "../machine/state-machine.ts";
+import type { TimeCommand } from "../operations/clock-operations.ts";
+import {
+  type HistoryItem,
+  isConditionMet,
+  isInRange,
+  isReversedList,
+  type KeyExpiry,
+  type KeyRange,
+  type LeaseId,
+  noLease,
+  type Operation,
+  ownExpiryOf,
+  type ReadOperation,
+  type Reply,
+  type StoreCommand,
+  type StoredValue,
+  type StoreLimits,
+  type UpdateOperation,
+  type WriteOperation,
+} from "../operations/command.ts";
+import { canChangeStore, isReadOperation } from "../operations/declarations.ts";
+import { noIdentity, type StoreIdentity } from "../operations/identity.ts";
+import { encodeInteger, incrementValue } from "../operations/increment.ts";
+import { limitsAt } from "../operations/levels.ts";
+import { type Lineage, noLineage } from "../operations/lineage.ts";
+import { isPlainPut } from "../operations/plain-put.ts";
+import { affectsSlots } from "../operations/queues/queue-keys.ts";
+import { queueRulesAt } from "../operations/queues/queue-rules.ts";
+import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
+import type { UserAnswer } from "../operations/user-commands.ts";
 import type { ClientUrls } from "../protocol/client-urls.ts";
 import {
   AccessTable,
@@ -73,36 +103,6 @@ import {
   renewLeases,
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
-import type { TimeCommand } from "./operations/clock-operations.ts";
-import {
-  type HistoryItem,
-  isConditionMet,
-  isInRange,
-  isReversedList,
-  type KeyExpiry,
-  type KeyRange,
-  type LeaseId,
-  noLease,
-  type Operation,
-  ownExpiryOf,
-  type ReadOperation,
-  type Reply,
-  type StoreCommand,
-  type StoredValue,
-  type StoreLimits,
-  type UpdateOperation,
-  type WriteOperation,
-} from "./operations/command.ts";
-import { canChangeStore, isReadOperation } from "./operations/declarations.ts";
-import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
-import { encodeInteger, incrementValue } from "./operations/increment.ts";
-import { limitsAt } from "./operations/levels.ts";
-import { type Lineage, noLineage } from "./operations/lineage.ts";
-import { isPlainPut } from "./operations/plain-put.ts";
-import { affectsSlots } from "./operations/queues/queue-keys.ts";
-import { queueRulesAt } from "./operations/queues/queue-rules.ts";
-import { sizeRulesAt } from "./operations/sizes/size-rules.ts";
-import type { UserAnswer } from "./operations/user-commands.ts";
 import {
   evictForDeletion,
   makeSpace,

@@ -11,6 +11,36 @@ import { unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
+import {
+  type Compare,
+  type ComparisonOperator,
+  isInRange,
+  type KeyMetadata,
+  type KeyRange,
+  type LeaseId,
+  type ListOperation,
+  noLease,
+  type Operation,
+  ownExpiryOf,
+  type Reply,
+  type StoredValue,
+  type StoreLimits,
+  storeLimits,
+  type TxnOperation,
+  type TxnOperationReply,
+} from "../operations/command.ts";
+import { encodeInteger, incrementValue } from "../operations/increment.ts";
+import { withExpiry } from "../operations/key-timestamps.ts";
+import { joinLeaseId, withLeaseTag } from "../operations/lease-tags.ts";
+import {
+  affectsSlots,
+  parsePlacePrefix,
+  parseQueueKey,
+  queueOfTake,
+} from "../operations/queues/queue-keys.ts";
+import { type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
+import type { TimedReply, TimedStep } from "../operations/queues/timed-steps.ts";
+import { admit } from "../operations/rate-window.ts";
 import { EntrySpace } from "./caches/entry-space.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import {
@@ -31,36 +61,6 @@ import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
 import { TransactionLeases } from "./leases/transaction-leases.ts";
-import {
-  type Compare,
-  type ComparisonOperator,
-  isInRange,
-  type KeyMetadata,
-  type KeyRange,
-  type LeaseId,
-  type ListOperation,
-  noLease,
-  type Operation,
-  ownExpiryOf,
-  type Reply,
-  type StoredValue,
-  type StoreLimits,
-  storeLimits,
-  type TxnOperation,
-  type TxnOperationReply,
-} from "./operations/command.ts";
-import { encodeInteger, incrementValue } from "./operations/increment.ts";
-import { withExpiry } from "./operations/key-timestamps.ts";
-import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
-import {
-  affectsSlots,
-  parsePlacePrefix,
-  parseQueueKey,
-  queueOfTake,
-} from "./operations/queues/queue-keys.ts";
-import { type QueueRules, queueRulesAt } from "./operations/queues/queue-rules.ts";
-import type { TimedReply, TimedStep } from "./operations/queues/timed-steps.ts";
-import { admit } from "./operations/rate-window.ts";
 import { Coalescer } from "./queues/coalesce.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";

@@ -4,17 +4,17 @@
  * in costs.ts, they cover reads and scans, and have no effect on when snapshots are taken.
  */
 import type { MachineWork } from "../machine/state-machine.ts";
-import { countInRange } from "./keys/count.ts";
-import { measuredKeysMax } from "./keys/prefix-sizes.ts";
 import type {
   Compare,
   KeyRange,
   Operation,
   ReadOperation,
   StoreCommand,
-} from "./operations/command.ts";
-import { queueOfTake, queuePrefixOf, queuesPrefix } from "./operations/queues/queue-keys.ts";
-import type { QueueQuery } from "./operations/queues/queue-operations.ts";
+} from "../operations/command.ts";
+import { queueOfTake, queuePrefixOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
+import type { QueueQuery } from "../operations/queues/queue-operations.ts";
+import { countInRange } from "./keys/count.ts";
+import { measuredKeysMax } from "./keys/prefix-sizes.ts";
 import { sweepPageLimits } from "./queues/sweep.ts";
 import type { Store } from "./store.ts";
 

@@ -9,9 +9,9 @@
 import { assert, must } from "../base/assert.ts";
 import { type LogIndex, type Millis, revision } from "../base/ids.ts";
 import { addReply, createSession } from "../machine/sessions.ts";
+import { noLease, type Reply } from "../operations/command.ts";
 import { toVersionView } from "../store/keys/key-table.ts";
 import { attachKey, restoreLease } from "../store/leases/leases.ts";
-import { noLease, type Reply } from "../store/operations/command.ts";
 import { createStore, type Store } from "../store/store.ts";
 import type { Format1Store } from "./format1-store.ts";
 

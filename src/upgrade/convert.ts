@@ -22,6 +22,7 @@
 import { must } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import { firstLevelLimits } from "../operations/command.ts";
 import { isLessUpToDate } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { EntryId, SnapshotId, SnapshotMetadata } from "../raft/types.ts";
@@ -35,7 +36,6 @@ import {
 import type { Disk } from "../storage/disk.ts";
 import { unrecoverableReasons } from "../storage/errors.ts";
 import { encodeSnapshot, loadSnapshot } from "../storage/snapshot.ts";
-import { firstLevelLimits } from "../store/operations/command.ts";
 import { restoreStore, storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
 import { detectFormat, filesOf, nodesInFolder } from "./detect-format.ts";

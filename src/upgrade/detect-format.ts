@@ -15,6 +15,8 @@
 import { decodeUtf8 } from "../base/bytes.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
 import { decodeTextFile } from "../base/text-file.ts";
+import { decodeCommand } from "../operations/encoding.ts";
+import { viewPlainPut } from "../operations/plain-put.ts";
 import type { Entry } from "../raft/types.ts";
 import { acceptCopy, parseLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
@@ -30,8 +32,6 @@ import {
 import type { JournalEnd } from "../storage/journal.ts";
 import { type ByteSource, fileSource, RecordReader } from "../storage/record-reader.ts";
 import { snapshotVersions } from "../storage/snapshot.ts";
-import { decodeCommand } from "../store/operations/encoding.ts";
-import { viewPlainPut } from "../store/operations/plain-put.ts";
 import { decodeFormat1Command } from "./format1-commands.ts";
 import { convertedJournalName, convertedStateName, format1Location } from "./format1-files.ts";
 import { readSnapshotVersion } from "./format1-snapshot.ts";

@@ -42,7 +42,6 @@
  */
 import { toBinaryString } from "../base/bytes.ts";
 import { isUint48, noRevision, type Revision, revision } from "../base/ids.ts";
-import { unpackValue } from "../protocol/messagepack.ts";
 import {
   type Compare,
   getOperation,
@@ -54,7 +53,8 @@ import {
   type StoreCommand,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/operations/command.ts";
+} from "../operations/command.ts";
+import { unpackValue } from "../protocol/messagepack.ts";
 
 export const format1Limits = {
   keyBytesMax: 1024,

@@ -17,6 +17,7 @@
 import { toBinaryString } from "../base/bytes.ts";
 import { logIndex, millis, revision, term } from "../base/ids.ts";
 import { readU16, readU32, readU48 } from "../base/little-endian.ts";
+import { noLease } from "../operations/command.ts";
 import { readConfiguration } from "../protocol/entry.ts";
 import type { SnapshotId } from "../raft/types.ts";
 import {
@@ -33,7 +34,6 @@ import {
   type SnapshotProblem,
   snapshotIdsEqual,
 } from "../storage/snapshot.ts";
-import { noLease } from "../store/operations/command.ts";
 import { decodeFormat1Reply, format1Limits } from "./format1-commands.ts";
 import { createFormat1Store, type Format1Session, type Format1Store } from "./format1-store.ts";
 

@@ -10,7 +10,6 @@ import { assert, must, unreachable } from "../base/assert.ts";
 import { bytesEqual, encodeUtf8, toBinaryString } from "../base/bytes.ts";
 import { addMs, type Millis, noRevision, type Revision, revision } from "../base/ids.ts";
 import type { SessionId } from "../machine/sessions.ts";
-import type { Entry } from "../raft/types.ts";
 import {
   type Compare,
   type ComparisonOperator,
@@ -22,7 +21,8 @@ import {
   type StoreCommand,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/operations/command.ts";
+} from "../operations/command.ts";
+import type { Entry } from "../raft/types.ts";
 import { foundReply, format1Limits as limits } from "./format1-commands.ts";
 
 type Item = { readonly value: Uint8Array; readonly revision: Revision; readonly lease: LeaseId };

@@ -8,6 +8,7 @@ import { must } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { addMs, indexAfter, logIndex, type NodeId, nodeId, noIndex } from "../../src/base/ids.ts";
 import { ClientCore } from "../../src/client/client-core.ts";
+import { putOperation } from "../../src/operations/command.ts";
 import {
   type ActivityEvent,
   activityLimits,
@@ -19,7 +20,6 @@ import { openSocket } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../src/simulator/network.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
 
 type EventOf<Kind> = Extract<ActivityEvent, { kind: Kind }>;
 

@@ -8,7 +8,7 @@ import { BackupSource, CompactedError } from "../../src/backup/source.ts";
 import type { BackupTarget } from "../../src/backup/target.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
-import { listAllKeys } from "../../src/store/operations/command.ts";
+import { listAllKeys } from "../../src/operations/command.ts";
 import { createSite, memoryTarget } from "../support/harness/restore-site.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 

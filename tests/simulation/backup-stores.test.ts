@@ -2,8 +2,8 @@
 import { afterEach, expect, setSystemTime, test } from "bun:test";
 import { chooseStore } from "../../src/backup/target.ts";
 import { formatStoreId, type Revision } from "../../src/base/ids.ts";
+import { chooseSuccessor } from "../../src/operations/revision-jump.ts";
 import { systemRandom } from "../../src/platform/system.ts";
-import { chooseSuccessor } from "../../src/store/operations/revision-jump.ts";
 import {
   atRevision,
   closeWorlds,

@@ -14,12 +14,12 @@
 import { assert, must } from "../../src/base/assert.ts";
 import { bytesEqual, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { OperatorError } from "../../src/base/error.ts";
+import { getOperation, putOperation, type Reply } from "../../src/operations/command.ts";
+import { decodeCommand } from "../../src/operations/encoding.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import type { SimDisk } from "../../src/simulator/disk.ts";
 import { fileSource } from "../../src/storage/record-reader.ts";
 import { readSegment } from "../../src/storage/scan.ts";
-import { getOperation, putOperation, type Reply } from "../../src/store/operations/command.ts";
-import { decodeCommand } from "../../src/store/operations/encoding.ts";
 
 export const grid = { servers: 3, entries: 4, cases: 2 ** 12 } as const;
 

@@ -8,9 +8,9 @@ import { type NodeId, nodeId, noIndex } from "../../src/base/ids.ts";
 import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
 import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
+import { putOperation } from "../../src/operations/command.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../src/simulator/network.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
 
 const ask = { id: 1, after: 0, entriesAfter: noIndex };
 

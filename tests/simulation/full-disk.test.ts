@@ -7,9 +7,9 @@ import { emptyBytes } from "../../src/base/bytes.ts";
 import { noIndex } from "../../src/base/ids.ts";
 import { enqueueOperation, waiterKey } from "../../src/client/locks/lock-queue.ts";
 import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
+import { type Operation, putOperation } from "../../src/operations/command.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../src/simulator/server.ts";
-import { type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { sampled } from "../support/harness/sweep.ts";
 
 const roomy = { memoryBytes: 1 << 20, diskBytes: 1 << 20, historyBytes: 5000 };

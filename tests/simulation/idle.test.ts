@@ -5,10 +5,10 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { firstLevel } from "../../src/machine/feature-level.ts";
+import { getOperation, putOperation } from "../../src/operations/command.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { storeOf } from "../../src/simulator/server.ts";
-import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 
 const { heartbeatMs, electionMsMin } = defaultRaftTiming;
 const hourMs = 3_600_000;

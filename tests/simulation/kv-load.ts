@@ -7,8 +7,8 @@
  */
 import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
+import { getOperation, putOperation } from "../../src/operations/command.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
-import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import {
   type SingleKeyOperation,
   toRegisterAction,

@@ -19,6 +19,8 @@ import { logIndex } from "../../src/base/ids.ts";
 import type { NodeEventCode } from "../../src/base/node-event.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { firstLevel } from "../../src/machine/feature-level.ts";
+import { putOperation } from "../../src/operations/command.ts";
+import { encodeCommand } from "../../src/operations/encoding.ts";
 import { proposalRefusal } from "../../src/raft/raft.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
 import type { Entry } from "../../src/raft/types.ts";
@@ -27,8 +29,6 @@ import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
-import { encodeCommand } from "../../src/store/operations/encoding.ts";
 import { encodeRequestBatch } from "../support/harness/batches.ts";
 import { fromClient } from "../support/harness/lone-replica.ts";
 import { entriesEqual } from "../support/simulator/checkers/log-matching.ts";

@@ -13,7 +13,7 @@ import { concat, encodeUtf8 } from "../../src/base/bytes.ts";
 import { Client, machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { Boat } from "../../src/library/boat.ts";
-import { listAllKeys, noLease, putOperation } from "../../src/store/operations/command.ts";
+import { listAllKeys, noLease, putOperation } from "../../src/operations/command.ts";
 import { sampled } from "../support/harness/sweep.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 

@@ -1,8 +1,8 @@
 /** Tests that the leader's timer keeps running after its last proposal was overwritten. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
+import { putOperation } from "../../src/operations/command.ts";
 import { storeOf } from "../../src/simulator/server.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
 import { Lab } from "./lab.ts";
 
 test("a leader whose expiry entry was lost expires keys when it leads again with a shorter log", () => {

@@ -5,8 +5,8 @@
  */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
+import { getOperation, type Operation, putOperation } from "../../src/operations/command.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
-import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { Lab } from "./lab.ts";
 
 const put = (name: string): Operation =>

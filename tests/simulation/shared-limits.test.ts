@@ -12,10 +12,10 @@ import { clusterLimits } from "../../src/client/status/limit-warnings.ts";
 import { formatMetrics } from "../../src/client/status/metrics.ts";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
 import { readPrefixSizes } from "../../src/connection/prefix-sizes.ts";
+import { type Operation, storeLimits } from "../../src/operations/command.ts";
+import { prefixGrants, rightsOf } from "../../src/operations/rights.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { measuredKeysMax } from "../../src/store/keys/prefix-sizes.ts";
-import { type Operation, storeLimits } from "../../src/store/operations/command.ts";
-import { prefixGrants, rightsOf } from "../../src/store/operations/rights.ts";
 import { readStore } from "../../src/store/store.ts";
 import { put, SessionStore } from "../unit/store/session-store.ts";
 

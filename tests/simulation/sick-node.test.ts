@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { findSlowLeader } from "../../src/client/status/slow-leader.ts";
-import { getOperation, putOperation } from "../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../src/operations/command.ts";
 import { SickCluster, unharmed } from "../support/harness/sick-cluster.ts";
 
 const put = (bytes = 1) => putOperation("key", new Uint8Array(bytes));

@@ -13,8 +13,8 @@ import { concat } from "../../src/base/bytes.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { timeToLive } from "../../src/gateway/etcd/leases/leases.ts";
+import { getOperation, listAllKeys } from "../../src/operations/command.ts";
 import { StoreExpiry } from "../../src/store/leases/store-expiry.ts";
-import { getOperation, listAllKeys } from "../../src/store/operations/command.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 
 const cleanups: (() => void)[] = [];

@@ -2,7 +2,7 @@
 
 import { createHash, randomBytes } from "node:crypto";
 import type { connect } from "../../../src/index.ts";
-import { cachePrefixOf } from "../../../src/store/operations/cache-keys.ts";
+import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
 
 export type Boat = Awaited<ReturnType<typeof connect>>;
 

@@ -8,7 +8,7 @@
 import { readdirSync } from "node:fs";
 import { addMs } from "../../../src/base/ids.ts";
 import { Client } from "../../../src/connection/client.ts";
-import { getOperation } from "../../../src/store/operations/command.ts";
+import { getOperation } from "../../../src/operations/command.ts";
 import {
   benchOps,
   benchWords,

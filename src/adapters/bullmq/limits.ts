@@ -1,7 +1,7 @@
 /** Translates the global concurrency and rate limit that BullMQ stores with a queue. */
 import type { QueueLimits } from "../../index.ts";
-import { storeLimits } from "../../store/operations/command.ts";
-import { queueLimitMax } from "../../store/operations/queues/queue-limits.ts";
+import { storeLimits } from "../../operations/command.ts";
+import { queueLimitMax } from "../../operations/queues/queue-limits.ts";
 import type { Description, Fields } from "./redis-queue.ts";
 
 const toCount = (value: number): number => Math.min(Math.ceil(value), queueLimitMax);

@@ -4,7 +4,7 @@ import { formatBytes } from "../../base/byte-size.ts";
 import type { QueueLimits } from "../../index.ts";
 import type { ImportedSchedule } from "../../library/queue/job-import.ts";
 import type { StoreSpace } from "../../library/status.ts";
-import { type LeaseId, noLease } from "../../store/operations/command.ts";
+import { type LeaseId, noLease } from "../../operations/command.ts";
 import { type Candidate, Examiner, type ExaminerParts, type Left } from "./examiner.ts";
 import { needsRate, translateLimits } from "./limits.ts";
 import { outcomeNotes } from "./move.ts";

@@ -1,5 +1,5 @@
 /** Derives from a session's cookie whether the session has expired, and how long to keep its key. */
-import { storeLimits } from "../../store/operations/limits.ts";
+import { storeLimits } from "../../operations/limits.ts";
 
 /** The same as the public `StoredSession`, which must be declared in the entry point. */
 export type Session = {

@@ -8,7 +8,7 @@
 import type { Boat } from "../../library/boat.ts";
 import type { Entry } from "../../library/entry.ts";
 import { BoatError } from "../../library/errors.ts";
-import { storeLimits } from "../../store/operations/limits.ts";
+import { storeLimits } from "../../operations/limits.ts";
 import { hasExpired, isSliding, type Session, ttlMsOf } from "./expiry.ts";
 
 /** @fastify/session changes the generation when it regenerates a session, and keeps the ID. */

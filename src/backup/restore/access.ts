@@ -6,9 +6,9 @@
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { pluralize } from "../../base/plural.ts";
 import type { Relation } from "../../client/restore-mark.ts";
+import type { AccessChange } from "../../operations/access-commands.ts";
+import type { Permission, UserChange } from "../../operations/user-commands.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";
-import type { AccessChange } from "../../store/operations/access-commands.ts";
-import type { Permission, UserChange } from "../../store/operations/user-commands.ts";
 import type { Destination } from "../destination.ts";
 import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
 import {

@@ -3,12 +3,12 @@
  */
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
 import type { SpaceBreakdown } from "../../client/status/node-status.ts";
-import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
-import { reserveBytesOf } from "../../store/operations/limits.ts";
-import { droppableBytesOf } from "../../store/operations/queues/job-record.ts";
-import { queueNameOf } from "../../store/operations/queues/queue-keys.ts";
-import { queueRulesAt } from "../../store/operations/queues/queue-rules.ts";
-import { droppableCharge, IndexGrowth } from "../../store/operations/sizes/index-charges.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
+import { reserveBytesOf } from "../../operations/limits.ts";
+import { droppableBytesOf } from "../../operations/queues/job-record.ts";
+import { queueNameOf } from "../../operations/queues/queue-keys.ts";
+import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
+import { droppableCharge, IndexGrowth } from "../../operations/sizes/index-charges.ts";
 import {
   attachedKeyBytes,
   bytesOf,
@@ -17,7 +17,7 @@ import {
   type SizeRules,
   savingsOf,
   sizeRulesAt,
-} from "../../store/operations/sizes/size-rules.ts";
+} from "../../operations/sizes/size-rules.ts";
 import { Batches, batchBytesMax } from "../batches.ts";
 
 export type SizeOptions = {

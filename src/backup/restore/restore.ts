@@ -27,17 +27,12 @@ import {
 import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import { joinPages } from "../../connection/pages.ts";
 import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
+import { cachesPrefix } from "../../operations/cache-keys.ts";
+import { type KeyVersion, type LeaseId, listAllKeys, noLease } from "../../operations/command.ts";
+import type { StoreIdentity } from "../../operations/identity.ts";
+import { isTurnKey, queuesPrefix } from "../../operations/queues/queue-keys.ts";
+import { chooseSuccessor } from "../../operations/revision-jump.ts";
 import { systemRandom } from "../../platform/system.ts";
-import { cachesPrefix } from "../../store/operations/cache-keys.ts";
-import {
-  type KeyVersion,
-  type LeaseId,
-  listAllKeys,
-  noLease,
-} from "../../store/operations/command.ts";
-import type { StoreIdentity } from "../../store/operations/identity.ts";
-import { isTurnKey, queuesPrefix } from "../../store/operations/queues/queue-keys.ts";
-import { chooseSuccessor } from "../../store/operations/revision-jump.ts";
 import { BatchWriter } from "../batch-writer.ts";
 import { Batches } from "../batches.ts";
 import { SkippedEntries } from "../cache-entries.ts";

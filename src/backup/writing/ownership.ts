@@ -5,13 +5,8 @@
 import { bytesEqual } from "../../base/bytes.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
 import { formatClusterId, noRevision, noStore, type Revision } from "../../base/ids.ts";
-import {
-  getOperation,
-  type KeyVersion,
-  listAllKeys,
-  noLease,
-} from "../../store/operations/command.ts";
-import { formatIdentity, type StoreIdentity } from "../../store/operations/identity.ts";
+import { getOperation, type KeyVersion, listAllKeys, noLease } from "../../operations/command.ts";
+import { formatIdentity, type StoreIdentity } from "../../operations/identity.ts";
 import { DamagedBackupError, type FileOwner } from "../backup-file.ts";
 import { type BackupFile, Catalog } from "../catalog.ts";
 import type { BackupSource } from "../source.ts";

@@ -17,7 +17,7 @@ import {
   SexpError,
   symbol,
 } from "../../base/sexpr.ts";
-import { emptyRevision } from "../../store/operations/command.ts";
+import { emptyRevision } from "../../operations/command.ts";
 import type { Alias } from "../command.ts";
 import { everyCommand, type FieldAliases, isJsonObject, type JsonObject } from "./alias.ts";
 

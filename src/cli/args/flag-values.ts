@@ -11,8 +11,8 @@ import { isUint48, type NodeId, type Revision } from "../../base/ids.ts";
 import { parseTimestamp } from "../../base/timestamp.ts";
 import { parseRequestId, type RequestId } from "../../client/request.ts";
 import { parseClusterId, parseNodeName } from "../../node/config.ts";
-import type { LeaseId } from "../../store/operations/command.ts";
-import { expiryRule, isValidExpiry } from "../../store/operations/validation.ts";
+import type { LeaseId } from "../../operations/command.ts";
+import { expiryRule, isValidExpiry } from "../../operations/validation.ts";
 import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
 
 export type ValueType<Value> = {

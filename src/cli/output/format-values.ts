@@ -16,8 +16,8 @@ import {
   symbol,
   symbolOrString,
 } from "../../base/sexpr.ts";
-import type { Operation } from "../../store/operations/command.ts";
-import { keyToSexp } from "../../store/operations/sexpr.ts";
+import type { Operation } from "../../operations/command.ts";
+import { keyToSexp } from "../../operations/sexpr.ts";
 
 /**
  * Converts JSON to an s-expression with the same data. An object becomes a list of its fields, as

@@ -6,8 +6,8 @@
 import { unreachable } from "../../base/assert.ts";
 import { exitCodes } from "../../base/error.ts";
 import { formatSexp, type Sexp } from "../../base/sexpr.ts";
-import type { Operation } from "../../store/operations/command.ts";
-import { parseOperation } from "../../store/operations/sexpr.ts";
+import type { Operation } from "../../operations/command.ts";
+import { parseOperation } from "../../operations/sexpr.ts";
 import { argument, hasValueType, keyType, rangeEndType } from "../args/flag-values.ts";
 import { environmentVariable, parseCommandLine } from "../args/parse-args.ts";
 import { usageError } from "../args/usage-errors.ts";

@@ -18,8 +18,8 @@ import { decodeUtf8, encodeUtf8, fromBinaryString, toBinaryString } from "../../
 import { errorMessage, exitCodes } from "../../base/error.ts";
 import type { Connection } from "../../connection/connection.ts";
 import { release } from "../../node/release.ts";
+import { listAllKeys } from "../../operations/command.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
-import { listAllKeys } from "../../store/operations/command.ts";
 import type { TargetFlags } from "../args/target.ts";
 import type { CommandContext, CommandExit } from "../command.ts";
 import { clientCommands } from "../commands/client/client-commands.ts";

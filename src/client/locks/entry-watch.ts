@@ -5,7 +5,7 @@
  * the holder would never find out.
  */
 import { addMs, nextRevision, type Revision } from "../../base/ids.ts";
-import { listAllKeys } from "../../store/operations/command.ts";
+import { listAllKeys } from "../../operations/command.ts";
 import { lockTiming } from "./lock-queue.ts";
 import type { ClusterAccess } from "./queue-follower.ts";
 

@@ -3,7 +3,7 @@
  * the same time share one request and one log entry.
  */
 import { type Millis, millis } from "../../base/ids.ts";
-import { type LeaseId, type Operation, storeLimits } from "../../store/operations/command.ts";
+import { type LeaseId, type Operation, storeLimits } from "../../operations/command.ts";
 import { denialIn, type Request, type RequestResult } from "../request.ts";
 
 /**

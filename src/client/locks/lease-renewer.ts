@@ -13,7 +13,7 @@
  */
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
-import type { LeaseId } from "../../store/operations/command.ts";
+import type { LeaseId } from "../../operations/command.ts";
 import { denialIn, type RequestResult } from "../request.ts";
 import type { RenewalResult } from "./lease-renewals.ts";
 

@@ -17,7 +17,7 @@ import {
   listAllKeys,
   type Operation,
   putOperation,
-} from "../../store/operations/command.ts";
+} from "../../operations/command.ts";
 
 export const lockTiming = {
   /**

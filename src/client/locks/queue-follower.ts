@@ -12,7 +12,7 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs, type Millis, nextRevision, noDeadline, type Revision } from "../../base/ids.ts";
-import type { KeyVersion, ListOperation } from "../../store/operations/command.ts";
+import type { KeyVersion, ListOperation } from "../../operations/command.ts";
 import { nextPage } from "../pages.ts";
 import type { WatchOptions } from "../watches/watch.ts";
 import type { RenewalHost } from "./lease-renewals.ts";

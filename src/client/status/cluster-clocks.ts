@@ -4,7 +4,7 @@
  */
 import { formatRoughly } from "../../base/duration.ts";
 import { getField, type Sexp } from "../../base/sexpr.ts";
-import { type ClockStep, describeClockJump } from "../../store/operations/clock-operations.ts";
+import { type ClockStep, describeClockJump } from "../../operations/clock-operations.ts";
 
 /**
  * The skew of a node's clock. `skewMs` is positive if the clock is ahead and negative if it is

@@ -5,8 +5,8 @@
 
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
 import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";
-import { cachesPrefix } from "../../store/operations/cache-keys.ts";
-import { queueRulesAt } from "../../store/operations/queues/queue-rules.ts";
+import { cachesPrefix } from "../../operations/cache-keys.ts";
+import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import type { ClusterSpace } from "./cluster-space.ts";
 import { mostUpToDate } from "./cluster-status.ts";
 import { formatNodes } from "./format-nodes.ts";

@@ -14,7 +14,7 @@ import {
   smallItemsBytesOf,
 } from "../../machine/quota.ts";
 import type { TopUser } from "../../machine/shared-limits.ts";
-import type { CacheUsage } from "../../store/operations/cache-usage.ts";
+import type { CacheUsage } from "../../operations/cache-usage.ts";
 import { mostUpToDate } from "./cluster-status.ts";
 import type { NodeStatus, SpaceBreakdown } from "./node-status.ts";
 

@@ -20,11 +20,11 @@ import {
 import type { StateCapacity } from "../../machine/quota.ts";
 import { type LimitUse, limitUseOfSexp } from "../../machine/shared-limits.ts";
 import type { Slowdown } from "../../machine/slowdown.ts";
+import { type CacheUsage, cacheUsageOfSexp } from "../../operations/cache-usage.ts";
+import { identityOfSexp, type StoreIdentity } from "../../operations/identity.ts";
+import { type Lineage, lineageOfStatus } from "../../operations/lineage.ts";
 import { type LostCommits, lostCommitsOfSexp } from "../../protocol/lost-commits.ts";
 import { parseShortStatus, type ShortStatus } from "../../protocol/short-status.ts";
-import { type CacheUsage, cacheUsageOfSexp } from "../../store/operations/cache-usage.ts";
-import { identityOfSexp, type StoreIdentity } from "../../store/operations/identity.ts";
-import { type Lineage, lineageOfStatus } from "../../store/operations/lineage.ts";
 import type { NodeAddress } from "../nodes.ts";
 import { type ClockJump, type ClockSkew, clockJumpOf, clockSkewsOf } from "./cluster-clocks.ts";
 

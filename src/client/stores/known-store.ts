@@ -8,11 +8,11 @@
  * folders.
  */
 import { addMs, type Millis, noRevision, noStore, type StoreId } from "../../base/ids.ts";
+import type { Compare, Operation } from "../../operations/command.ts";
+import type { StoreTag } from "../../operations/identity.ts";
+import { jumpedRevisionMin } from "../../operations/revision-jump.ts";
+import { operandsOf } from "../../operations/validation.ts";
 import type { Endpoint } from "../../protocol/datagram.ts";
-import type { Compare, Operation } from "../../store/operations/command.ts";
-import type { StoreTag } from "../../store/operations/identity.ts";
-import { jumpedRevisionMin } from "../../store/operations/revision-jump.ts";
-import { operandsOf } from "../../store/operations/validation.ts";
 import { clientTiming } from "../timing.ts";
 
 /**

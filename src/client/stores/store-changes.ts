@@ -5,8 +5,8 @@
  * lower than the tokens that an earlier store issued.
  */
 import { addMs, distantPast, type Millis, noStore } from "../../base/ids.ts";
-import type { Reply } from "../../store/operations/command.ts";
-import type { StoreTag } from "../../store/operations/identity.ts";
+import type { Reply } from "../../operations/command.ts";
+import type { StoreTag } from "../../operations/identity.ts";
 import type { Attempt, Call } from "../call.ts";
 import type { Node, Nodes } from "../nodes.ts";
 import { hasUnknownOutcome, isWrite, type PendingRequests } from "../pending-requests.ts";

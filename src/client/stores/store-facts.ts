@@ -4,7 +4,7 @@
  */
 import { type Address, formatAddress } from "../../base/address.ts";
 import { type NodeId, noRevision, noStore, type StoreId } from "../../base/ids.ts";
-import type { MemberAddress, Origin } from "../../store/operations/lineage.ts";
+import type { MemberAddress, Origin } from "../../operations/lineage.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 
 /** A node's status, along with what the observer knows about the node. */

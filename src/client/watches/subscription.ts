@@ -28,15 +28,15 @@ import {
   previousRevision,
   type Revision,
 } from "../../base/ids.ts";
-import type { KeyVersion } from "../../store/operations/command.ts";
-import type { Denial } from "../../store/operations/denial.ts";
+import type { KeyVersion } from "../../operations/command.ts";
+import type { Denial } from "../../operations/denial.ts";
 import {
   commonPrefixOf,
   FilterIndex,
   filterInterval,
   toShortFilter,
-} from "../../store/operations/key-filter.ts";
-import type { WatchEnd, WatchEvents, WatchPart } from "../../store/operations/watch-messages.ts";
+} from "../../operations/key-filter.ts";
+import type { WatchEnd, WatchEvents, WatchPart } from "../../operations/watch-messages.ts";
 import type { Node, Nodes } from "../nodes.ts";
 import { clientTiming } from "../timing.ts";
 import type { ClientTransport, ServerMessage } from "../transport.ts";

@@ -19,7 +19,7 @@ import {
   type Revision,
   type StoreId,
 } from "../../base/ids.ts";
-import type { KeyVersion } from "../../store/operations/command.ts";
+import type { KeyVersion } from "../../operations/command.ts";
 
 /**
  * The position at which a watch starts. If the watch resumes partway through revision `from`,

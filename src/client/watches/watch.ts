@@ -12,11 +12,11 @@ import {
   type Revision,
   type StoreId,
 } from "../../base/ids.ts";
-import type { KeyVersion } from "../../store/operations/command.ts";
-import type { Denial } from "../../store/operations/denial.ts";
-import type { KeyFilter } from "../../store/operations/key-filter.ts";
-import { toShortFilter } from "../../store/operations/key-filter.ts";
-import { watchEventBytesMax } from "../../store/operations/watch-messages.ts";
+import type { KeyVersion } from "../../operations/command.ts";
+import type { Denial } from "../../operations/denial.ts";
+import type { KeyFilter } from "../../operations/key-filter.ts";
+import { toShortFilter } from "../../operations/key-filter.ts";
+import { watchEventBytesMax } from "../../operations/watch-messages.ts";
 import type { KnownStore, StorePin } from "../stores/known-store.ts";
 
 /** Timeouts and intervals for watches. */

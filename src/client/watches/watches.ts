@@ -8,7 +8,7 @@
 
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
-import type { KeyVersion } from "../../store/operations/command.ts";
+import type { KeyVersion } from "../../operations/command.ts";
 import type { LeaderFinder, Node, Nodes } from "../nodes.ts";
 import type { StoreTracker } from "../stores/known-store.ts";
 import { splitCheckRequestId } from "../stores/split-check.ts";

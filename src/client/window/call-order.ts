@@ -2,8 +2,9 @@
  * Links each new call to the earlier calls that it must follow (link.ts), and lets the end of a
  * piece of work follow its writes. The window (call-window.ts) acts on the links.
  */
+
+import type { Operation } from "../../operations/command.ts";
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
-import type { Operation } from "../../store/operations/command.ts";
 import type { Call } from "../call.ts";
 import {
   closeLink,

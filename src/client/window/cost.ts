@@ -1,6 +1,6 @@
 /** Estimates what an operation costs: its work in the cluster, its size, and its memory. */
-import type { Compare, Operation } from "../../store/operations/command.ts";
-import { operandsOf } from "../../store/operations/validation.ts";
+import type { Compare, Operation } from "../../operations/command.ts";
+import { operandsOf } from "../../operations/validation.ts";
 
 /**
  * Rough costs in microseconds, which only have to weigh calls against each other. The window's size

@@ -1,11 +1,7 @@
 /** Counts the requests that a window has in flight, and decides whether there is space for more. */
 import { assert, must } from "../../base/assert.ts";
 import { addMs, type Millis } from "../../base/ids.ts";
-import {
-  type Operation,
-  readRevisionOperation,
-  storeLimits,
-} from "../../store/operations/command.ts";
+import { type Operation, readRevisionOperation, storeLimits } from "../../operations/command.ts";
 import {
   type Call,
   type CallKind,

@@ -5,7 +5,7 @@
  */
 import { must } from "../../base/assert.ts";
 import type { Revision } from "../../base/ids.ts";
-import { listAllKeys, type Operation, type Reply } from "../../store/operations/command.ts";
+import { listAllKeys, type Operation, type Reply } from "../../operations/command.ts";
 import { type Call, createCall, isInCore } from "../call.ts";
 import { createLink } from "../link.ts";
 import type { RequestResult } from "../request.ts";

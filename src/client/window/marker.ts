@@ -9,7 +9,7 @@
  */
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
-import { type GetOperation, type Operation, ownExpiryOf } from "../../store/operations/command.ts";
+import { type GetOperation, type Operation, ownExpiryOf } from "../../operations/command.ts";
 import { type Call, createCall, isUnsent } from "../call.ts";
 import { createLink, findLinks, type Link, replaceLink } from "../link.ts";
 import { requestOf } from "../pending-requests.ts";

@@ -6,8 +6,9 @@
  * A value counts with the size that a recent read or write of its key has shown. A value that the
  * client has not seen may have the largest size.
  */
+
+import { type Operation, type Reply, storeLimits } from "../../operations/command.ts";
 import { streamLimits } from "../../protocol/stream/packets.ts";
-import { type Operation, type Reply, storeLimits } from "../../store/operations/command.ts";
 import type { Call } from "../call.ts";
 import { requestOf } from "../pending-requests.ts";
 import { isPassable, keysOf, writesBefore } from "./marker.ts";

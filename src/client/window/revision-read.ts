@@ -3,7 +3,7 @@
  * key is read at the marker's revision. The read fails if that revision has been compacted.
  */
 import { addMs, type Millis, type Revision } from "../../base/ids.ts";
-import { getOperation, type TxnOperationReply } from "../../store/operations/command.ts";
+import { getOperation, type TxnOperationReply } from "../../operations/command.ts";
 import { type Call, createCall, type OnEnded } from "../call.ts";
 import type { RequestResult } from "../request.ts";
 import { backlogLimits } from "./backlog.ts";

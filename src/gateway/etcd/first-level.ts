@@ -8,8 +8,6 @@ import type { NodeStatus } from "../../client/status/node-status.ts";
 import { ifSupported } from "../../connection/features.ts";
 import { readPages } from "../../connection/pages.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
-import { answerUserQuery } from "../../store/access/user-operations.ts";
-import { UserTable } from "../../store/access/user-table.ts";
 import {
   type Compare,
   getOperation,
@@ -23,11 +21,13 @@ import {
   type Reply,
   type StoredValue,
   type TxnOperation,
-} from "../../store/operations/command.ts";
-import { encodeInteger } from "../../store/operations/increment.ts";
-import { levelOfOperation } from "../../store/operations/levels.ts";
-import type { UserAnswer, UserChange, UserQuery } from "../../store/operations/user-commands.ts";
-import { validateOperation } from "../../store/operations/validation.ts";
+} from "../../operations/command.ts";
+import { encodeInteger } from "../../operations/increment.ts";
+import { levelOfOperation } from "../../operations/levels.ts";
+import type { UserAnswer, UserChange, UserQuery } from "../../operations/user-commands.ts";
+import { validateOperation } from "../../operations/validation.ts";
+import { answerUserQuery } from "../../store/access/user-operations.ts";
+import { UserTable } from "../../store/access/user-table.ts";
 import { EtcdError } from "./errors.ts";
 import { type EtcdStore, unexpected } from "./store.ts";
 

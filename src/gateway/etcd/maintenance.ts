@@ -9,8 +9,8 @@ import { type FeedMessage, statusOf } from "../../client/status/cluster-activity
 import { clusterSpace } from "../../client/status/cluster-space.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
-import { listAllKeys, storeLimits } from "../../store/operations/command.ts";
-import { itemBytes } from "../../store/operations/sizes/size-rules.ts";
+import { listAllKeys, storeLimits } from "../../operations/command.ts";
+import { itemBytes } from "../../operations/sizes/size-rules.ts";
 import { DeniedError, EtcdError, etcdError } from "./errors.ts";
 import type { MessageOf } from "./grpc/protobuf.ts";
 import type { SnapshotResponse, statusResponse } from "./messages.ts";

@@ -29,9 +29,9 @@ import {
   type Operation,
   type Reply,
   storeLimits,
-} from "../../store/operations/command.ts";
-import { isReadOperation } from "../../store/operations/declarations.ts";
-import type { Denial } from "../../store/operations/denial.ts";
+} from "../../operations/command.ts";
+import { isReadOperation } from "../../operations/declarations.ts";
+import type { Denial } from "../../operations/denial.ts";
 import {
   DeniedError,
   type EtcdError,

@@ -1,12 +1,12 @@
 /**
- * A named cache. Its entries are keys under a reserved prefix (store/operations/cache-keys.ts), which
+ * A named cache. Its entries are keys under a reserved prefix (operations/cache-keys.ts), which
  * the store evicts when it needs their space.
  */
 
 import { cacheLevel } from "../../machine/feature-level.ts";
-import { cachePrefixOf } from "../../store/operations/cache-keys.ts";
-import { getOperation, putOperation, storeLimits } from "../../store/operations/command.ts";
-import { nameEnd } from "../../store/operations/queues/queue-keys.ts";
+import { cachePrefixOf } from "../../operations/cache-keys.ts";
+import { getOperation, putOperation, storeLimits } from "../../operations/command.ts";
+import { nameEnd } from "../../operations/queues/queue-keys.ts";
 import { untilAborted } from "../abort.ts";
 import {
   type Argument,

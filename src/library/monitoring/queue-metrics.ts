@@ -6,8 +6,8 @@
 import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
 import { sampleLine } from "../../client/status/metrics.ts";
+import type { QueueTotals } from "../../operations/queues/queue-totals.ts";
 import { deferred } from "../../platform/deferred.ts";
-import type { QueueTotals } from "../../store/operations/queues/queue-totals.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../queue/job-types.ts";
 import { keysOfQueue } from "../queue/jobs.ts";

@@ -4,12 +4,8 @@
  */
 import { decodeUtf8 } from "../../base/bytes.ts";
 import { ifSupported } from "../../connection/features.ts";
-import { storeLimits } from "../../store/operations/command.ts";
-import {
-  groupOf,
-  isSuccessorRecord,
-  RecordFields,
-} from "../../store/operations/queues/job-record.ts";
+import { storeLimits } from "../../operations/command.ts";
+import { groupOf, isSuccessorRecord, RecordFields } from "../../operations/queues/job-record.ts";
 import { checkCount, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { type Entry, encodeKey } from "../entry.ts";

@@ -3,7 +3,7 @@
  * releases must be able to decode it.
  */
 import { type FullGroup, formatFullGroup } from "../../client/failure.ts";
-import type { QueueLimits } from "../../store/operations/queues/queue-limits.ts";
+import type { QueueLimits } from "../../operations/queues/queue-limits.ts";
 import { atOnce, type CallOptions } from "../calls.ts";
 import { fullGroupError, fullGroupOf } from "../errors.ts";
 import type { Host } from "../recipes/host.ts";

@@ -5,7 +5,7 @@
  * An import consists of batches, and each batch is one commit. The key `moved/SOURCE` holds the ID
  * of the last batch from a source, so a batch that is sent again after a crash adds nothing.
  */
-import { formatPointer, formatWaiting } from "../../store/operations/queues/queue-keys.ts";
+import { formatPointer, formatWaiting } from "../../operations/queues/queue-keys.ts";
 import { encodeKey, encodeValue, type Value } from "../entry.ts";
 import { hasCode, racesLostError, racesMax } from "../errors.ts";
 import type { StoreSpace } from "../status.ts";

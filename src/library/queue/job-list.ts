@@ -4,12 +4,8 @@
  * merges the results.
  */
 import { ifSupported } from "../../connection/features.ts";
-import {
-  parseTimedName,
-  parseWaiting,
-  timedNameKey,
-} from "../../store/operations/queues/queue-keys.ts";
-import { formatRank, plainRank } from "../../store/operations/queues/timed-steps.ts";
+import { parseTimedName, parseWaiting, timedNameKey } from "../../operations/queues/queue-keys.ts";
+import { formatRank, plainRank } from "../../operations/queues/timed-steps.ts";
 import { checkCount, checkOptions, checkValue } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
 import { decodeKey, type Entry, encodeKey, entryOf } from "../entry.ts";

@@ -6,8 +6,8 @@
  * the arrival number. A scan is only needed if a client at feature level 2 added or moved the job.
  */
 
-import { realTimeMin } from "../../store/operations/clock-operations.ts";
-import { finishedAtOf, parseEndNote } from "../../store/operations/queues/job-record.ts";
+import { realTimeMin } from "../../operations/clock-operations.ts";
+import { finishedAtOf, parseEndNote } from "../../operations/queues/job-record.ts";
 import {
   arrivalOfStamp,
   type JobPosition,
@@ -18,8 +18,8 @@ import {
   timeOfStamp,
   waitingKey,
   withTime,
-} from "../../store/operations/queues/queue-keys.ts";
-import { formatDue } from "../../store/operations/queues/timed-steps.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { formatDue } from "../../operations/queues/timed-steps.ts";
 import { checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
 import { decodeKey, type Entry, type ListedKey } from "../entry.ts";

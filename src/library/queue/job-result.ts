@@ -11,7 +11,7 @@
  * release or the store is full. To cover both cases, `result` also looks the job up again shortly
  * after the job's own key is deleted.
  */
-import { storeLimits } from "../../store/operations/command.ts";
+import { storeLimits } from "../../operations/command.ts";
 import { checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import type { Change } from "../entry.ts";

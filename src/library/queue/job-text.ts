@@ -6,7 +6,7 @@
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { errorMessage } from "../../base/error.ts";
 import { jsonToken } from "../../base/json-token.ts";
-import { RecordFields } from "../../store/operations/queues/job-record.ts";
+import { RecordFields } from "../../operations/queues/job-record.ts";
 import { BoatError, shorten } from "../errors.ts";
 import type { StoredJob } from "./job-types.ts";
 import { parseJob } from "./jobs.ts";

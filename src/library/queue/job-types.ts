@@ -2,11 +2,7 @@
  * The public views of a job: the one passed to its handler, and the one returned by `get` and
  * `list`.
  */
-import {
-  parseRunning,
-  parseWaiting,
-  timeOfStamp,
-} from "../../store/operations/queues/queue-keys.ts";
+import { parseRunning, parseWaiting, timeOfStamp } from "../../operations/queues/queue-keys.ts";
 import type { Entry } from "../entry.ts";
 import type { JobError } from "./job-errors.ts";
 import { coalesceKeyOf, type JobRecord, nameOf, type QueueKeys, snoozesOf } from "./jobs.ts";

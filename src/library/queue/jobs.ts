@@ -1,31 +1,31 @@
 /**
  * Job options, the stored job record, and the transaction steps that enqueue a job. The key layout
- * is documented in store/operations/queues/queue-keys.ts.
+ * is documented in operations/queues/queue-keys.ts.
  */
 
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { describeValue } from "../../base/describe-value.ts";
-import { storeLimits } from "../../store/operations/command.ts";
+import { storeLimits } from "../../operations/command.ts";
 import {
   groupOf,
   RecordFields,
   rankOf,
   successorMark,
-} from "../../store/operations/queues/job-record.ts";
+} from "../../operations/queues/job-record.ts";
 import {
   formatGroup,
   groupOfSchedule,
   nameEnd,
   queueKeysOf,
   waitingPrefix,
-} from "../../store/operations/queues/queue-keys.ts";
+} from "../../operations/queues/queue-keys.ts";
 import {
   type CoalesceMode,
   formatHex,
   groupBytesMax,
   plainRank,
   stampBytesMax,
-} from "../../store/operations/queues/timed-steps.ts";
+} from "../../operations/queues/timed-steps.ts";
 import {
   type Argument,
   argumentError,
@@ -146,7 +146,7 @@ export const jobOptions: readonly (keyof JobOptions)[] = [
 
 /**
  * @internal The JSON value stored in a job's key. The store reads some of these fields too
- * (store/operations/queues/job-record.ts). Workers at feature level 2 preserve unknown fields.
+ * (operations/queues/job-record.ts). Workers at feature level 2 preserve unknown fields.
  */
 export type JobRecord = {
   readonly id: string;

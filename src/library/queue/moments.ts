@@ -8,8 +8,8 @@
  * the original `runAt`, so that a worker can reschedule the job.
  */
 
-import type { TimeReply } from "../../store/operations/clock-operations.ts";
-import { parseWaiting, timeOfStamp } from "../../store/operations/queues/queue-keys.ts";
+import type { TimeReply } from "../../operations/clock-operations.ts";
+import { parseWaiting, timeOfStamp } from "../../operations/queues/queue-keys.ts";
 import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";

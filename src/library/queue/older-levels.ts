@@ -3,7 +3,7 @@
  * only time available is the queue's clock key.
  */
 import { ifSupported } from "../../connection/features.ts";
-import { realTimeMin, type TimeReply } from "../../store/operations/clock-operations.ts";
+import { realTimeMin, type TimeReply } from "../../operations/clock-operations.ts";
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { QueueCalls, QueueKeys } from "./jobs.ts";

@@ -4,8 +4,8 @@
  * restores, and is obeyed by the workers of every release.
  */
 
-import { storeLimits } from "../../store/operations/limits.ts";
-import { formatGroup } from "../../store/operations/queues/queue-keys.ts";
+import { storeLimits } from "../../operations/limits.ts";
+import { formatGroup } from "../../operations/queues/queue-keys.ts";
 import { checkArgument, checkDelay, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import type { Entry } from "../entry.ts";

@@ -12,14 +12,14 @@ import {
   queuesPrefix,
   readyPrefix,
   turnPrefix,
-} from "../../store/operations/queues/queue-keys.ts";
-import { decodeLimits } from "../../store/operations/queues/queue-limits.ts";
-import type { GroupsReply } from "../../store/operations/queues/queue-operations.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { decodeLimits } from "../../operations/queues/queue-limits.ts";
+import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
 import {
   decodeCrashes,
   decodeTotals,
   type QueueTotals,
-} from "../../store/operations/queues/queue-totals.ts";
+} from "../../operations/queues/queue-totals.ts";
 import { checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
 import { encodeKey } from "../entry.ts";

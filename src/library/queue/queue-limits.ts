@@ -8,16 +8,16 @@ import {
   timeOfStamp,
   turnPrefix,
   windowOfKey,
-} from "../../store/operations/queues/queue-keys.ts";
+} from "../../operations/queues/queue-keys.ts";
 import {
   decodeLimits,
   groupSizeMax,
   type QueueLimits,
   queueLimitMax,
-} from "../../store/operations/queues/queue-limits.ts";
-import type { GroupsReply } from "../../store/operations/queues/queue-operations.ts";
-import { formatDue } from "../../store/operations/queues/timed-steps.ts";
-import { isWindowFull } from "../../store/operations/rate-window.ts";
+} from "../../operations/queues/queue-limits.ts";
+import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
+import { formatDue } from "../../operations/queues/timed-steps.ts";
+import { isWindowFull } from "../../operations/rate-window.ts";
 import {
   argumentError,
   checkCount,

@@ -4,7 +4,7 @@ import {
   parseQueueKey,
   queueKeysOf,
   queuesPrefix,
-} from "../../store/operations/queues/queue-keys.ts";
+} from "../../operations/queues/queue-keys.ts";
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 

@@ -3,8 +3,8 @@
  * use two different clocks (store/schedule.ts). Cluster time pauses while there is no leader,
  * whereas the store's real-time clock also counts downtime.
  */
-import { realTimeMin } from "../../store/operations/clock-operations.ts";
-import { formatDue, rankedLater, rankedReady } from "../../store/operations/queues/timed-steps.ts";
+import { realTimeMin } from "../../operations/clock-operations.ts";
+import { formatDue, rankedLater, rankedReady } from "../../operations/queues/timed-steps.ts";
 import type { QueueKeys } from "./jobs.ts";
 
 /**

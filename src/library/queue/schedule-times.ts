@@ -1,5 +1,5 @@
 /** Validates a schedule's timing and computes its run times. */
-import { storeLimits } from "../../store/operations/command.ts";
+import { storeLimits } from "../../operations/command.ts";
 import { argumentError, checkArgument, checkTtl, checkValue } from "../arguments.ts";
 import { quote, shorten } from "../errors.ts";
 import { warnOnce } from "../recipes/warnings.ts";

@@ -12,14 +12,14 @@
  */
 
 import { describeValue } from "../../base/describe-value.ts";
-import { groupOf } from "../../store/operations/queues/job-record.ts";
+import { groupOf } from "../../operations/queues/job-record.ts";
 import {
   groupOfSchedule,
   parseTrigger,
   placePrefix,
   readyPrefix,
   timedNameKey,
-} from "../../store/operations/queues/queue-keys.ts";
+} from "../../operations/queues/queue-keys.ts";
 import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { type Entry, encodeKey } from "../entry.ts";

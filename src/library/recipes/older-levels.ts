@@ -3,7 +3,7 @@
  * are in queue/older-levels.ts.
  */
 import { isLevelTooLow } from "../../connection/features.ts";
-import type { AdmitMode } from "../../store/operations/queues/timed-steps.ts";
+import type { AdmitMode } from "../../operations/queues/timed-steps.ts";
 import { quote } from "../errors.ts";
 import type { Host } from "./host.ts";
 import { warn } from "./warnings.ts";

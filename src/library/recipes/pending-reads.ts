@@ -3,7 +3,7 @@
  * number of keys in total. However, each pending read uses about 10 KB. Without a limit, a loop
  * that started millions of reads would run out of memory before the first reply arrived.
  */
-import { storeLimits } from "../../store/operations/command.ts";
+import { storeLimits } from "../../operations/command.ts";
 import { argumentError } from "../arguments.ts";
 import type { BoatError } from "../errors.ts";
 

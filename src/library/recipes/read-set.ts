@@ -2,7 +2,7 @@
  * Tracks the reads of one transaction attempt. The read set builds the conditions that validate
  * those reads at commit time. After a conflict, it also finds the key that changed.
  */
-import { firstLevelLimits, storeLimits } from "../../store/operations/command.ts";
+import { firstLevelLimits, storeLimits } from "../../operations/command.ts";
 import type { CallOptions } from "../calls.ts";
 import type { Entry, Listed } from "../entry.ts";
 import { markAbsolute } from "../namespace.ts";

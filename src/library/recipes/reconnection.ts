@@ -4,8 +4,8 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import type { Connection } from "../../connection/connection.ts";
+import { readRevisionOperation } from "../../operations/command.ts";
 import { type Deferred, deferred } from "../../platform/deferred.ts";
-import { readRevisionOperation } from "../../store/operations/command.ts";
 import { TimeoutError } from "../errors.ts";
 
 /**

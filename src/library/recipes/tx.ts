@@ -4,12 +4,8 @@
  */
 
 import { noRevision } from "../../base/ids.ts";
-import { isInRange, storeLimits } from "../../store/operations/command.ts";
-import {
-  encodeInteger,
-  incrementErrors,
-  incrementValue,
-} from "../../store/operations/increment.ts";
+import { isInRange, storeLimits } from "../../operations/command.ts";
+import { encodeInteger, incrementErrors, incrementValue } from "../../operations/increment.ts";
 import { checkArgument, checkCount, checkFields, checkIncrement, checkTtl } from "../arguments.ts";
 import { afterWrites, type CallOptions } from "../calls.ts";
 import {

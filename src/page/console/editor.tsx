@@ -4,7 +4,7 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
-import { type StoredValue, storeLimits } from "../../store/operations/command.ts";
+import { type StoredValue, storeLimits } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { formatNumber } from "../format.ts";
 import { partLimits } from "../model/text-parts.ts";

@@ -9,8 +9,8 @@ import {
   type KeyVersion,
   noLease,
   type StoredValue,
-} from "../../store/operations/command.ts";
-import { namePrefixes } from "../../store/operations/rights.ts";
+} from "../../operations/command.ts";
+import { namePrefixes } from "../../operations/rights.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import {

@@ -9,8 +9,8 @@ import {
   type KeyMetadata,
   noLease,
   type StoredValue,
-} from "../../store/operations/command.ts";
-import { isValidTtl } from "../../store/operations/validation.ts";
+} from "../../operations/command.ts";
+import { isValidTtl } from "../../operations/validation.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { formatDateTime, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";

@@ -4,7 +4,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { errorMessage } from "../../base/error.ts";
-import { noLease } from "../../store/operations/command.ts";
+import { noLease } from "../../operations/command.ts";
 import { Name, ValuePreview } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../format.ts";
 import { readUntil, useLoaded } from "../loading.ts";

@@ -16,8 +16,8 @@ import {
   remedyOf,
   type TopUser,
 } from "../../machine/shared-limits.ts";
-import { rightsOf } from "../../store/operations/rights.ts";
-import { remainderOf } from "../../store/operations/sizes/sizes-read.ts";
+import { rightsOf } from "../../operations/rights.ts";
+import { remainderOf } from "../../operations/sizes/sizes-read.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
 import { formatNumber, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";

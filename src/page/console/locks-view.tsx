@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import { hasCode } from "../../library/errors.ts";
-import { type LeaseId, type ListedLease, noLease } from "../../store/operations/command.ts";
+import { type LeaseId, type ListedLease, noLease } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";

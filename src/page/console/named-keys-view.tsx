@@ -11,9 +11,9 @@ import {
   readPrincipalsPage,
   revokeNamedKey,
 } from "../../connection/named-keys.ts";
+import type { ListedPrincipal, NamedKey } from "../../operations/access-commands.ts";
+import { type Grant, prefixOfInterval } from "../../operations/rights.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";
-import type { ListedPrincipal, NamedKey } from "../../store/operations/access-commands.ts";
-import { type Grant, prefixOfInterval } from "../../store/operations/rights.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatKey, formatSpan, toKey, upperFirst } from "../format.ts";

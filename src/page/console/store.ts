@@ -11,8 +11,8 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../../store/operations/command.ts";
-import { covers, keyInterval } from "../../store/operations/rights.ts";
+} from "../../operations/command.ts";
+import { covers, keyInterval } from "../../operations/rights.ts";
 import type { LiveCluster } from "../live/live-cluster.ts";
 import { expectReply } from "../model/reader.ts";
 import { source } from "../state.ts";

@@ -13,8 +13,8 @@ import { readSelf, type Self } from "../../connection/named-keys.ts";
 import type { PageSession } from "../../gateway/access.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
+import { prefixGrants } from "../../operations/rights.ts";
 import { parseSecret } from "../../platform/secret-text.ts";
-import { prefixGrants } from "../../store/operations/rights.ts";
 import { connectToNodes, errorOf, fetchWithKey, throughGateway } from "./store-connection.ts";
 
 export type Session = Omit<PageSession, "role"> & {

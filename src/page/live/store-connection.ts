@@ -8,9 +8,9 @@ import type { Committed } from "../../connection/connection.ts";
 import { Calls, type ReadOptions, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
-import type { Operation } from "../../store/operations/command.ts";
-import { canChangeStore } from "../../store/operations/declarations.ts";
-import { operationSchema, replySchema } from "../../store/operations/encoding.ts";
+import type { Operation } from "../../operations/command.ts";
+import { canChangeStore } from "../../operations/declarations.ts";
+import { operationSchema, replySchema } from "../../operations/encoding.ts";
 import { type KeyRequestInit, KeyRequests } from "./key-requests.ts";
 
 const timeoutMs = 10_000;

@@ -5,7 +5,7 @@
  * a time and skips past each subfolder that it finds. The cost therefore depends on the number of
  * rows shown, not on the number of keys in the subfolders.
  */
-import type { KeyVersion } from "../../store/operations/command.ts";
+import type { KeyVersion } from "../../operations/command.ts";
 import { countKeys, listPage, type Read } from "./reader.ts";
 
 export const folderLimits = {

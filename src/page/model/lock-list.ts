@@ -4,7 +4,7 @@
  */
 import { nextRevision } from "../../base/ids.ts";
 import { isWaiterKey } from "../../client/locks/lock-queue.ts";
-import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
 import { endOfFolder } from "./folders.ts";
 import { countKeys, expectReply, listPage, type Read } from "./reader.ts";
 

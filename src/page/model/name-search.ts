@@ -2,7 +2,7 @@
  * Substring search over key names. The nodes have no index for this, so the web UI scans the names
  * itself, in steps of bounded size.
  */
-import { storeLimits } from "../../store/operations/command.ts";
+import { storeLimits } from "../../operations/command.ts";
 import { formatKey } from "../format.ts";
 import { type KeyRow, keyRow } from "./folders.ts";
 import { listPage, type Read } from "./reader.ts";

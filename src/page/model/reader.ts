@@ -10,7 +10,7 @@ import {
   listAllKeys,
   type ReadOperation,
   type Reply,
-} from "../../store/operations/command.ts";
+} from "../../operations/command.ts";
 
 /** Performs one read operation. Throws if no node responds or the caller has canceled the read. */
 export type Read = (operation: ReadOperation) => Promise<Reply>;

@@ -4,7 +4,7 @@
  */
 import { completeCommand, shellQuote } from "../../base/data-flag.ts";
 import { formatDuration } from "../../base/duration.ts";
-import type { ReadOperation, Reply } from "../../store/operations/command.ts";
+import type { ReadOperation, Reply } from "../../operations/command.ts";
 import type { Recording } from "./recording.ts";
 
 export type Control =

@@ -7,9 +7,6 @@
  */
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";
-import { array, positive, text, union, type ValueOf } from "../../protocol/schema.ts";
-import type { KeyQuota } from "../keys/quota.ts";
-import { RangeSizes } from "../keys/range-sizes.ts";
 import {
   type AccessAnswer,
   type AccessChange,
@@ -18,8 +15,11 @@ import {
   type ListedPrincipal,
   type PrincipalRecord,
   principalFields,
-} from "../operations/access-commands.ts";
-import { type Rights, rightsOf } from "../operations/rights.ts";
+} from "../../operations/access-commands.ts";
+import { type Rights, rightsOf } from "../../operations/rights.ts";
+import { array, positive, text, union, type ValueOf } from "../../protocol/schema.ts";
+import type { KeyQuota } from "../keys/quota.ts";
+import { RangeSizes } from "../keys/range-sizes.ts";
 import { type UserRights, UserTable } from "./user-table.ts";
 
 /** The identity that an operation runs as: a principal, or a child key of a named key. */

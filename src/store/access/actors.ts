@@ -4,13 +4,13 @@
  */
 import { toBinaryString, toHex } from "../../base/bytes.ts";
 import type { Caller } from "../../machine/access.ts";
+import { childSchema } from "../../operations/access-commands.ts";
+import type { Author } from "../../operations/author-header.ts";
+import type { Denial } from "../../operations/denial.ts";
+import { keysDenial } from "../../operations/denial.ts";
+import { restoringCaller } from "../../operations/identity.ts";
+import { findExcess, intersect, isEtcdCaller, rightsOf } from "../../operations/rights.ts";
 import { childDigest } from "../../protocol/named-keys.ts";
-import { childSchema } from "../operations/access-commands.ts";
-import type { Author } from "../operations/author-header.ts";
-import type { Denial } from "../operations/denial.ts";
-import { keysDenial } from "../operations/denial.ts";
-import { restoringCaller } from "../operations/identity.ts";
-import { findExcess, intersect, isEtcdCaller, rightsOf } from "../operations/rights.ts";
 import type { AccessTable, Actor, Principal } from "./access-table.ts";
 import type { UserRights } from "./user-table.ts";
 

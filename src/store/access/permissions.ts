@@ -14,20 +14,20 @@
  */
 
 import { unreachable } from "../../base/assert.ts";
-import { hasLease, keysOfLease, type Lease, type Leases } from "../leases/leases.ts";
-import { type Compare, type LeaseId, noLease, type Operation } from "../operations/command.ts";
-import type { Denial } from "../operations/denial.ts";
-import { keysDenial } from "../operations/denial.ts";
-import { keysOfTimedStep } from "../operations/queues/timed-steps.ts";
-import type { KeyInterval } from "../operations/rights.ts";
+import { type Compare, type LeaseId, noLease, type Operation } from "../../operations/command.ts";
+import type { Denial } from "../../operations/denial.ts";
+import { keysDenial } from "../../operations/denial.ts";
+import { keysOfTimedStep } from "../../operations/queues/timed-steps.ts";
+import type { KeyInterval } from "../../operations/rights.ts";
 import {
   covers,
   keyInterval,
   prefixInterval,
   type Rights,
   rangeInterval,
-} from "../operations/rights.ts";
-import { needsOperator, operandsOf, readsHash } from "../operations/validation.ts";
+} from "../../operations/rights.ts";
+import { needsOperator, operandsOf, readsHash } from "../../operations/validation.ts";
+import { hasLease, keysOfLease, type Lease, type Leases } from "../leases/leases.ts";
 import type { Actor } from "./access-table.ts";
 
 type Check = {

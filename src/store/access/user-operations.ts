@@ -7,8 +7,7 @@
  */
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";
-import { array, boolean, uint, union, type ValueOf } from "../../protocol/schema.ts";
-import { accessLimits } from "../operations/access-commands.ts";
+import { accessLimits } from "../../operations/access-commands.ts";
 import {
   type Permission,
   passwordHash,
@@ -20,7 +19,8 @@ import {
   type UserRefusal,
   userLimits,
   userName,
-} from "../operations/user-commands.ts";
+} from "../../operations/user-commands.ts";
+import { array, boolean, uint, union, type ValueOf } from "../../protocol/schema.ts";
 import { type AccessTable, type Actor, encodeInBlocks } from "./access-table.ts";
 import { checkKeys } from "./permissions.ts";
 import { allKeysPermission, bytesOfPermissions, root, type UserTable } from "./user-table.ts";

@@ -16,9 +16,9 @@
  * The digest changes when the password changes and when authentication is disabled.
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
+import { type Grant, keyInterval, type Rights, rightsOf } from "../../operations/rights.ts";
+import { type Permission, userLimits } from "../../operations/user-commands.ts";
 import { computeMac } from "../../protocol/encryption.ts";
-import { type Grant, keyInterval, type Rights, rightsOf } from "../operations/rights.ts";
-import { type Permission, userLimits } from "../operations/user-commands.ts";
 
 /**
  * Name of the superuser, and also of the role that has all permissions. This role can be granted

@@ -5,9 +5,9 @@
 import { fromBinaryString } from "../../base/bytes.ts";
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
 import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";
+import { cachesPrefix, isCacheKeyBytes } from "../../operations/cache-keys.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { cacheIntervals } from "../keys/range-sizes.ts";
-import { cachesPrefix, isCacheKeyBytes } from "../operations/cache-keys.ts";
 
 const levelBeforeCaches: FeatureLevel = featureLevel(cacheLevel - 1);
 

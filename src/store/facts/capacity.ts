@@ -17,13 +17,13 @@ import {
   scarceResource,
   smallestMemory,
 } from "../../machine/quota.ts";
+import { encodeCommand } from "../../operations/encoding.ts";
+import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
 import { fillsUpAt } from "../keys/level-room.ts";
 import { cacheBytes, type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
-import { encodeCommand } from "../operations/encoding.ts";
-import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { DropLog } from "./drop-log.ts";

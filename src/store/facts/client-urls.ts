@@ -6,11 +6,11 @@
 import { featureLevel } from "../../base/ids.ts";
 import { list, tagged } from "../../base/sexpr.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
+import { encodeCommand } from "../../operations/encoding.ts";
 import type { ClientUrls } from "../../protocol/client-urls.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact, Heard } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { encodeCommand } from "../operations/encoding.ts";
 import type { Store } from "../store.ts";
 
 type Message = Extract<Announcement, { kind: "client-urls" }>;

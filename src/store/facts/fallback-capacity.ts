@@ -8,8 +8,8 @@
 import type { FeatureLevel } from "../../base/ids.ts";
 import { tagged } from "../../base/sexpr.ts";
 import { type Capacity, quotaWarningShare } from "../../machine/quota.ts";
+import { reserveBytesOf } from "../../operations/limits.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { reserveBytesOf } from "../operations/limits.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { capacityFact } from "./capacity.ts";

@@ -14,17 +14,17 @@ import {
   nameOfKey,
   type TopUser,
 } from "../../machine/shared-limits.ts";
+import { rateLimitPrefix, rateLimitShares } from "../../operations/limits.ts";
+import { parseGroup, queueKeysOf, queuesPrefix } from "../../operations/queues/queue-keys.ts";
+import { decodeLimits } from "../../operations/queues/queue-limits.ts";
+import { totalBytes } from "../../operations/queues/queue-operations.ts";
+import { explainUsage } from "../../operations/queues/queue-usage.ts";
+import { covers, type Intervals, prefixInterval } from "../../operations/rights.ts";
+import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
+import { groupOf, LargestPrefixes } from "../../operations/sizes/sizes-read.ts";
 import { measurePrefixes } from "../keys/prefix-sizes.ts";
 import { rateLimitIntervals } from "../keys/range-sizes.ts";
 import type { Lease } from "../leases/leases.ts";
-import { rateLimitPrefix, rateLimitShares } from "../operations/limits.ts";
-import { parseGroup, queueKeysOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
-import { decodeLimits } from "../operations/queues/queue-limits.ts";
-import { totalBytes } from "../operations/queues/queue-operations.ts";
-import { explainUsage } from "../operations/queues/queue-usage.ts";
-import { covers, type Intervals, prefixInterval } from "../operations/rights.ts";
-import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
-import { groupOf, LargestPrefixes } from "../operations/sizes/sizes-read.ts";
 import { reportedKeyBytes, reportedStoreBytes } from "../queues/payloads.ts";
 import { largestQueues, measureGroups } from "../queues/queries.ts";
 import type { Store } from "../store.ts";

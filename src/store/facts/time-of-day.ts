@@ -11,10 +11,10 @@
 import type { Millis, Term } from "../../base/ids.ts";
 import { list, type Sexp, tagged } from "../../base/sexpr.ts";
 import { timeLevel } from "../../machine/feature-level.ts";
+import { type ClockStep, describeClockJump } from "../../operations/clock-operations.ts";
+import { encodeCommand } from "../../operations/encoding.ts";
 import type { Fact, Heard } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { type ClockStep, describeClockJump } from "../operations/clock-operations.ts";
-import { encodeCommand } from "../operations/encoding.ts";
 import type { Store } from "../store.ts";
 import { setClock, timeOfDay } from "../time/clock.ts";
 import { type ClockMessage, ClockPoll, clockLimits, unbounded } from "./clock-poll.ts";

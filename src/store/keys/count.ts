@@ -4,9 +4,9 @@
  * are too many such changes, the keys are scanned page by page instead.
  */
 
-import type { CountOperation, KeyRange, Reply } from "../operations/command.ts";
-import { isInRange } from "../operations/command.ts";
-import { intersect, rangeInterval } from "../operations/rights.ts";
+import type { CountOperation, KeyRange, Reply } from "../../operations/command.ts";
+import { isInRange } from "../../operations/command.ts";
+import { intersect, rangeInterval } from "../../operations/rights.ts";
 import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
 import { cacheIntervals } from "./range-sizes.ts";

@@ -2,9 +2,9 @@
  * Orders keys by age, so that the store can free the oldest ones first (queues/make-space.ts). Keys
  * of the same age are in alphabetical order.
  */
-import { accessLimits } from "../operations/access-commands.ts";
-import { digits, formatDue } from "../operations/queues/timed-steps.ts";
-import { covers, type Intervals, keyInterval } from "../operations/rights.ts";
+import { accessLimits } from "../../operations/access-commands.ts";
+import { digits, formatDue } from "../../operations/queues/timed-steps.ts";
+import { covers, type Intervals, keyInterval } from "../../operations/rights.ts";
 import { OrderedKeys } from "./ordered-keys.ts";
 
 export class KeysByAge {

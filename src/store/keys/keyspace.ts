@@ -8,7 +8,6 @@ import { must } from "../../base/assert.ts";
 import { ownSlice } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
-import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
 import {
   isInRange,
   type KeyRange,
@@ -19,10 +18,11 @@ import {
   type Reply,
   type StoredValue,
   type StoreLimits,
-} from "../operations/command.ts";
-import { withExpiry } from "../operations/key-timestamps.ts";
-import { withLeaseTag } from "../operations/lease-tags.ts";
-import { attachedKeyBytes } from "../operations/sizes/size-rules.ts";
+} from "../../operations/command.ts";
+import { withExpiry } from "../../operations/key-timestamps.ts";
+import { withLeaseTag } from "../../operations/lease-tags.ts";
+import { attachedKeyBytes } from "../../operations/sizes/size-rules.ts";
+import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";
 import {

@@ -5,10 +5,10 @@
  */
 
 import type { ByteRange } from "../../base/bytes.ts";
-import { cachesPrefix } from "../operations/cache-keys.ts";
-import { lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
-import { droppableBytesOf } from "../operations/queues/job-record.ts";
-import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
+import { cachesPrefix } from "../../operations/cache-keys.ts";
+import { lockPrefixes, rateLimitPrefix } from "../../operations/limits.ts";
+import { droppableBytesOf } from "../../operations/queues/job-record.ts";
+import { type Intervals, isAtLeast, prefixInterval } from "../../operations/rights.ts";
 import type { Slices } from "./slices.ts";
 
 /** A part of the key space that extends from `from` to the start of the next segment. */

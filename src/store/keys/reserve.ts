@@ -5,16 +5,16 @@
  * once the reserve is a quarter full, so they cannot use up the space that locks need.
  */
 
-import { type LeaseId, noLease } from "../operations/command.ts";
-import { isLockKey } from "../operations/limits.ts";
+import { type LeaseId, noLease } from "../../operations/command.ts";
+import { isLockKey } from "../../operations/limits.ts";
 import {
   parseQueueKey,
   type QueueKeyKind,
   queueKeysOf,
   queuesPrefix,
-} from "../operations/queues/queue-keys.ts";
-import { isControlKey, jobStateOfKey, queueRulesAt } from "../operations/queues/queue-rules.ts";
-import { itemBytes } from "../operations/sizes/size-rules.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { isControlKey, jobStateOfKey, queueRulesAt } from "../../operations/queues/queue-rules.ts";
+import { itemBytes } from "../../operations/sizes/size-rules.ts";
 
 export const reserveShares = {
   /**

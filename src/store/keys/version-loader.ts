@@ -14,7 +14,7 @@
 import { type ByteRange, copyRange, emptyBytes } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import { writeU48 } from "../../base/little-endian.ts";
-import { noLease } from "../operations/command.ts";
+import { noLease } from "../../operations/command.ts";
 import type { HashIndex } from "./hash-index.ts";
 import { RowQueue } from "./row-queue.ts";
 import {

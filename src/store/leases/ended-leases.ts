@@ -3,7 +3,7 @@
  * and a backup or export may need the TTL after the lease is gone. The remembered TTLs are not
  * replicated state, so commands never read them and snapshots do not contain them.
  */
-import type { LeaseId } from "../operations/command.ts";
+import type { LeaseId } from "../../operations/command.ts";
 
 export class EndedLeases {
   /** Ring buffer of alternating lease IDs and TTLs. */

@@ -5,7 +5,7 @@
  */
 import { assert, must } from "../../base/assert.ts";
 import { type Millis, noDeadline } from "../../base/ids.ts";
-import type { LeaseId } from "../operations/command.ts";
+import type { LeaseId } from "../../operations/command.ts";
 
 type HeapEntry = { readonly lease: LeaseId; deadline: Millis };
 

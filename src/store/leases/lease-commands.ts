@@ -2,17 +2,17 @@
 
 import { assert } from "../../base/assert.ts";
 import type { FeatureLevel, LogIndex, Millis, Revision } from "../../base/ids.ts";
-import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
-import { shortageOfLease, shortageOfWrites } from "../keys/quota.ts";
 import {
   type KeyExpiry,
   type LeaseId,
   noLease,
   type Operation,
   type Reply,
-} from "../operations/command.ts";
-import { isLockKey } from "../operations/limits.ts";
-import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
+} from "../../operations/command.ts";
+import { isLockKey } from "../../operations/limits.ts";
+import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
+import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
+import { shortageOfLease, shortageOfWrites } from "../keys/quota.ts";
 import { makeSpace, refuseEntry } from "../queues/make-space.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
 import type { StoreClock } from "../time/clock.ts";

@@ -21,10 +21,10 @@ import {
   noLease,
   type StoreLimits,
   storeLimits,
-} from "../operations/command.ts";
-import { withLeaseTag } from "../operations/lease-tags.ts";
-import { lockLeasesShare } from "../operations/limits.ts";
-import { attachedKeyBytes } from "../operations/sizes/size-rules.ts";
+} from "../../operations/command.ts";
+import { withLeaseTag } from "../../operations/lease-tags.ts";
+import { lockLeasesShare } from "../../operations/limits.ts";
+import { attachedKeyBytes } from "../../operations/sizes/size-rules.ts";
 import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 import { type HashedKeys, TtlTable } from "./ttl-table.ts";

@@ -8,17 +8,17 @@
  * to the log after the deletion. Requests for other keys do not wait.
  */
 
-import { countInRange } from "../keys/count.ts";
-import { firstKey, type Keyspace } from "../keys/keyspace.ts";
 import {
   isInRange,
   type KeyRange,
   type LeaseId,
   noLease,
   type Operation,
-} from "../operations/command.ts";
-import { keysReadBy } from "../operations/declarations.ts";
-import { expiryTtlsMax } from "../operations/limits.ts";
+} from "../../operations/command.ts";
+import { keysReadBy } from "../../operations/declarations.ts";
+import { expiryTtlsMax } from "../../operations/limits.ts";
+import { countInRange } from "../keys/count.ts";
+import { firstKey, type Keyspace } from "../keys/keyspace.ts";
 
 /**
  * Limits for finding the expired keys in an operation's ranges. If the store has at most

@@ -4,9 +4,9 @@
  */
 import type { LogIndex, Millis } from "../../base/ids.ts";
 import type { MachineExpiry } from "../../machine/state-machine.ts";
-import type { LeaseId, ReadOperation, StoreCommand } from "../operations/command.ts";
-import { encodeCommand } from "../operations/encoding.ts";
-import { expiryTtlsMax } from "../operations/limits.ts";
+import type { LeaseId, ReadOperation, StoreCommand } from "../../operations/command.ts";
+import { encodeCommand } from "../../operations/encoding.ts";
+import { expiryTtlsMax } from "../../operations/limits.ts";
 import type { Store } from "../store.ts";
 import { deadlineAt, realTime } from "../time/clock.ts";
 import { expiredLeases } from "./leases.ts";

@@ -2,7 +2,7 @@
  * Tracks the leases that a transaction's writes refer to. A new lease is assigned its ID
  * immediately, but is created only when the transaction commits.
  */
-import { type KeyExpiry, type LeaseId, noLease, type OwnExpiry } from "../operations/command.ts";
+import { type KeyExpiry, type LeaseId, noLease, type OwnExpiry } from "../../operations/command.ts";
 import { realTime, type StoreClock, wallClockTimeOf } from "../time/clock.ts";
 import { ttlFor } from "./key-ttls.ts";
 import type { EntryContext } from "./lease-commands.ts";

@@ -15,7 +15,7 @@
  */
 import { readU48, writeU48 } from "../../base/little-endian.ts";
 import { readItems } from "../../machine/blocks.ts";
-import { isValidTtl } from "../operations/validation.ts";
+import { isValidTtl } from "../../operations/validation.ts";
 import { hasLease, type Leases } from "./leases.ts";
 import { type IdentifiedTtl, packLength, unpackTtl } from "./ttl-table.ts";
 

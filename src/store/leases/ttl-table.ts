@@ -12,10 +12,10 @@
 
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
+import { isCacheKey } from "../../operations/cache-keys.ts";
+import { realTimeMin } from "../../operations/clock-operations.ts";
+import type { LeaseId } from "../../operations/command.ts";
 import { addToHash, hashTtl, removeFromHash } from "../keys/content-hash.ts";
-import { isCacheKey } from "../operations/cache-keys.ts";
-import { realTimeMin } from "../operations/clock-operations.ts";
-import type { LeaseId } from "../operations/command.ts";
 
 /**
  * A key's TTL. `deadline` is the expiry time on the real-time scale (time/clock.ts). A renewal

@@ -8,10 +8,10 @@
  * data, and it starts after all other jobs of its group (job-index.ts).
  */
 import { fromBinaryString } from "../../base/bytes.ts";
-import { noLease } from "../operations/command.ts";
-import { RecordFields } from "../operations/queues/job-record.ts";
-import { parseWaiting, queueKeysOf, queueNameOf } from "../operations/queues/queue-keys.ts";
-import type { TimedReply } from "../operations/queues/timed-steps.ts";
+import { noLease } from "../../operations/command.ts";
+import { RecordFields } from "../../operations/queues/job-record.ts";
+import { parseWaiting, queueKeysOf, queueNameOf } from "../../operations/queues/queue-keys.ts";
+import type { TimedReply } from "../../operations/queues/timed-steps.ts";
 import { applyScheduleStep, type Schedule } from "../schedule.ts";
 import type { StoreClock } from "../time/clock.ts";
 import type { QueueView } from "./queue-view.ts";

@@ -6,9 +6,9 @@
  * The count is not part of the `totals` key, because released clients cannot decode a longer value.
  */
 import { fromBinaryString } from "../../base/bytes.ts";
-import { noLease } from "../operations/command.ts";
-import { isRunningKind, parseQueueKey, queueKeysOf } from "../operations/queues/queue-keys.ts";
-import { decodeCrashes } from "../operations/queues/queue-totals.ts";
+import { noLease } from "../../operations/command.ts";
+import { isRunningKind, parseQueueKey, queueKeysOf } from "../../operations/queues/queue-keys.ts";
+import { decodeCrashes } from "../../operations/queues/queue-totals.ts";
 import type { Take } from "../schedule.ts";
 import type { QueueView } from "./queue-view.ts";
 

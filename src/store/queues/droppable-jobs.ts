@@ -2,11 +2,12 @@
  * The index of the completed jobs whose data the store may drop when it needs space. It is derived
  * from the keys and is not stored in snapshots.
  */
+
+import { finishedAtOf, type RecordFields } from "../../operations/queues/job-record.ts";
+import { digits } from "../../operations/queues/timed-steps.ts";
 import { KeysByAge } from "../keys/keys-by-age.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
 import type { RangeSizes } from "../keys/range-sizes.ts";
-import { finishedAtOf, type RecordFields } from "../operations/queues/job-record.ts";
-import { digits } from "../operations/queues/timed-steps.ts";
 
 const finishedAtMax = 16 ** digits - 1;
 

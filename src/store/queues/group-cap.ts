@@ -3,17 +3,17 @@
  * above, and `bytesPerGroup` at level 6 and above.
  */
 
-import { addedJobBytes } from "../operations/queues/indexed-keys.ts";
-import { RecordFields } from "../operations/queues/job-record.ts";
+import { addedJobBytes } from "../../operations/queues/indexed-keys.ts";
+import { RecordFields } from "../../operations/queues/job-record.ts";
 import {
   isGroupOfSchedule,
   isRunningKey,
   queueKeysOf,
   queueNameOf,
   queuePrefixOf,
-} from "../operations/queues/queue-keys.ts";
-import { decodeLimits, type QueueLimits } from "../operations/queues/queue-limits.ts";
-import type { TimedStep } from "../operations/queues/timed-steps.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { decodeLimits, type QueueLimits } from "../../operations/queues/queue-limits.ts";
+import type { TimedStep } from "../../operations/queues/timed-steps.ts";
 import type { QueueView } from "./queue-view.ts";
 
 /** Checks the jobs that one transaction adds against the limits of their groups. */

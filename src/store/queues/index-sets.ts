@@ -5,8 +5,8 @@
  */
 import { toBinaryString } from "../../base/bytes.ts";
 import { writeU48 } from "../../base/little-endian.ts";
+import { IndexLedger } from "../../operations/sizes/index-charges.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
-import { IndexLedger } from "../operations/sizes/index-charges.ts";
 import { GroupTable, scopeLength } from "./group-table.ts";
 
 export class IndexSets {

@@ -5,10 +5,10 @@
  */
 import { emptyBytes } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
+import { noLease } from "../../operations/command.ts";
+import { parseQueueKey, queueKeysOf, queuesPrefix } from "../../operations/queues/queue-keys.ts";
+import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { type Keyspace, putValue } from "../keys/keyspace.ts";
-import { noLease } from "../operations/command.ts";
-import { parseQueueKey, queueKeysOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
-import { queueRulesAt } from "../operations/queues/queue-rules.ts";
 
 /** Call this after the deletion of the `expired` keys has been scheduled at `revision`. */
 export function wakeAfterPauses(

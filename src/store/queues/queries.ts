@@ -2,9 +2,13 @@
 
 import { ownSlice } from "../../base/bytes.ts";
 import { type Millis, noRevision } from "../../base/ids.ts";
-import type { Keyspace } from "../keys/keyspace.ts";
-import { type KeyVersion, type ListOperation, noLease, type Reply } from "../operations/command.ts";
-import { noGroup } from "../operations/queues/indexed-keys.ts";
+import {
+  type KeyVersion,
+  type ListOperation,
+  noLease,
+  type Reply,
+} from "../../operations/command.ts";
+import { noGroup } from "../../operations/queues/indexed-keys.ts";
 import {
   formatTurn,
   isGroupOfSchedule,
@@ -13,8 +17,8 @@ import {
   queueNameOf,
   queuePrefixOf,
   turnPrefix,
-} from "../operations/queues/queue-keys.ts";
-import { decodeLimits } from "../operations/queues/queue-limits.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import {
   type GroupCounts,
   type GroupSizesReply,
@@ -22,9 +26,10 @@ import {
   type QueueQuery,
   totalBytes,
   type UsageReply,
-} from "../operations/queues/queue-operations.ts";
-import { queueRulesAt } from "../operations/queues/queue-rules.ts";
-import { formatDue, readClock } from "../operations/queues/timed-steps.ts";
+} from "../../operations/queues/queue-operations.ts";
+import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
+import { formatDue, readClock } from "../../operations/queues/timed-steps.ts";
+import type { Keyspace } from "../keys/keyspace.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
 import { createGroup, type Group, type GroupOutline } from "./group-table.ts";

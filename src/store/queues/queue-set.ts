@@ -13,9 +13,9 @@
  * Which queues are packed differs between replicas, and affects no result.
  */
 import { ownString } from "../../base/bytes.ts";
+import type { QueueUsage } from "../../operations/queues/queue-operations.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
-import type { QueueUsage } from "../operations/queues/queue-operations.ts";
 import type { IndexSets } from "./index-sets.ts";
 import { JobIndex } from "./job-index.ts";
 import { EntryCursor, EntryReader, packCounts, packName, unpackedMax } from "./packed-entries.ts";

@@ -4,8 +4,6 @@
  * still runs in a full store. A schedule gets this space for only one waiting run.
  */
 import { toBinaryString } from "../../base/bytes.ts";
-import type { KeyTable } from "../keys/key-table.ts";
-import { bookkeepingAt, controlItemBytesMax, type KeyWrites } from "../keys/reserve.ts";
 import {
   parsePointer,
   parseQueueKey,
@@ -14,7 +12,9 @@ import {
   type QueueKeys,
   queueKeysOf,
   waitingKey,
-} from "../operations/queues/queue-keys.ts";
+} from "../../operations/queues/queue-keys.ts";
+import type { KeyTable } from "../keys/key-table.ts";
+import { bookkeepingAt, controlItemBytesMax, type KeyWrites } from "../keys/reserve.ts";
 
 type Part = "schedule" | "trigger" | "job" | "pointer";
 

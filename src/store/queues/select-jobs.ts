@@ -2,11 +2,16 @@
  * Finds the keys of a queue's jobs by state and group, for lists and sweeps. Only committed keys
  * are read.
  */
+
+import { noGroup } from "../../operations/queues/indexed-keys.ts";
+import {
+  parseRunning,
+  parseTimedName,
+  type QueueKeys,
+} from "../../operations/queues/queue-keys.ts";
+import type { SweptState } from "../../operations/queues/queue-operations.ts";
+import { formatDue, formatRank, plainRank } from "../../operations/queues/timed-steps.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { noGroup } from "../operations/queues/indexed-keys.ts";
-import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queues/queue-keys.ts";
-import type { SweptState } from "../operations/queues/queue-operations.ts";
-import { formatDue, formatRank, plainRank } from "../operations/queues/timed-steps.ts";
 import { laterTime, type Now, stampRanges } from "../schedule.ts";
 import { formatListedLane, type JobIndex, parseListedLane } from "./job-index.ts";
 

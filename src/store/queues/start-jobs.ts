@@ -7,17 +7,22 @@
  * same transaction adds jobs or frees slots, only the next "take" sees those changes.
  */
 import { ownSlice } from "../../base/bytes.ts";
-import { noLease } from "../operations/command.ts";
-import { noGroup } from "../operations/queues/indexed-keys.ts";
-import { RecordFields, withoutSuccessorMark } from "../operations/queues/job-record.ts";
+import { noLease } from "../../operations/command.ts";
+import { noGroup } from "../../operations/queues/indexed-keys.ts";
+import { RecordFields, withoutSuccessorMark } from "../../operations/queues/job-record.ts";
 import {
   groupedRunningKey,
   isGroupOfSchedule,
   isLaterKey,
   timeOfStamp,
-} from "../operations/queues/queue-keys.ts";
-import type { QueueLimits } from "../operations/queues/queue-limits.ts";
-import { formatDue, formatRank, plainRank, rankedLater } from "../operations/queues/timed-steps.ts";
+} from "../../operations/queues/queue-keys.ts";
+import type { QueueLimits } from "../../operations/queues/queue-limits.ts";
+import {
+  formatDue,
+  formatRank,
+  plainRank,
+  rankedLater,
+} from "../../operations/queues/timed-steps.ts";
 import {
   byRank,
   dueOf,

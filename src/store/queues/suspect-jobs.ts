@@ -4,10 +4,10 @@
  * does not have to be complete, or the same on every node.
  */
 import { type ByteRange, ownString, viewOf } from "../../base/bytes.ts";
+import { RecordFields, startsLikeNewJob } from "../../operations/queues/job-record.ts";
+import { type QueueKeyKind, queueNameOf } from "../../operations/queues/queue-keys.ts";
+import type { QueueQuery, SuspectsReply } from "../../operations/queues/queue-operations.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { RecordFields, startsLikeNewJob } from "../operations/queues/job-record.ts";
-import { type QueueKeyKind, queueNameOf } from "../operations/queues/queue-keys.ts";
-import type { QueueQuery, SuspectsReply } from "../operations/queues/queue-operations.ts";
 
 /**
  * A job is listed once this many of its runs have ended with a crash or an interruption. One such

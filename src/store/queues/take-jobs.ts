@@ -7,9 +7,14 @@
  * is in start-jobs.ts, or in level-4/ for feature level 4.
  */
 
-import { limitKey, type QueueKeys, queueKeysOf, rateKey } from "../operations/queues/queue-keys.ts";
-import { decodeLimits, type QueueLimits } from "../operations/queues/queue-limits.ts";
-import type { TimedReply, TimedStep } from "../operations/queues/timed-steps.ts";
+import {
+  limitKey,
+  type QueueKeys,
+  queueKeysOf,
+  rateKey,
+} from "../../operations/queues/queue-keys.ts";
+import { decodeLimits, type QueueLimits } from "../../operations/queues/queue-limits.ts";
+import type { TimedReply, TimedStep } from "../../operations/queues/timed-steps.ts";
 import { type Now, type Outcome, retryMsOfBlocked, type Take, take } from "../schedule.ts";
 import { GroupIndex, updateQueues } from "./level-4/group-index.ts";
 import { hasFullGroup, takeWithGroups } from "./level-4/take-groups.ts";

@@ -5,9 +5,13 @@
  * job with plain writes.
  */
 import { emptyBytes } from "../../base/bytes.ts";
-import { realTimeMin } from "../operations/clock-operations.ts";
-import { noLease } from "../operations/command.ts";
-import { finishedAtOf, isCompletedRecord, RecordFields } from "../operations/queues/job-record.ts";
+import { realTimeMin } from "../../operations/clock-operations.ts";
+import { noLease } from "../../operations/command.ts";
+import {
+  finishedAtOf,
+  isCompletedRecord,
+  RecordFields,
+} from "../../operations/queues/job-record.ts";
 import {
   isGroupOfSchedule,
   isLaterKey,
@@ -17,9 +21,9 @@ import {
   queueKeysOf,
   queueNameOf,
   timeOfStamp,
-} from "../operations/queues/queue-keys.ts";
-import { decodeLimits } from "../operations/queues/queue-limits.ts";
-import { decodeTotals, encodeTotals } from "../operations/queues/queue-totals.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { decodeLimits } from "../../operations/queues/queue-limits.ts";
+import { decodeTotals, encodeTotals } from "../../operations/queues/queue-totals.ts";
 import { type StoreClock, wallClockTimeOf } from "../time/clock.ts";
 import type { Group } from "./group-table.ts";
 import { type JobIndex, lastStartOf } from "./job-index.ts";

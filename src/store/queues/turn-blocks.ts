@@ -2,8 +2,9 @@
  * Encodes and decodes the snapshot section that holds each queue's round-robin state (`Turns` in
  * job-index.ts), at feature level 5 and above.
  */
+
+import { storeLimits } from "../../operations/limits.ts";
 import { array, byteString, struct } from "../../protocol/schema.ts";
-import { storeLimits } from "../operations/limits.ts";
 import type { QueueTable } from "./queue-table.ts";
 
 const name = byteString(storeLimits.keyBytesMax);

@@ -18,7 +18,7 @@
  * time, and workers adjust the jobs that run at a fixed time (library/queue/moments.ts).
  */
 import type { Millis } from "../../base/ids.ts";
-import { realTimeMin, type TimeCommand } from "../operations/clock-operations.ts";
+import { realTimeMin, type TimeCommand } from "../../operations/clock-operations.ts";
 
 export type StoreClock = {
   /**

@@ -6,8 +6,8 @@
  */
 
 import { type Millis, nextRevision, type Revision } from "../../base/ids.ts";
-import type { Reply } from "../operations/command.ts";
-import { withChangedAt } from "../operations/key-timestamps.ts";
+import type { Reply } from "../../operations/command.ts";
+import { withChangedAt } from "../../operations/key-timestamps.ts";
 import { type StoreClock, timeOfDay } from "./clock.ts";
 
 /** The time resolution of each tier: millisecond, second, minute, hour and day. */

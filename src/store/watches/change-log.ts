@@ -5,9 +5,9 @@
  * history. The change that replaced it follows in a later revision.
  */
 import { nextRevision, previousRevision, type Revision } from "../../base/ids.ts";
+import type { KeyVersion } from "../../operations/command.ts";
+import { watchEventBytesMax } from "../../operations/watch-messages.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import type { KeyVersion } from "../operations/command.ts";
-import { watchEventBytesMax } from "../operations/watch-messages.ts";
 
 type KeptRevision = {
   readonly revision: Revision;

@@ -5,13 +5,13 @@
  */
 
 import { minRevision, noRevision, previousRevision } from "../../base/ids.ts";
+import { type KeyVersion, noLease, storeLimits } from "../../operations/command.ts";
+import { withoutTimes } from "../../operations/key-timestamps.ts";
+import { changePageSchema } from "../../operations/watch-messages.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
 import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
-import { type KeyVersion, noLease, storeLimits } from "../operations/command.ts";
-import { withoutTimes } from "../operations/key-timestamps.ts";
-import { changePageSchema } from "../operations/watch-messages.ts";
 
 /**
  * Limits on one page of changes, chosen to keep a replica turn under about 5 ms. A page contains

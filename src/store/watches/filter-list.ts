@@ -4,10 +4,10 @@
  * would cost the node tens of MiB at once.
  */
 import { toBinaryString } from "../../base/bytes.ts";
+import { storeLimits } from "../../operations/command.ts";
+import type { KeyFilter } from "../../operations/key-filter.ts";
+import { type WatchRequest, watchRequestSchema } from "../../operations/watch-messages.ts";
 import { unpacker } from "../../protocol/messagepack.ts";
-import { storeLimits } from "../operations/command.ts";
-import type { KeyFilter } from "../operations/key-filter.ts";
-import { type WatchRequest, watchRequestSchema } from "../operations/watch-messages.ts";
 
 /** One watcher's filters, stored compactly in a few typed arrays. */
 export class FilterList {

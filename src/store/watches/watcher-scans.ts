@@ -14,9 +14,9 @@ import {
   noRevision,
   type Revision,
 } from "../../base/ids.ts";
+import { FilterIndex, filterBytesOf, type KeyFilter } from "../../operations/key-filter.ts";
+import { watcherLimits } from "../../operations/watch-messages.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { FilterIndex, filterBytesOf, type KeyFilter } from "../operations/key-filter.ts";
-import { watcherLimits } from "../operations/watch-messages.ts";
 import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
 import { FilterList } from "./filter-list.ts";
 import { PackedFilters, packedFiltersMin } from "./packed-filters.ts";

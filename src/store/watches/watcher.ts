@@ -13,9 +13,9 @@ import {
   type Revision,
 } from "../../base/ids.ts";
 import type { Caller } from "../../machine/access.ts";
-import type { KeyFilter } from "../operations/key-filter.ts";
-import type { WatchRequest } from "../operations/watch-messages.ts";
-import { watcherLimits } from "../operations/watch-messages.ts";
+import type { KeyFilter } from "../../operations/key-filter.ts";
+import type { WatchRequest } from "../../operations/watch-messages.ts";
+import { watcherLimits } from "../../operations/watch-messages.ts";
 import type { PackedFilters } from "./packed-filters.ts";
 
 /** A batch of events that has been sent but not yet acknowledged. */

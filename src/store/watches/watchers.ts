@@ -22,15 +22,10 @@ import {
 import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
 import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
-import type { TransferMessage } from "../../protocol/reliable-transfer.ts";
-import type { Route } from "../../protocol/stream/status.ts";
-import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
-import type { StoreAccess } from "../access/store-access.ts";
-import type { KeyTable } from "../keys/key-table.ts";
-import type { KeyVersion } from "../operations/command.ts";
-import { isLargeVersion, withoutTag } from "../operations/first-release.ts";
-import { filterBytesOf, filterInterval, type KeyFilter } from "../operations/key-filter.ts";
-import { withoutTimes } from "../operations/key-timestamps.ts";
+import type { KeyVersion } from "../../operations/command.ts";
+import { isLargeVersion, withoutTag } from "../../operations/first-release.ts";
+import { filterBytesOf, filterInterval, type KeyFilter } from "../../operations/key-filter.ts";
+import { withoutTimes } from "../../operations/key-timestamps.ts";
 import {
   type WatchEnd,
   type WatchEvents,
@@ -42,7 +37,12 @@ import {
   watchHeaderBytesMax,
   watchPartSchema,
   watchRequestSchema,
-} from "../operations/watch-messages.ts";
+} from "../../operations/watch-messages.ts";
+import type { TransferMessage } from "../../protocol/reliable-transfer.ts";
+import type { Route } from "../../protocol/stream/status.ts";
+import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
+import type { StoreAccess } from "../access/store-access.ts";
+import type { KeyTable } from "../keys/key-table.ts";
 import type { Store } from "../store.ts";
 import { withTimeOfChange } from "../time/revision-times.ts";
 import type { PartRequest } from "./change-log.ts";

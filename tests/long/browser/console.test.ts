@@ -7,7 +7,7 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { type Boat, connect } from "../../../src/index.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,

@@ -16,7 +16,7 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,

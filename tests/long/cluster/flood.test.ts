@@ -6,11 +6,11 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { systemClock, systemRandom } from "../../../src/platform/system.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,

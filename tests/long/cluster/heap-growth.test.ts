@@ -16,9 +16,9 @@ import { open } from "../../../src/embedded.ts";
 import { EtcdServer } from "../../../src/gateway/etcd/server.ts";
 import { Gateway } from "../../../src/gateway/server.ts";
 import { type Boat, connect } from "../../../src/index.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { operationSchema } from "../../../src/operations/encoding.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import { linesOf } from "../../unit/gateway/served-etcd.ts";
 
 const roundsPerWindow = 20;

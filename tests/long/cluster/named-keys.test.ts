@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { neededRoles } from "../../../src/gateway/server.ts";
 import { findTarget } from "../../../src/library/target.ts";
-import { operationSchema } from "../../../src/store/operations/encoding.ts";
+import { operationSchema } from "../../../src/operations/encoding.ts";
 import { checkAllKinds } from "../../support/harness/access-cases.ts";
 import { readIfFile } from "../../support/harness/live-files.ts";
 import { freePorts } from "../../support/harness/ports.ts";

@@ -10,7 +10,7 @@ import { nodeId, type Revision, revision as toRevision } from "../../../src/base
 import type { RequestId } from "../../../src/client/request.ts";
 import { Client } from "../../../src/connection/client.ts";
 import type { WatchStream } from "../../../src/connection/watch-stream.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,

@@ -2,9 +2,9 @@
 import { expect } from "bun:test";
 import { join } from "node:path";
 import { seededRandom } from "../../../src/base/random.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { prefixGrants } from "../../../src/operations/rights.ts";
 import type { StoreMachine } from "../../../src/store/machine.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { prefixGrants } from "../../../src/store/operations/rights.ts";
 import { unpackedMax } from "../../../src/store/queues/packed-entries.ts";
 import { snapshotBlocks } from "../../support/harness/snapshot-blocks.ts";
 import { leaseIds, StoreCommands } from "./store-commands.ts";

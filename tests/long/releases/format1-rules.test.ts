@@ -8,8 +8,8 @@ import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import type { Reply } from "../../../src/operations/command.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
-import type { Reply } from "../../../src/store/operations/command.ts";
 import { decodeFormat1Command, decodeFormat1Reply } from "../../../src/upgrade/format1-commands.ts";
 import { loadFormat1Snapshot } from "../../../src/upgrade/format1-snapshot.ts";
 import {

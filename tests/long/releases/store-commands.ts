@@ -1,10 +1,10 @@
 /** Generates random writes and reads of a store, most of which concern queues. */
 import { fromBinaryString } from "../../../src/base/bytes.ts";
 import type { Random } from "../../../src/base/random.ts";
-import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
-import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
-import { queueTopics, sweptStates } from "../../../src/store/operations/queues/queue-operations.ts";
-import { plainRank } from "../../../src/store/operations/queues/timed-steps.ts";
+import { listAllKeys, putOperation } from "../../../src/operations/command.ts";
+import { queueKeysOf } from "../../../src/operations/queues/queue-keys.ts";
+import { queueTopics, sweptStates } from "../../../src/operations/queues/queue-operations.ts";
+import { plainRank } from "../../../src/operations/queues/timed-steps.ts";
 import type { Store } from "../../../src/store/store.ts";
 import { jobs } from "../../unit/store/job-keys.ts";
 import { times } from "../../unit/store/queue-store.ts";

@@ -1,8 +1,8 @@
 /** Prints the heap that the queues take as a share of their charges, for index-heap.test.ts. */
 import { heapStats } from "bun:jsc";
 import { rangeOf } from "../../../src/base/bytes.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import { KeyTable } from "../../../src/store/keys/key-table.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
 import { QueueTable } from "../../../src/store/queues/queue-table.ts";
 import { hex, jobs, putOf, stamp } from "../../unit/store/job-keys.ts";
 import { times } from "../../unit/store/queue-store.ts";

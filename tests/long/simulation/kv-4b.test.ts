@@ -7,8 +7,8 @@
 
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import type { SimRequest } from "../../../src/simulator/client.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { expectGood, type Play, play } from "../../simulation/kv-play.ts";
 import { Lab } from "../../simulation/lab.ts";
 import { gateSample } from "../../support/harness/soak.ts";

@@ -10,13 +10,13 @@ import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/checksum.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { type DatagramKind, kindOfDatagram } from "../../../src/protocol/datagram.ts";
 import { keysOf } from "../../../src/protocol/encryption.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { deliverReliably, type SentDatagram } from "../../../src/simulator/network.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { isSoak } from "../../support/harness/real-cluster.ts";
 
 /** Even the shorter recording spans several key exchanges. */

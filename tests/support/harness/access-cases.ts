@@ -12,6 +12,17 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { denialIn, type Request, type RequestResult } from "../../../src/client/request.ts";
 import { Client, type ClientTarget, machineOf } from "../../../src/connection/client.ts";
 import { createNamedKey, makeChildKey } from "../../../src/connection/named-keys.ts";
+import {
+  getOperation,
+  listAllKeys,
+  type Operation,
+  putOperation,
+} from "../../../src/operations/command.ts";
+import { isReadOperation, isTxnOperation } from "../../../src/operations/declarations.ts";
+import { operationKinds } from "../../../src/operations/encoding.ts";
+import { packRequests } from "../../../src/operations/messages.ts";
+import { prefixGrants } from "../../../src/operations/rights.ts";
+import { watchFiltersSchema, watchRequestSchema } from "../../../src/operations/watch-messages.ts";
 import { localAddressFor } from "../../../src/platform/client-socket.ts";
 import { parseSecret } from "../../../src/platform/secret-text.ts";
 import { openSecureSocket } from "../../../src/platform/secure-socket.ts";
@@ -22,20 +33,6 @@ import { type DatagramKind, datagramKinds, groupOfKind } from "../../../src/prot
 import { keysOf, type RoleKeys } from "../../../src/protocol/encryption.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
-import {
-  getOperation,
-  listAllKeys,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
-import { isReadOperation, isTxnOperation } from "../../../src/store/operations/declarations.ts";
-import { operationKinds } from "../../../src/store/operations/encoding.ts";
-import { packRequests } from "../../../src/store/operations/messages.ts";
-import { prefixGrants } from "../../../src/store/operations/rights.ts";
-import {
-  watchFiltersSchema,
-  watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
 
 /**
  * A marker in the key names and values under `b/`. The restricted client never sends it, so finding

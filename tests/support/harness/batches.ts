@@ -5,7 +5,7 @@ import {
   type ClientResponse,
   packRequests,
   storeCodec,
-} from "../../../src/store/operations/messages.ts";
+} from "../../../src/operations/messages.ts";
 
 export const encodeRequestBatch = (requests: readonly ClientRequest[]): Uint8Array =>
   must(packRequests(requests, Number.POSITIVE_INFINITY)[0], "a batch is not empty");

@@ -12,6 +12,7 @@ import { type OnDatagram, splitSegments } from "../../../src/base/network.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { type Batch, DirectClients, DirectServer } from "../../../src/embedded/direct-route.ts";
+import type { Operation } from "../../../src/operations/command.ts";
 import { ReplicaDriver } from "../../../src/platform/replica-driver.ts";
 import { type Machine, openSecureSocket } from "../../../src/platform/secure-socket.ts";
 import * as encryption from "../../../src/protocol/encryption.ts";
@@ -23,7 +24,6 @@ import { SimClock } from "../../../src/simulator/clock.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import type { Operation } from "../../../src/store/operations/command.ts";
 import { addressOf, clientAddress, cluster } from "./lone-replica.ts";
 
 /**

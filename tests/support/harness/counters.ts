@@ -10,7 +10,7 @@ import { must } from "../../../src/base/assert.ts";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { RequestId } from "../../../src/client/request.ts";
 import type { Client } from "../../../src/connection/client.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { isSoak, keyOf, request } from "./real-cluster.ts";
 
 /** The state of one counter key. A single writer sets it to 1, 2, 3 and so on. */

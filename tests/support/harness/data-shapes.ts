@@ -4,8 +4,8 @@
  */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { queueKeysOf, waitingPrefix } from "../../../src/store/operations/queues/queue-keys.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { queueKeysOf, waitingPrefix } from "../../../src/operations/queues/queue-keys.ts";
 
 const hex = (number, length) => number.toString(16).padStart(length, "0");
 

@@ -1,8 +1,8 @@
 /** Runs a simulated cluster under load on a lossy network, and observes its key exchanges. */
 import { seededRandom } from "../../../src/base/random.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { codes } from "../../../src/protocol/channel/handshake.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 
 const clientCount = 3;
 

@@ -2,6 +2,12 @@
 import { expect } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { nodeId } from "../../../src/base/ids.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+  storeLimits,
+} from "../../../src/operations/command.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { SimClient, type SimRequestOptions } from "../../../src/simulator/client.ts";
@@ -9,12 +15,6 @@ import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { activeSegmentName } from "../../../src/storage/file-names.ts";
 import { fileSource, readFirstHeader } from "../../../src/storage/record-reader.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
 
 /** Reads the incarnation from the header of the server's journal. */
 export function incarnationOf({ disk, id }: SimServer): number {

@@ -4,7 +4,7 @@
  */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
-import type { KeyVersion, Reply, StoredValue } from "../../../src/store/operations/command.ts";
+import type { KeyVersion, Reply, StoredValue } from "../../../src/operations/command.ts";
 
 export const storedValue = (revision: number, value: string): StoredValue => ({
   ...{ revision: toRevision(revision), created: toRevision(revision), version: 1, lease: 0 },

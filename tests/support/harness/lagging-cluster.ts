@@ -4,11 +4,11 @@
  */
 import { expect } from "bun:test";
 import { isWarning } from "../../../src/base/node-event.ts";
+import { putOperation, storeLimits } from "../../../src/operations/command.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { deliverReliably } from "../../../src/simulator/network.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
 import { LinkQueues } from "../simulator/bottleneck.ts";
 
 const keyCount = 20;

@@ -14,6 +14,23 @@ import {
   nodeId,
 } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import type { StoreCommand } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import {
+  type ClientRequest,
+  type ClientResponse,
+  storeCodec,
+} from "../../../src/operations/messages.ts";
+import type { WatchFilters } from "../../../src/operations/watch-messages.ts";
+import {
+  type WatchEnd,
+  type WatchEvents,
+  type WatchRequest,
+  watchEndSchema,
+  watchEventsSchema,
+  watchFiltersSchema,
+  watchRequestSchema,
+} from "../../../src/operations/watch-messages.ts";
 import {
   type AdminCommand,
   type AdminOutcome,
@@ -42,23 +59,6 @@ import { SimDisk } from "../../../src/simulator/disk.ts";
 import { type DiskError, performDiskEffect } from "../../../src/storage/disk.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import type { StoreCommand } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import {
-  type ClientRequest,
-  type ClientResponse,
-  storeCodec,
-} from "../../../src/store/operations/messages.ts";
-import type { WatchFilters } from "../../../src/store/operations/watch-messages.ts";
-import {
-  type WatchEnd,
-  type WatchEvents,
-  type WatchRequest,
-  watchEndSchema,
-  watchEventsSchema,
-  watchFiltersSchema,
-  watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
 import { encodeRequestBatch } from "./batches.ts";
 
 export const cluster = 0xc1;

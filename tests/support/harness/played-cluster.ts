@@ -8,8 +8,8 @@ import { createLockServices } from "../../../src/client/locks/lock-client.ts";
 import type { QueueWatchListener } from "../../../src/client/locks/queue-follower.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
 import type { WatchOptions } from "../../../src/client/watches/watch.ts";
+import type { KeyVersion, Operation, Reply } from "../../../src/operations/command.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
-import type { KeyVersion, Operation, Reply } from "../../../src/store/operations/command.ts";
 
 const requestId = { session: 2, sequence: 1 };
 

@@ -12,13 +12,9 @@ import type { NodeStatusReport } from "../../../src/client/status/cluster-status
 import { Client } from "../../../src/connection/client.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { type ClusterNode, readClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
 import { followSecretFile, secretPath } from "../../../src/platform/secret-file.ts";
 import type { RoleKeys } from "../../../src/protocol/encryption.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
 
 const root = join(import.meta.dir, "../../..");
 

@@ -8,10 +8,10 @@ import { BackupTarget } from "../../../src/backup/target.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
+import { type Operation, putOperation } from "../../../src/operations/command.ts";
+import type { UserChange } from "../../../src/operations/user-commands.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { keysOfLease } from "../../../src/store/leases/leases.ts";
-import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
-import type { UserChange } from "../../../src/store/operations/user-commands.ts";
 import { simulatedEtcd } from "../../unit/gateway/simulated-etcd.ts";
 
 export function memoryTarget(location = "memory") {

@@ -10,7 +10,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Random } from "../../../src/base/random.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { Client } from "../../../src/connection/client.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { type SingleKeyOperation, toRegisterAction } from "../simulator/checkers/client-history.ts";
 import { checkHistory, formatResult } from "../simulator/linearizability/check.ts";
 import type { HistoryOperation, RegisterValue } from "../simulator/linearizability/model.ts";

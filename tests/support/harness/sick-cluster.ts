@@ -4,16 +4,12 @@
  */
 import { emptyBytes } from "../../../src/base/bytes.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
 import { fsyncLimits } from "../../../src/platform/disk.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster, type SimClusterOptions } from "../../../src/simulator/cluster.ts";
 import { deliverReliably, type SentDatagram } from "../../../src/simulator/network.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
 import { LinkQueues } from "../simulator/bottleneck.ts";
 import { accessOf, holdLock } from "../simulator/lock-access.ts";
 

@@ -6,17 +6,17 @@
 import { expect } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { streamBudgets } from "../../../src/protocol/stream/streams.ts";
-import type { SimClient, SimRequestOptions } from "../../../src/simulator/client.ts";
-import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { deliverReliably } from "../../../src/simulator/network.ts";
-import type { SimServer } from "../../../src/simulator/server.ts";
 import {
   getOperation,
   type Operation,
   putOperation,
   storeLimits,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
+import { streamBudgets } from "../../../src/protocol/stream/streams.ts";
+import type { SimClient, SimRequestOptions } from "../../../src/simulator/client.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { deliverReliably } from "../../../src/simulator/network.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
 import { accessOf, holdLock } from "../simulator/lock-access.ts";
 
 export const networkMs = 10;

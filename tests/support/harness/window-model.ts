@@ -3,8 +3,8 @@
 import { createCall } from "../../../src/client/call.ts";
 import { explainWait, waitOf } from "../../../src/client/window/backlog.ts";
 import { CallWindow } from "../../../src/client/window/call-window.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 
 export const isProbe = ({ kind }) => kind === "noop" || kind === "list";
 

@@ -17,6 +17,7 @@ import { addMs, type Millis, noDeadline, nodeId } from "../../../src/base/ids.ts
 import type { OutgoingDatagram } from "../../../src/base/network.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import type { RequestHandle, RequestResult } from "../../../src/client/request.ts";
+import type { Operation } from "../../../src/operations/command.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { ReplicaDriver } from "../../../src/platform/replica-driver.ts";
 import { randomId, systemClock, systemRandom } from "../../../src/platform/system.ts";
@@ -27,7 +28,6 @@ import type { RaftTiming } from "../../../src/raft/state.ts";
 import { Replica } from "../../../src/replica/replica.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import type { Operation } from "../../../src/store/operations/command.ts";
 import type { JsonObject } from "./protocol.ts";
 import { parseRequest, responseTo } from "./workload.ts";
 

@@ -6,7 +6,7 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
 import {
   canonicalJson,
   type ErrorCode,

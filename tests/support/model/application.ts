@@ -5,12 +5,8 @@
 import { emptyBytes } from "../../../src/base/bytes.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../../src/index.ts";
+import { type Operation, putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
-import {
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
 import { type Holder, Holders } from "./holders.ts";
 import { type JobData, jobLimit } from "./jobs-model.ts";
 import { check, rate } from "./model.ts";

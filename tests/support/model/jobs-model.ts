@@ -4,7 +4,7 @@
  * keys and values, but uses no code from the recipes.
  */
 
-import { realTimeMin } from "../../../src/store/operations/clock-operations.ts";
+import { realTimeMin } from "../../../src/operations/clock-operations.ts";
 import { Violation } from "../simulator/checkers/invariants.ts";
 
 export type JobData = {

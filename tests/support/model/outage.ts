@@ -6,8 +6,8 @@
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { Boat, Job, JobContext, Queue, Worker } from "../../../src/index.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { reserveBytesOf } from "../../../src/store/operations/limits.ts";
 import { addGroups, fill, leaderStore, useUpJobReserve } from "./programs/ballast.ts";
 import type { Failure } from "./programs/play.ts";
 import { type Build, ownBuild } from "./programs/released.ts";

@@ -11,10 +11,10 @@ import type { Random } from "../../../src/base/random.ts";
 import type { Call } from "../../../src/client/call.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
 import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
+import type { Operation } from "../../../src/operations/command.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { LocalClock, simulatedEpochMs } from "../../../src/simulator/clock.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
-import type { Operation } from "../../../src/store/operations/command.ts";
 import { bernoulli } from "../simulator/chance.ts";
 import type { Site } from "./site.ts";
 

@@ -51,6 +51,7 @@ const scenarios = "scenarios/scenarios.test.ts";
 /** For each area, the related areas whose tests get the same priority as its own. */
 const neighbours: Readonly<Record<string, readonly string[]>> = {
   machine: ["store"],
+  operations: ["store", "protocol", "replica", "storage", "backup"],
   store: ["protocol", "replica", "storage", "backup"],
   simulator: ["contract", "storage"],
   platform: ["contract", "embedded"],

@@ -13,17 +13,17 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import { clientLimits } from "../../../src/client/timing.ts";
-import type { SimClient } from "../../../src/simulator/client.ts";
-import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { pick } from "../../../src/simulator/distributions.ts";
-import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import {
   getOperation,
   listAllKeys,
   type Operation,
   putOperation,
   type Reply,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
+import type { SimClient } from "../../../src/simulator/client.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import { Violation } from "./checkers/invariants.ts";
 import { accessOf, holdLock } from "./lock-access.ts";
 import { Executions, OrderChecker } from "./order/checker.ts";

@@ -11,19 +11,19 @@
 
 import { must } from "../../../src/base/assert.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
-import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import type { Replica } from "../../../src/replica/replica.ts";
-import type { SimClient } from "../../../src/simulator/client.ts";
-import { newLog } from "../../../src/simulator/cluster.ts";
-import { pick } from "../../../src/simulator/distributions.ts";
-import type { SimServer } from "../../../src/simulator/server.ts";
 import {
   noLease,
   type Operation,
   putOperation,
   type Reply,
   storeLimits,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import type { Replica } from "../../../src/replica/replica.ts";
+import type { SimClient } from "../../../src/simulator/client.ts";
+import { newLog } from "../../../src/simulator/cluster.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
 import { type Invariant, Violation } from "./checkers/invariants.ts";
 import { StoreChecker } from "./checkers/store-checker.ts";
 import { drawPlan, faultKinds, type SimulationPlan } from "./plan.ts";

@@ -8,13 +8,13 @@
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
 import { between, type Random, seededRandom } from "../../../src/base/random.ts";
 import type { Capacity } from "../../../src/machine/quota.ts";
+import type { StoreLimits } from "../../../src/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import type { RaftTiming } from "../../../src/raft/state.ts";
 import type { CostRule } from "../../../src/replica/snapshots/cost-policy.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { type LogStart, newLog } from "../../../src/simulator/cluster.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
-import type { StoreLimits } from "../../../src/store/operations/command.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
 import type { Bottleneck } from "./bottleneck.ts";
 import { bernoulli, pickWeighted, randomFraction } from "./chance.ts";
 import type { NetworkFaultRates } from "./faults/network-faults.ts";

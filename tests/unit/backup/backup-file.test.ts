@@ -12,13 +12,13 @@ import {
 } from "../../../src/backup/backup-file.ts";
 import { concat, fromBinaryString } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import {
   frameBytes,
   recordBytes,
   writeChecksums,
   writeFrame,
 } from "../../../src/storage/record.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { nameOf } from "./listed-files.ts";
 

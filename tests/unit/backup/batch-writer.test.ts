@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { BatchWriter } from "../../../src/backup/batch-writer.ts";
 import { Batches } from "../../../src/backup/batches.ts";
-import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
+import { queueKeysOf } from "../../../src/operations/queues/queue-keys.ts";
 import { clusterError } from "../../support/harness/backup-world.ts";
 import { settle, track } from "../../support/harness/stubs.ts";
 import { change, destinationOf, from, saved } from "./fake-destination.ts";

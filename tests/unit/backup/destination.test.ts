@@ -1,7 +1,7 @@
 /** Tests the requests that an import or a restore sends to its destination. */
 import { expect, test } from "bun:test";
 import { enforcesQuota } from "../../../src/backup/older-levels.ts";
-import { restoringCaller } from "../../../src/store/operations/identity.ts";
+import { restoringCaller } from "../../../src/operations/identity.ts";
 import { create } from "./scripted-destination.ts";
 
 const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };

@@ -1,7 +1,7 @@
 /** Tests the comparison of a backup's keys with a cluster's keys. */
 import { expect, test } from "bun:test";
 import { compareKeys } from "../../../src/backup/difference.ts";
-import { leaseBytes, sizeRulesAt } from "../../../src/store/operations/sizes/size-rules.ts";
+import { leaseBytes, sizeRulesAt } from "../../../src/operations/sizes/size-rules.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { version } from "./key-versions.ts";
 

@@ -17,7 +17,7 @@ import { loadAccess, loadBackup, verifyBackup } from "../../../src/backup/load.t
 import { catalogsOf, chooseCatalog } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { listAllKeys } from "../../../src/operations/command.ts";
 import { atRevision, closeWorlds, createWorld, until } from "../../support/harness/backup-world.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 

@@ -10,7 +10,7 @@ import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-fil
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
 import { PinnedFiles } from "../../../src/cli/commands/inspect/pinned-files.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { client } from "../cli/client-support.ts";
 

@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { listAllKeys } from "../../../src/operations/command.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { open } from "./fake-store-backup.ts";
 

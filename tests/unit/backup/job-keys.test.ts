@@ -1,10 +1,10 @@
 /** Tests how job keys are renamed when they are written to another store. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { realTimeMin } from "../../../src/store/operations/clock-operations.ts";
-import { firstLevelLimits } from "../../../src/store/operations/command.ts";
-import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
-import { formatDue } from "../../../src/store/operations/queues/timed-steps.ts";
+import { realTimeMin } from "../../../src/operations/clock-operations.ts";
+import { firstLevelLimits } from "../../../src/operations/command.ts";
+import { queueKeysOf } from "../../../src/operations/queues/queue-keys.ts";
+import { formatDue } from "../../../src/operations/queues/timed-steps.ts";
 import { create } from "./scripted-destination.ts";
 
 const queue = queueKeysOf("q");

@@ -4,7 +4,7 @@ import { KeyCopy, UnknownTtls } from "../../../src/backup/key-copy.ts";
 import { collect } from "../../../src/backup/source.ts";
 import { Spool } from "../../../src/backup/spool.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import type { KeyVersion } from "../../../src/operations/command.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { version } from "./key-versions.ts";
 

@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import { LiveKeys } from "../../../src/backup/live-keys.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { firstLevelLimits } from "../../../src/store/operations/command.ts";
-import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
+import { firstLevelLimits } from "../../../src/operations/command.ts";
+import { queueKeysOf } from "../../../src/operations/queues/queue-keys.ts";
 
 const change = (key, lease = undefined, text = "1:2") => ({
   key,

@@ -8,7 +8,7 @@ import { loadAccess, loadBackup, verifyBackup } from "../../../src/backup/load.t
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 

@@ -9,7 +9,7 @@ import { formatCatalog } from "../../../src/backup/stores.ts";
 import { TargetError } from "../../../src/backup/target.ts";
 import { checkContinues, findOwnFiles } from "../../../src/backup/writing/ownership.ts";
 import { formatClusterId } from "../../../src/base/ids.ts";
-import { formatIdentity, noIdentity } from "../../../src/store/operations/identity.ts";
+import { formatIdentity, noIdentity } from "../../../src/operations/identity.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const [a, b, c] = [..."abc"].map((key, at) => keyVersion(key, 2 + at, "v"));

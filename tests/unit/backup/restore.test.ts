@@ -18,7 +18,7 @@ import {
   itemBytesBy,
   leaseBytes,
   sizeRulesAt,
-} from "../../../src/store/operations/sizes/size-rules.ts";
+} from "../../../src/operations/sizes/size-rules.ts";
 
 const version = (key, value = "v", fields = {}) => ({
   key,

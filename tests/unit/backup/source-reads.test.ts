@@ -3,8 +3,8 @@ import { expect, spyOn, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { TemporaryFileError } from "../../../src/backup/spool.ts";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { listAllKeys } from "../../../src/operations/command.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { clusterError } from "../../support/harness/backup-world.ts";
 
 const sourceOf = (read, nodes = undefined) =>

@@ -5,9 +5,9 @@
 import { afterEach, expect, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
+import { listAllKeys } from "../../../src/operations/command.ts";
 import { backupChunkBytes } from "../../../src/protocol/backup-messages.ts";
 import * as snapshots from "../../../src/storage/snapshot.ts";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
 import * as sections from "../../../src/store/snapshot-sections.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { restoreStubs, stub } from "../../support/harness/stubs.ts";

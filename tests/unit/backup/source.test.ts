@@ -6,7 +6,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { exitCodes } from "../../../src/base/error.ts";
-import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
+import { listAllKeys, putOperation } from "../../../src/operations/command.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 
 let world: Awaited<ReturnType<typeof simulatedEtcd>>;

@@ -3,7 +3,7 @@ import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-fil
 import { listingLimits } from "../../../src/backup/listing.ts";
 import { withoutUnchangedCopies } from "../../../src/backup/unchanged-copies.ts";
 import { concat } from "../../../src/base/bytes.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { memoryTarget } from "../../support/model/memory-target.ts";
 

@@ -10,7 +10,7 @@ import {
   type Rejection,
   type RequestResult,
 } from "../../../src/client/request.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import { type ClientTestOptions, client, FakeCluster, report } from "./client-support.ts";
 
 const rejecting = (reason: Rejection, nodes: readonly NodeReport[] = []): FakeCluster => {

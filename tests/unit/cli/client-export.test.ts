@@ -8,8 +8,8 @@ import { ExportLines, parseExportLine } from "../../../src/backup/export-format.
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { shellQuote } from "../../../src/base/data-flag.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
-import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
-import { chooseJump } from "../../../src/store/operations/revision-jump.ts";
+import { type KeyVersion, storeLimits } from "../../../src/operations/command.ts";
+import { chooseJump } from "../../../src/operations/revision-jump.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { posixTest } from "../../support/harness/skip.ts";

@@ -6,7 +6,7 @@
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { aliasTable } from "../../../src/cli/aliases/table.ts";
-import { firstLevelLimits } from "../../../src/store/operations/command.ts";
+import { firstLevelLimits } from "../../../src/operations/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { Folder } from "./inspect-support.ts";
 

@@ -7,7 +7,7 @@ import { describeExpiry, KeyLines } from "../../../src/cli/commands/client/key-l
 import { noColors } from "../../../src/cli/output/output.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { withinRights } from "../../../src/connection/visible-keys.ts";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { listAllKeys } from "../../../src/operations/command.ts";
 import { useBench } from "../library/recipe-support.ts";
 import { client } from "./client-support.ts";
 

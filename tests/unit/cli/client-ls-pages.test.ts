@@ -1,6 +1,6 @@
 /** Tests `ls` with more keys than fit in one response. */
 import { expect, test } from "bun:test";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 const { listKeysMax } = storeLimits;

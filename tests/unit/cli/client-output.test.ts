@@ -8,7 +8,7 @@ import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import { keyType } from "../../../src/cli/args/flag-values.ts";
 import { formatKey } from "../../../src/cli/output/format-values.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import { foundReply } from "../../support/harness/key-versions.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";

@@ -15,12 +15,8 @@ import type { NodeReport, Request, RequestId, RequestResult } from "../../../src
 import type { StatusResult } from "../../../src/client/status/cluster-status.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
-import {
-  putOperation,
-  type StoreCommand,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { putOperation, type StoreCommand, storeLimits } from "../../../src/operations/command.ts";
+import { validateOperation } from "../../../src/operations/validation.ts";
 import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
 
 export const report = (id: number, reachability: NodeReport["reachability"]): NodeReport => ({

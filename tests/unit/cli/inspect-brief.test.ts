@@ -9,9 +9,9 @@ import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
 import { LogStream } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { chooseColors } from "../../../src/cli/output/output.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { parseOperation } from "../../../src/operations/sexpr.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { parseOperation } from "../../../src/store/operations/sexpr.ts";
 import {
   type Body,
   Folder,

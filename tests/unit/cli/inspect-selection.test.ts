@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { tagged } from "../../../src/base/sexpr.ts";
 import { Explainer } from "../../../src/cli/commands/inspect/brief-entry.ts";
 import { involvesKey } from "../../../src/cli/commands/inspect/selection.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 
 test("a transaction matches the keys in both branches, including keys covered by a range", () => {
   const operation = {

@@ -7,6 +7,8 @@ import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { Replay } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { type Operation, putOperation } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import type { Configuration, Entry } from "../../../src/raft/types.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import type { DiskEffect } from "../../../src/storage/disk.ts";
@@ -15,8 +17,6 @@ import { snapshotName, temporarySnapshotName } from "../../../src/storage/file-n
 import type { Journal } from "../../../src/storage/journal.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { type RunResult, runArgv, type TestOptions } from "./support.ts";
 

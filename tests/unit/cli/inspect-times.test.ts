@@ -1,7 +1,7 @@
 /** Tests how `inspect` shows the wall-clock time of entries. */
 import { expect, test } from "bun:test";
 import { toBinaryString } from "../../../src/base/bytes.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { Folder, inspect, jsonOf, LogWriter, put, register } from "./inspect-support.ts";
 
 const time = (text: string) => {

@@ -12,8 +12,8 @@ import {
 } from "../../../src/cli/commands/client/locked-command.ts";
 import { queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
+import type { KeyVersion, Operation } from "../../../src/operations/command.ts";
 import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
-import type { KeyVersion, Operation } from "../../../src/store/operations/command.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import {
   committed,

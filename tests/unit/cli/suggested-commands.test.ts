@@ -8,7 +8,7 @@ import { wrapLine } from "../../../src/cli/output/layout.ts";
 import { remedyLines } from "../../../src/cli/output/status-warnings.ts";
 import { withOptionNames } from "../../../src/embedded/errors.ts";
 import { limitUseOfSexp, limitUseToSexp } from "../../../src/machine/shared-limits.ts";
-import { explainUsage } from "../../../src/store/operations/queues/queue-usage.ts";
+import { explainUsage } from "../../../src/operations/queues/queue-usage.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";

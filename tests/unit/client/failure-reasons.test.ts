@@ -11,7 +11,7 @@ import {
   explainInvalid,
 } from "../../../src/client/failure.ts";
 import { formatNodeReports, parseRequestId } from "../../../src/client/request.ts";
-import { invalidOperationReasons } from "../../../src/store/operations/validation.ts";
+import { invalidOperationReasons } from "../../../src/operations/validation.ts";
 
 const answered = (kind: string) => ({ kind: "answered", role: { kind, leader: 7 } });
 const silent = (forMs: number) => ({ kind: "silent", forMs });

@@ -28,6 +28,14 @@ import type {
   RequestResult,
 } from "../../../src/client/request.ts";
 import type { SessionLimits } from "../../../src/machine/sessions.ts";
+import type { Operation, StoreCommand } from "../../../src/operations/command.ts";
+import { decodeCommand } from "../../../src/operations/encoding.ts";
+import {
+  type ClientRequest,
+  type ClientResponse,
+  type RequestOutcome,
+  storeCodec,
+} from "../../../src/operations/messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -39,14 +47,6 @@ import {
   statusResponseSchema,
 } from "../../../src/protocol/status-messages.ts";
 import type { StreamTo } from "../../../src/protocol/stream/status.ts";
-import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
-import { decodeCommand } from "../../../src/store/operations/encoding.ts";
-import {
-  type ClientRequest,
-  type ClientResponse,
-  type RequestOutcome,
-  storeCodec,
-} from "../../../src/store/operations/messages.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 
 export type NetworkFaults = {

@@ -6,9 +6,9 @@ import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import { refersToStore, StoreTracker } from "../../../src/client/stores/known-store.ts";
+import { storeCodec } from "../../../src/operations/messages.ts";
+import { watchEventsSchema } from "../../../src/operations/watch-messages.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
-import { storeCodec } from "../../../src/store/operations/messages.ts";
-import { watchEventsSchema } from "../../../src/store/operations/watch-messages.ts";
 import { encodeResponseBatch } from "../../support/harness/batches.ts";
 import { get } from "./support.ts";
 

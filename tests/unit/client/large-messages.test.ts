@@ -3,7 +3,7 @@
  * and does not request a large response twice.
  */
 import { expect, test } from "bun:test";
-import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
+import { type Operation, putOperation } from "../../../src/operations/command.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put } from "./support.ts";
 

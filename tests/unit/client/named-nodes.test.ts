@@ -15,17 +15,17 @@ import { ClientCore } from "../../../src/client/client-core.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
+import {
+  watchEndSchema,
+  watchEventsSchema,
+  watchRequestSchema,
+} from "../../../src/operations/watch-messages.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
 import {
   membersRequestId,
   statusResponseSchema,
   stopNoticeSchema,
 } from "../../../src/protocol/status-messages.ts";
-import {
-  watchEndSchema,
-  watchEventsSchema,
-  watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
 import { get } from "./support.ts";
 
 type Core = {

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { lockTiming, waiterKey } from "../../../src/client/locks/lock-queue.ts";
-import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import type { KeyVersion } from "../../../src/operations/command.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { listed, PlayedCluster, rejected } from "../../support/harness/played-cluster.ts";
 

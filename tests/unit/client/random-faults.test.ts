@@ -7,11 +7,7 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
 import type { RequestHandle, RequestResult } from "../../../src/client/request.ts";
-import {
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
+import { type Operation, putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 import { FakeCluster, type NetworkFaults } from "./fake-cluster.ts";
 

@@ -13,10 +13,10 @@ import {
 import type { QueueWatchListener } from "../../../src/client/locks/queue-follower.ts";
 import type { Request, RequestId, RequestResult } from "../../../src/client/request.ts";
 import type { WatchOptions } from "../../../src/client/watches/watch.ts";
+import type { KeyVersion, Reply } from "../../../src/operations/command.ts";
+import { isReadOperation } from "../../../src/operations/declarations.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { expiredLeases } from "../../../src/store/leases/leases.ts";
-import type { KeyVersion, Reply } from "../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../src/store/operations/declarations.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 

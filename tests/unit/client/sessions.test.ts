@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import type { RequestHandle } from "../../../src/client/request.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
 

@@ -20,9 +20,6 @@ import {
   type Watch,
   watchWindowBytes,
 } from "../../../src/client/watches/watch.ts";
-import type { DatagramKind } from "../../../src/protocol/datagram.ts";
-import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
-import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import {
   type WatchEvents,
   type WatchRequest,
@@ -31,7 +28,10 @@ import {
   watchEventsSchema,
   watchFiltersSchema,
   watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
+} from "../../../src/operations/watch-messages.ts";
+import type { DatagramKind } from "../../../src/protocol/datagram.ts";
+import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const cluster = 9;

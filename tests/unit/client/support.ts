@@ -1,11 +1,7 @@
 /** Helpers for the client tests. */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { RequestHandle, RequestResult } from "../../../src/client/request.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
 import type { FakeCluster } from "./fake-cluster.ts";
 
 export function put(value: string, key = "k"): Operation {

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { classifyResult, type RequestFailure } from "../../../src/client/failure.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, put } from "./support.ts";
 

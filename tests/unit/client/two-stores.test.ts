@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { explainNewStore } from "../../../src/client/stores/known-store.ts";
+import { putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
-import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { founderId, Site, trialId } from "../../support/simulator/stores/site.ts";
 

@@ -1,9 +1,9 @@
 /** Tests how a write ends if the node keeps it waiting for a restore. */
 import { expect, test } from "bun:test";
 import { classifyResult } from "../../../src/client/failure.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { deliverReliably } from "../../../src/simulator/network.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 
 test("writes over a slow link fail as not applied during a restore, and succeed if it ends in time", () => {
   const cluster = new SimCluster({ seed: 1, servers: 1 });

@@ -3,11 +3,8 @@ import { expect, test } from "bun:test";
 import { millis, nodeId, revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
+import { watchPartSchema, watchRequestSchema } from "../../../src/operations/watch-messages.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
-import {
-  watchPartSchema,
-  watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const keys = ["a", "b", "c", "d"];

@@ -8,16 +8,16 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import { watchTiming, watchWindowBytes } from "../../../src/client/watches/watch.ts";
 import { subscriptionLimits } from "../../../src/client/watches/watches.ts";
-import type { DatagramKind } from "../../../src/protocol/datagram.ts";
-import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
-import { type KeyVersion, listAllKeys } from "../../../src/store/operations/command.ts";
+import { type KeyVersion, listAllKeys } from "../../../src/operations/command.ts";
 import {
   type WatchRequest,
   watchCancelSchema,
   watchEventsSchema,
   watchFiltersSchema,
   watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
+} from "../../../src/operations/watch-messages.ts";
+import type { DatagramKind } from "../../../src/protocol/datagram.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 
 const address = { host: "127.0.0.1", port: 7101 };

@@ -16,15 +16,15 @@ import {
 } from "../../../src/base/ids.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { putOperation, type Reply } from "../../../src/operations/command.ts";
+import { decodeCommand } from "../../../src/operations/encoding.ts";
+import { type RequestBody, storeCodec } from "../../../src/operations/messages.ts";
 import {
   openSecureSocket,
   type SecureSocket,
   thisMachine,
 } from "../../../src/platform/secure-socket.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { putOperation, type Reply } from "../../../src/store/operations/command.ts";
-import { decodeCommand } from "../../../src/store/operations/encoding.ts";
-import { type RequestBody, storeCodec } from "../../../src/store/operations/messages.ts";
 import { encodeResponseBatch } from "../../support/harness/batches.ts";
 
 const cluster = 9;

@@ -4,7 +4,7 @@ import { addMs } from "../../../src/base/ids.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { featureLevels, ifSupported } from "../../../src/connection/features.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 
 const range = { prefix: "", from: "", to: "" };

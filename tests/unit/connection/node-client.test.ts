@@ -5,6 +5,7 @@ import type { Address } from "../../../src/base/address.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { queryStatus } from "../../../src/connection/node-client.ts";
+import { storeCodec } from "../../../src/operations/messages.ts";
 import {
   openSecureSocket,
   type SecureSocket,
@@ -14,7 +15,6 @@ import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { ReplicaTransport } from "../../../src/replica/transport.ts";
-import { storeCodec } from "../../../src/store/operations/messages.ts";
 
 const sockets: SecureSocket[] = [];
 afterEach(() => {

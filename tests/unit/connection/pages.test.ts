@@ -10,9 +10,9 @@ import {
 import { deleteInParts, readHistory } from "../../../src/connection/pages.ts";
 import { readPrefixSizes } from "../../../src/connection/prefix-sizes.ts";
 import { PreviousValues } from "../../../src/connection/previous-values.ts";
-import { listAllKeys, storeLimits } from "../../../src/store/operations/command.ts";
-import { prefixInterval } from "../../../src/store/operations/rights.ts";
-import { itemBytes } from "../../../src/store/operations/sizes/size-rules.ts";
+import { listAllKeys, storeLimits } from "../../../src/operations/command.ts";
+import { prefixInterval } from "../../../src/operations/rights.ts";
+import { itemBytes } from "../../../src/operations/sizes/size-rules.ts";
 
 const tooOld = () => Promise.reject({ code: "level-too-low" });
 

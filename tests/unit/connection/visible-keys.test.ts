@@ -4,8 +4,8 @@
  */
 import { expect, test } from "bun:test";
 import { withinRights } from "../../../src/connection/visible-keys.ts";
-import { listAllKeys, storeLimits } from "../../../src/store/operations/command.ts";
-import { prefixInterval } from "../../../src/store/operations/rights.ts";
+import { listAllKeys, storeLimits } from "../../../src/operations/command.ts";
+import { prefixInterval } from "../../../src/operations/rights.ts";
 
 const keys = ["a1", "a2", "b1", "c1", "c2", "c3", "d1", "e1"];
 const readable = [prefixInterval("a"), prefixInterval("c"), { ...prefixInterval(""), from: "e" }];

@@ -12,7 +12,7 @@ import { nodeId } from "../../../src/base/ids.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { cachesPrefix } from "../../../src/store/operations/cache-keys.ts";
+import { cachesPrefix } from "../../../src/operations/cache-keys.ts";
 import { type Recording, recordings } from "../../support/harness/application-data.ts";
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";

@@ -12,7 +12,7 @@ import { exitCodes, OperatorError } from "../../../src/base/error.ts";
 import { formatRestoreMark } from "../../../src/client/restore-mark.ts";
 import { restoreIfEmpty } from "../../../src/embedded/backup/restore-if-empty.ts";
 import * as checks from "../../../src/embedded/backup/store-check.ts";
-import { noIdentity } from "../../../src/store/operations/identity.ts";
+import { noIdentity } from "../../../src/operations/identity.ts";
 import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);

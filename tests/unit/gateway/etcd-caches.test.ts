@@ -4,7 +4,7 @@ import { PreviousValues } from "../../../src/connection/previous-values.ts";
 import { range } from "../../../src/gateway/etcd/keys/ranges.ts";
 import { put } from "../../../src/gateway/etcd/keys/writes.ts";
 import { putRequest, rangeRequest } from "../../../src/gateway/etcd/messages.ts";
-import { cachePrefixOf } from "../../../src/store/operations/cache-keys.ts";
+import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const entry = (name: string) => cachePrefixOf("pages") + name;

@@ -17,12 +17,8 @@ import {
   txnRequest,
 } from "../../../src/gateway/etcd/messages.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const write = (key: string, byte: number, lease = 0) =>

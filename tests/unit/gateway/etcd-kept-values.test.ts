@@ -7,8 +7,8 @@ import { featureLevel } from "../../../src/base/ids.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import { put } from "../../../src/gateway/etcd/keys/writes.ts";
 import { putRequest } from "../../../src/gateway/etcd/messages.ts";
-import { getOperation } from "../../../src/store/operations/command.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { getOperation } from "../../../src/operations/command.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 describe.each([1, 2])("at level %d", (level) => {

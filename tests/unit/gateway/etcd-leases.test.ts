@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { keysOfLease } from "../../../src/gateway/etcd/first-level.ts";
 import { openKeepAlive } from "../../../src/gateway/etcd/leases/leases.ts";
-import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { settle } from "../../support/harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

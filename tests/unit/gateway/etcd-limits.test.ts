@@ -4,7 +4,7 @@ import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { checkTxn, operationsMax } from "../../../src/gateway/etcd/keys/checks.ts";
 import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases/leases.ts";
 import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
-import { firstLevelLimits } from "../../../src/store/operations/command.ts";
+import { firstLevelLimits } from "../../../src/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);

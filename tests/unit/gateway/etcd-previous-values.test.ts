@@ -4,7 +4,7 @@ import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
 import { compact, put } from "../../../src/gateway/etcd/keys/writes.ts";
 import { putRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
 import type { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const write = (key: string, bytes: number, prevKv = false) =>

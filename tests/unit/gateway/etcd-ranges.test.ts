@@ -24,7 +24,7 @@ import {
   rangeResponse,
 } from "../../../src/gateway/etcd/messages.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
-import { type Operation, putOperation, type Reply } from "../../../src/store/operations/command.ts";
+import { type Operation, putOperation, type Reply } from "../../../src/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const count = 2400;

@@ -11,7 +11,7 @@ import {
   revokeLease,
   timeToLive,
 } from "../../../src/gateway/etcd/leases/leases.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);

@@ -16,7 +16,7 @@ import {
 } from "../../../src/gateway/etcd/leases/leases.ts";
 import * as m from "../../../src/gateway/etcd/messages.ts";
 import { toKeyValue } from "../../../src/gateway/etcd/store.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const bytes = (length, byte = 0) => new Uint8Array(length).fill(byte);

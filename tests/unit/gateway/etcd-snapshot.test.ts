@@ -13,7 +13,7 @@ import {
 } from "../../../src/gateway/etcd/maintenance.ts";
 import type { SnapshotResponse } from "../../../src/gateway/etcd/messages.ts";
 import { Call, type EtcdServices, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 type Pause = (store: EtcdServices["store"], call: Call) => Promise<unknown>;

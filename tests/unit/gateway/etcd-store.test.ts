@@ -7,7 +7,7 @@ import { millis, revision } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/client/request.ts";
 import type { Client } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
-import { listAllKeys, type Reply } from "../../../src/store/operations/command.ts";
+import { listAllKeys, type Reply } from "../../../src/operations/command.ts";
 
 /**
  * Simulates a cluster in which the node that serves stale reads has not yet applied the compaction

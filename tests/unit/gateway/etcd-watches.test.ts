@@ -13,8 +13,8 @@ import {
 } from "../../../src/gateway/etcd/messages.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { WatchSession } from "../../../src/gateway/etcd/watches/watches.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { settle } from "../../support/harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/keys/range-buffers.ts";
 import { orderOf, sortPages } from "../../../src/gateway/etcd/keys/range-order.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 
 test("all keys arrive in order and in full pages, and the sorted runs are freed", async () => {
   const value = new Uint8Array(storeLimits.listBytesMax / 10);

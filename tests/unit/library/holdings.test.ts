@@ -6,7 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { emptyBytes } from "../../../src/base/bytes.ts";
 import type { Boat, BoatError, CallMessage, Held } from "../../../src/index.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";

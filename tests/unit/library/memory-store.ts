@@ -6,9 +6,9 @@ import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
 import { BoatError } from "../../../src/library/errors.ts";
 import { keyCallsOf } from "../../../src/library/key-calls.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { isReadOperation } from "../../../src/operations/declarations.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { isReadOperation } from "../../../src/store/operations/declarations.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 /**
  * Creates the store. `now` returns the cluster time, and `epoch` is the wall-clock time at cluster

@@ -5,11 +5,11 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { Calls } from "../../../src/library/calls.ts";
+import { putOperation, storeLimits } from "../../../src/operations/command.ts";
+import { chooseJump, chooseSuccessor } from "../../../src/operations/revision-jump.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { chooseJump, chooseSuccessor } from "../../../src/store/operations/revision-jump.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 

@@ -4,7 +4,7 @@
  */
 import { expect, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { admit, windowsMax } from "../../../src/store/operations/rate-window.ts";
+import { admit, windowsMax } from "../../../src/operations/rate-window.ts";
 import { errorOf, useBench } from "./recipe-support.ts";
 
 const t = useBench();

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { classifyReply } from "../../../src/client/failure.ts";
 import { replyError } from "../../../src/library/errors.ts";
-import type { Reply } from "../../../src/store/operations/command.ts";
+import type { Reply } from "../../../src/operations/command.ts";
 import { testCluster } from "../../../src/testing.ts";
 
 test.each([

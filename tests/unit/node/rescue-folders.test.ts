@@ -17,11 +17,11 @@ import {
 } from "../../../src/node/rescue-advice.ts";
 import { declineRescues, nextRescueFolder } from "../../../src/node/rescue-folders.ts";
 import { checkNoPendingRescue } from "../../../src/node/rescue-guard.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import { encodeSegmentHeader } from "../../../src/storage/record.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "../cli/support.ts";

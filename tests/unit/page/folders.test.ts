@@ -1,14 +1,9 @@
 /** Tests how the web UI lists a store's keys as folders. */
 import { describe, expect, test } from "bun:test";
 import { withinRights } from "../../../src/connection/visible-keys.ts";
+import { covers, prefixGrants, rangeInterval, rightsOf } from "../../../src/operations/rights.ts";
 import { folderLimits, parentOf, readFolder } from "../../../src/page/model/folders.ts";
 import type { Read } from "../../../src/page/model/reader.ts";
-import {
-  covers,
-  prefixGrants,
-  rangeInterval,
-  rightsOf,
-} from "../../../src/store/operations/rights.ts";
 import { numbered, storeWith } from "./fake-reader.ts";
 
 const top = { prefix: "", from: "" };

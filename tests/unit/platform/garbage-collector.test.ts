@@ -1,8 +1,8 @@
 /** Tests when GarbageCollector triggers a collection. */
 import { expect, spyOn, test } from "bun:test";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { GarbageCollector, garbageLimits } from "../../../src/platform/garbage-collector.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 const mib = 2 ** 20;
 

@@ -10,9 +10,6 @@ import {
   term,
   revision as toRevision,
 } from "../../../src/base/ids.ts";
-import type { AdminCommand, AdminOutcome } from "../../../src/protocol/admin-messages.ts";
-import type { Message } from "../../../src/raft/message.ts";
-import type { Configuration, Entry, EntryId } from "../../../src/raft/types.ts";
 import {
   type ListedLease,
   type Operation,
@@ -21,14 +18,17 @@ import {
   storeLimits,
   type TxnOperationReply,
   txnRefusals,
-} from "../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../src/store/operations/declarations.ts";
-import { incrementErrors } from "../../../src/store/operations/increment.ts";
+} from "../../../src/operations/command.ts";
+import { isReadOperation } from "../../../src/operations/declarations.ts";
+import { incrementErrors } from "../../../src/operations/increment.ts";
 import type {
   ClientRequest,
   ClientResponse,
   RequestOutcome,
-} from "../../../src/store/operations/messages.ts";
+} from "../../../src/operations/messages.ts";
+import type { AdminCommand, AdminOutcome } from "../../../src/protocol/admin-messages.ts";
+import type { Message } from "../../../src/raft/message.ts";
+import type { Configuration, Entry, EntryId } from "../../../src/raft/types.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { operationsWith } from "../store/arbitrary.ts";
 

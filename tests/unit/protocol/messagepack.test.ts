@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import { Packr } from "msgpackr";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 import { put } from "./samples.ts";

@@ -5,14 +5,10 @@
 import { expect, test } from "bun:test";
 import { compareKeys } from "../../../src/backup/difference.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
+import type { KeyVersion } from "../../../src/operations/command.ts";
+import { keyVersion, operationSchema, replySchema } from "../../../src/operations/encoding.ts";
 import { packValue, unpackValue } from "../../../src/protocol/messagepack.ts";
 import type { AnySchema, Schema } from "../../../src/protocol/schema.ts";
-import type { KeyVersion } from "../../../src/store/operations/command.ts";
-import {
-  keyVersion,
-  operationSchema,
-  replySchema,
-} from "../../../src/store/operations/encoding.ts";
 import { generateField } from "../../support/fuzz/fields.ts";
 import { schemasByKind } from "../../support/fuzz/targets/messages.ts";
 

@@ -4,7 +4,7 @@
  */
 
 import { expect, test } from "bun:test";
-import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
 import { testTargets } from "../../support/fuzz/sample.ts";
 import { codecOf, messagepack, messages } from "../../support/fuzz/targets/messages.ts";
 import { chunks, datagrams, streams } from "../../support/fuzz/targets/transport.ts";

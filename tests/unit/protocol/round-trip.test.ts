@@ -5,6 +5,10 @@
 
 import { expect, test } from "bun:test";
 import { logIndex, nodeId, revision, term } from "../../../src/base/ids.ts";
+import { listAllKeys, putOperation, storeLimits } from "../../../src/operations/command.ts";
+import { decodeCommand, encodeCommand, replySchema } from "../../../src/operations/encoding.ts";
+import { packRequests, storeCodec } from "../../../src/operations/messages.ts";
+import { isPlainPut } from "../../../src/operations/plain-put.ts";
 import {
   type AdminRequest,
   adminRequestSchema,
@@ -22,14 +26,6 @@ import {
   statusResponseSchema,
 } from "../../../src/protocol/status-messages.ts";
 import type { MemberInfo } from "../../../src/raft/types.ts";
-import { listAllKeys, putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import {
-  decodeCommand,
-  encodeCommand,
-  replySchema,
-} from "../../../src/store/operations/encoding.ts";
-import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
-import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../support/harness/batches.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { sweep } from "../../support/harness/sweep.ts";

@@ -14,6 +14,17 @@ import {
   term,
   revision as toRevision,
 } from "../../../src/base/ids.ts";
+import { getOperation, putOperation, type StoreCommand } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import type { ClientRequest, ClientResponse } from "../../../src/operations/messages.ts";
+import {
+  watchCancelSchema,
+  watchEndSchema,
+  watchEventsSchema,
+  watchFiltersSchema,
+  watchPartSchema,
+  watchRequestSchema,
+} from "../../../src/operations/watch-messages.ts";
 import {
   activityRequestSchema,
   activitySchema,
@@ -48,21 +59,6 @@ import {
 } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { EntryId } from "../../../src/raft/types.ts";
-import {
-  getOperation,
-  putOperation,
-  type StoreCommand,
-} from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import type { ClientRequest, ClientResponse } from "../../../src/store/operations/messages.ts";
-import {
-  watchCancelSchema,
-  watchEndSchema,
-  watchEventsSchema,
-  watchFiltersSchema,
-  watchPartSchema,
-  watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../support/harness/batches.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 

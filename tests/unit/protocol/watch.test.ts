@@ -3,10 +3,7 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
-import { packValue } from "../../../src/protocol/messagepack.ts";
-import { storeHashSchema } from "../../../src/protocol/peer-messages.ts";
-import type { Schema } from "../../../src/protocol/schema.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import {
   type WatchEvents,
   watchCancelSchema,
@@ -15,7 +12,10 @@ import {
   watchEventsSchema,
   watchHeaderBytesMax,
   watchRequestSchema,
-} from "../../../src/store/operations/watch-messages.ts";
+} from "../../../src/operations/watch-messages.ts";
+import { packValue } from "../../../src/protocol/messagepack.ts";
+import { storeHashSchema } from "../../../src/protocol/peer-messages.ts";
+import type { Schema } from "../../../src/protocol/schema.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { fc } from "../../support/harness/properties.ts";
 

@@ -2,6 +2,9 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { Client, type ClientMachine } from "../../../src/connection/client.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { packRequests, storeCodec } from "../../../src/operations/messages.ts";
 import { deriveRoleKey, keysOf } from "../../../src/protocol/encryption.ts";
 import { issueKey } from "../../../src/protocol/named-keys.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
@@ -9,9 +12,6 @@ import { accessTiming } from "../../../src/replica/access-gate.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../../src/simulator/network.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
 import {
   checkAllKinds,
   childOf,

@@ -2,12 +2,12 @@
 
 import { expect, test } from "bun:test";
 import { logIndex, millis, noIndex, term } from "../../../src/base/ids.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { Log } from "../../../src/raft/log.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
 import { recentEntries } from "../../../src/replica/activity-recorder.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 test("recentEntries returns the newest entries in order, and returns fewer if they are large", () => {
   const stateWith = (valueBytes: number): RaftState => {

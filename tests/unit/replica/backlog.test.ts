@@ -7,15 +7,11 @@ import { must } from "../../../src/base/assert.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
 import { enqueueOperation } from "../../../src/client/locks/lock-queue.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { type Operation, putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { estimatedEntryBytes } from "../../../src/raft/log.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
-import {
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 
 const roomBytes = 1 << 19;

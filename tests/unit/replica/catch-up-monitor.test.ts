@@ -5,9 +5,9 @@
 import { expect, test } from "bun:test";
 import { readinessProblem } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 
 const { heartbeatMs, electionMsMin, electionMsMax } = defaultRaftTiming;

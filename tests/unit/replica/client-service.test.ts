@@ -4,19 +4,19 @@ import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
-import type { Role } from "../../../src/protocol/encryption.ts";
-import type { Message } from "../../../src/raft/message.ts";
-import { requestLimits } from "../../../src/replica/admission/limits.ts";
-import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import {
   getOperation,
   listAllKeys,
   type Operation,
   putOperation,
   type ReadOperation,
-} from "../../../src/store/operations/command.ts";
-import type { ClientRequest } from "../../../src/store/operations/messages.ts";
+} from "../../../src/operations/command.ts";
+import type { ClientRequest } from "../../../src/operations/messages.ts";
+import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
+import type { Role } from "../../../src/protocol/encryption.ts";
+import type { Message } from "../../../src/raft/message.ts";
+import { requestLimits } from "../../../src/replica/admission/limits.ts";
+import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import { encodeRequestBatch } from "../../support/harness/batches.ts";
 import {
   fromClient,

@@ -4,10 +4,10 @@ import { must } from "../../../src/base/assert.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 function startCluster(supportedLevel = latestLevel) {
   const cluster = new SimCluster({ seed: 1, servers: 3 });

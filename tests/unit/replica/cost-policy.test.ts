@@ -6,6 +6,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { revision } from "../../../src/base/ids.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
 import { defaultCostRule } from "../../../src/replica/snapshots/cost-policy.ts";
 import {
   completeSnapshotSettings,
@@ -14,11 +15,6 @@ import {
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { fileSource, readFirstHeader } from "../../../src/storage/record-reader.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
 import { sampled, sweep } from "../../support/harness/sweep.ts";
 
 const replicaOf = ({ replica }: SimServer) => must(replica, "the server runs");

@@ -9,6 +9,8 @@
 import { beforeEach, describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { parseStoreStatus } from "../../../src/client/status/node-status.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import {
   membersRequestId,
   statusRequestSchema,
@@ -16,8 +18,6 @@ import {
 } from "../../../src/protocol/status-messages.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { snapshotLimits } from "../../../src/replica/snapshots/snapshot-file.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
 import { CountedCluster } from "../../support/harness/counted-cluster.ts";
 import { fromClient } from "../../support/harness/lone-replica.ts";
 import {

@@ -6,11 +6,11 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { LoneReplica, writeRequest } from "../../support/harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];

@@ -6,12 +6,8 @@ import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
 
 const key = (name: string): string => toBinaryString(encodeUtf8(name));
 const value = encodeUtf8("v");

@@ -3,15 +3,15 @@ import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
-import { senderTiming } from "../../../src/protocol/reliable-transfer.ts";
-import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import {
   getOperation,
   listAllKeys,
   putOperation,
   type StoreCommand,
-} from "../../../src/store/operations/command.ts";
-import type { ClientRequest } from "../../../src/store/operations/messages.ts";
+} from "../../../src/operations/command.ts";
+import type { ClientRequest } from "../../../src/operations/messages.ts";
+import { senderTiming } from "../../../src/protocol/reliable-transfer.ts";
+import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import { encodeRequestBatch } from "../../support/harness/batches.ts";
 import { fromClient, LoneReplica, writeRequest } from "../../support/harness/lone-replica.ts";
 

@@ -8,9 +8,9 @@ import {
 } from "../../../src/client/status/legacy-handshake.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { latestLevel, noiseLevel } from "../../../src/machine/feature-level.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { LegacyPeers } from "../../../src/replica/legacy-peers.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 
 const legacyLevel = featureLevel(noiseLevel - 1);
 const hourMs = 3_600_000;

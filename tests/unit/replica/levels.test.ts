@@ -8,6 +8,9 @@ import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/
 import { clusterLevel, formatLevelNote } from "../../../src/client/status/cluster-level.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { cachesPrefix } from "../../../src/operations/cache-keys.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
 import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
@@ -15,9 +18,6 @@ import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { DropRule } from "../../../src/simulator/network.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
-import { cachesPrefix } from "../../../src/store/operations/cache-keys.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import {
   addressOf,
   cluster,

@@ -9,10 +9,10 @@ import { isWarning } from "../../../src/base/node-event.ts";
 import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
 import { readinessProblem } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { readCandidate } from "../../../src/storage/disaster-recovery.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 

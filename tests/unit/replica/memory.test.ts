@@ -5,17 +5,17 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import { Replica } from "../../../src/replica/replica.ts";
-import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
-import type { SimClient } from "../../../src/simulator/client.ts";
-import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import {
   getOperation,
   type Operation,
   putOperation,
   storeLimits,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
+import { Replica } from "../../../src/replica/replica.ts";
+import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
+import type { SimClient } from "../../../src/simulator/client.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 
 const valueBytes = 1000;
 const keptBytesMax = 5 * valueBytes;

@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
 
 const mebibyte = 1 << 20;

@@ -7,12 +7,12 @@ import { expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { addMs, logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import type { SnapshotRequest, SnapshotResponse } from "../../../src/raft/message.ts";
 import { SnapshotReceiver } from "../../../src/replica/snapshots/receiver.ts";
 import { SnapshotSender } from "../../../src/replica/snapshots/sender.ts";
 import { ChunkReader, snapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 

@@ -3,11 +3,11 @@
  */
 
 import { expect, test } from "bun:test";
+import { getOperation } from "../../../src/operations/command.ts";
 import { Registrations } from "../../../src/replica/registrations.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../../src/simulator/network.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
-import { getOperation } from "../../../src/store/operations/command.ts";
 
 type Fault = (cluster: SimCluster, server: SimServer, clients: string[]) => () => void;
 

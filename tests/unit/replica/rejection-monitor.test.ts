@@ -6,9 +6,9 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { identityMessageSchema, linkProbeSchema } from "../../../src/protocol/peer-messages.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { GrownCluster } from "../../support/harness/grown-cluster.ts";
 import { fromNode, LoneReplica } from "../../support/harness/lone-replica.ts";
 

@@ -6,12 +6,12 @@ import { expect, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { readinessProblem } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { getOperation, putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { backupRequestSchema } from "../../../src/protocol/backup-messages.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { levelMessageSchema, linkProbeSchema } from "../../../src/protocol/peer-messages.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, putOperation, storeLimits } from "../../../src/store/operations/command.ts";
 import {
   addressOf,
   fromClient,

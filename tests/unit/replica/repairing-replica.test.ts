@@ -8,13 +8,13 @@ import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { SimCluster, type SimClusterOptions } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { snapshotNames } from "../../../src/storage/file-names.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
-import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { fromClient } from "../../support/harness/lone-replica.ts";
 
 const key = (at: number): string => toBinaryString(encodeUtf8(`key-${at}`));

@@ -4,9 +4,9 @@
  * longer timeout is hiding the bug.
  */
 import { expect, test } from "bun:test";
+import { putOperation } from "../../../src/operations/command.ts";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { damage, get, put, SteadyCluster } from "../../support/harness/steady-cluster.ts";
 import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { idleProblem } from "../../support/simulator/checkers/liveness.ts";

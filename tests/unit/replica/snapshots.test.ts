@@ -8,6 +8,7 @@ import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { streamBudgets } from "../../../src/protocol/stream/streams.ts";
 import type { SnapshotRequest } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -19,7 +20,6 @@ import {
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { LoneReplica } from "../../support/harness/lone-replica.ts";
 
 const every = 10;

@@ -4,6 +4,7 @@ import { edenGC, fullGC } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { storeCodec } from "../../../src/operations/messages.ts";
 import {
   ReliableTransfer,
   senderLimits,
@@ -14,7 +15,6 @@ import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/transport.ts";
-import { storeCodec } from "../../../src/store/operations/messages.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const addresses = new Map([one, two].map((id) => [id, { host: "10.0.0.1", port: 7100 + id }]));

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
-import type { Reply } from "../../../src/store/operations/command.ts";
+import type { Reply } from "../../../src/operations/command.ts";
 import { repliesEqual } from "../../support/simulator/checkers/store-model.ts";
 
 test("repliesEqual detects every difference", () => {

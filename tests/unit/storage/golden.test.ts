@@ -11,6 +11,9 @@ import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, noIndex, noTerm, term } from "../../../src/base/ids.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { recordToSexp } from "../../../src/cli/commands/inspect/format-record.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { operationSchema } from "../../../src/operations/encoding.ts";
+import { parseOperation } from "../../../src/operations/sexpr.ts";
 import type { Configuration, SnapshotId } from "../../../src/raft/types.ts";
 import { WriteBatch } from "../../../src/storage/journal.ts";
 import {
@@ -22,9 +25,6 @@ import {
 } from "../../../src/storage/record.ts";
 import { type JournalRecord, RecordReader } from "../../../src/storage/record-reader.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { operationSchema } from "../../../src/store/operations/encoding.ts";
-import { parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 

@@ -8,11 +8,9 @@ import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { authorize } from "../../../src/store/access/permissions.ts";
-import { storeDefinition } from "../../../src/store/machine.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { queuesPrefix } from "../../../src/store/operations/queues/queue-keys.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
+import { queuesPrefix } from "../../../src/operations/queues/queue-keys.ts";
 import {
   covers,
   coversKeyBytes,
@@ -21,7 +19,9 @@ import {
   prefixGrants,
   rangeInterval,
   rightsOf,
-} from "../../../src/store/operations/rights.ts";
+} from "../../../src/operations/rights.ts";
+import { authorize } from "../../../src/store/access/permissions.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 
 test("rights cover exactly the keys and ranges that their grants contain", () => {

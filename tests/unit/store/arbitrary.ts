@@ -11,7 +11,7 @@ import {
   type PutCondition,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
 import { fc } from "../../support/harness/properties.ts";
 
 const kind = <Kind extends string>(name: Kind) => fc.constant(name);

@@ -9,7 +9,7 @@ import {
   directSerial,
   encodeAuthor,
   withAuthor,
-} from "../../../src/store/operations/author-header.ts";
+} from "../../../src/operations/author-header.ts";
 
 const command = Uint8Array.of(0x93, 1, 2);
 

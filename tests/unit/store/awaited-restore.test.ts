@@ -1,13 +1,13 @@
 /** Tests which requests wait while `restoreIfEmpty` has yet to decide about a node's store. */
 import { expect, test } from "bun:test";
-import { StoreAccess } from "../../../src/store/access/store-access.ts";
 import {
   getOperation,
   listAllKeys,
   putOperation,
   readRevisionOperation,
-} from "../../../src/store/operations/command.ts";
-import { restoringCaller } from "../../../src/store/operations/identity.ts";
+} from "../../../src/operations/command.ts";
+import { restoringCaller } from "../../../src/operations/identity.ts";
+import { StoreAccess } from "../../../src/store/access/store-access.ts";
 import { createStore } from "../../../src/store/store.ts";
 
 const operator = { role: "operator" };

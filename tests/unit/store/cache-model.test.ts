@@ -5,12 +5,12 @@ import { featureLevel, logIndex, millis, revision, term } from "../../../src/bas
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { cacheLevel } from "../../../src/machine/feature-level.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
+import type { Operation, StoreCommand } from "../../../src/operations/command.ts";
+import { isReadOperation } from "../../../src/operations/declarations.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { limitsAt } from "../../../src/operations/levels.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
 import { type StoreMachine, storeDefinition } from "../../../src/store/machine.ts";
-import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../src/store/operations/declarations.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { limitsAt } from "../../../src/store/operations/levels.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 import { storeDifference } from "../../support/simulator/checkers/store-checker.ts";
 import { repliesEqual, StoreModel } from "../../support/simulator/checkers/store-model.ts";

@@ -1,7 +1,7 @@
 /** Tests how the store splits its changes into pages for a backup. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 

@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { groupOfSchedule } from "../../../src/store/operations/queues/queue-keys.ts";
-import { keysOfTimedStep } from "../../../src/store/operations/queues/timed-steps.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { groupOfSchedule } from "../../../src/operations/queues/queue-keys.ts";
+import { keysOfTimedStep } from "../../../src/operations/queues/timed-steps.ts";
+import { validateOperation } from "../../../src/operations/validation.ts";
 import { keys, plainRank, Queue } from "./queue-store.ts";
 
 const step = (record, fields = {}) => ({

@@ -4,6 +4,13 @@ import { predictFit, Size } from "../../../src/backup/restore/fit.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { smallestMemory } from "../../../src/machine/quota.ts";
 import { budgetsFor } from "../../../src/node/budgets.ts";
+import type { Operation, TxnOperation } from "../../../src/operations/command.ts";
+import { levelOfCommand } from "../../../src/operations/levels.ts";
+import {
+  extraBytesOf,
+  itemBytesBy,
+  sizeRulesAt,
+} from "../../../src/operations/sizes/size-rules.ts";
 import {
   savedBytes,
   storedBytes,
@@ -13,13 +20,6 @@ import {
 } from "../../../src/store/keys/quota.ts";
 import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
-import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
-import { levelOfCommand } from "../../../src/store/operations/levels.ts";
-import {
-  extraBytesOf,
-  itemBytesBy,
-  sizeRulesAt,
-} from "../../../src/store/operations/sizes/size-rules.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 

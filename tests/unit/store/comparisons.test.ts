@@ -2,11 +2,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
-import {
-  type Compare,
-  type Operation,
-  putOperation,
-} from "../../../src/store/operations/command.ts";
+import { type Compare, type Operation, putOperation } from "../../../src/operations/command.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 
 const put = (key: string, value: string) => putOperation(key, encodeUtf8(value));

@@ -5,13 +5,13 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { formatHash, revision as toRevision } from "../../../src/base/ids.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
 import {
   createKeyspace,
   deleteKey,
   type Keyspace,
   putValue,
 } from "../../../src/store/keys/keyspace.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
 import { computeContentHash } from "../../support/harness/content-hash.ts";
 import { fc } from "../../support/harness/properties.ts";
 

@@ -7,13 +7,13 @@ import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
 import { countPages, readPagesInOrder } from "../../../src/connection/older-levels.ts";
 import { joinPages } from "../../../src/connection/pages.ts";
-import { deleteKey, putValue } from "../../../src/store/keys/keyspace.ts";
-import { createLease } from "../../../src/store/leases/leases.ts";
 import {
   type ListOperation,
   listAllKeys,
   type ReadOperation,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
+import { deleteKey, putValue } from "../../../src/store/keys/keyspace.ts";
+import { createLease } from "../../../src/store/leases/leases.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
 /**

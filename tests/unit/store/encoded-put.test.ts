@@ -3,11 +3,11 @@
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
+import type { Operation, StoreCommand } from "../../../src/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
+import { viewPlainPut } from "../../../src/operations/plain-put.ts";
 import { applyPlainPut } from "../../../src/store/apply-plain-put.ts";
-import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { viewPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { sweep } from "../../support/harness/sweep.ts";

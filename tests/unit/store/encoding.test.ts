@@ -1,7 +1,5 @@
 /** Tests the limits on operations, and the decoding of malformed commands and replies. */
 import { expect, test } from "bun:test";
-import { entryLimits } from "../../../src/protocol/entry.ts";
-import { packValue } from "../../../src/protocol/messagepack.ts";
 import {
   type Compare,
   getOperation,
@@ -10,16 +8,14 @@ import {
   putOperation,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
-import {
-  decodeCommand,
-  encodeCommand,
-  replySchema,
-} from "../../../src/store/operations/encoding.ts";
+} from "../../../src/operations/command.ts";
+import { decodeCommand, encodeCommand, replySchema } from "../../../src/operations/encoding.ts";
 import {
   type InvalidOperationReason,
   validateOperation,
-} from "../../../src/store/operations/validation.ts";
+} from "../../../src/operations/validation.ts";
+import { entryLimits } from "../../../src/protocol/entry.ts";
+import { packValue } from "../../../src/protocol/messagepack.ts";
 
 const longKey = "k".repeat(storeLimits.keyBytesMax);
 const longValue = new Uint8Array(storeLimits.valueBytesMax);

@@ -1,8 +1,8 @@
 /** Tests when a node announces the capacity that it would have without its parent cgroup's limit. */
 
 import { expect, mock, test } from "bun:test";
+import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
 import { fallbackCapacityFact } from "../../../src/store/facts/fallback-capacity.ts";
-import { cachePrefixOf } from "../../../src/store/operations/cache-keys.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 const capacity = (bytes) => ({ memoryBytes: bytes, diskBytes: bytes, historyBytes: 5000 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nextRevision, revision as toRevision } from "../../../src/base/ids.ts";
-import type { StoreLimits } from "../../../src/store/operations/command.ts";
+import type { StoreLimits } from "../../../src/operations/command.ts";
 import {
   type KeyVersion,
   type ListOperation,
@@ -12,7 +12,7 @@ import {
   putOperation,
   type Reply,
   storeLimits,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
 import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
 

@@ -4,11 +4,11 @@ import { must } from "../../../src/base/assert.ts";
 import { featureLevel, logIndex, millis, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
+import { identityOfSexp, identityToSexp } from "../../../src/operations/identity.ts";
+import { chooseStoreId, chooseSuccessor } from "../../../src/operations/revision-jump.ts";
+import { validateOperation } from "../../../src/operations/validation.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { identityOfSexp, identityToSexp } from "../../../src/store/operations/identity.ts";
-import { chooseStoreId, chooseSuccessor } from "../../../src/store/operations/revision-jump.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 import { put } from "./session-store.ts";
 

@@ -1,11 +1,8 @@
 /** Tests that the memory of queues and groups counts toward the store's quota from level 6 on. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
+import { freeIndexBytes, sixthLevelCharges } from "../../../src/operations/sizes/index-charges.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
-import {
-  freeIndexBytes,
-  sixthLevelCharges,
-} from "../../../src/store/operations/sizes/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";

@@ -5,16 +5,16 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { workLimits } from "../../../src/replica/admission/limits.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
+import { listAllKeys, putOperation } from "../../../src/operations/command.ts";
 import {
   groupOfSchedule,
   parseTurn,
   placePrefix,
   returnedKey,
   turnPrefix,
-} from "../../../src/store/operations/queues/queue-keys.ts";
+} from "../../../src/operations/queues/queue-keys.ts";
+import { workLimits } from "../../../src/replica/admission/limits.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { StoreWork } from "../../../src/store/work.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";

@@ -1,6 +1,6 @@
 /** Builds the keys and values of jobs in every state, without the library. */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 
 export const hex = (number: number, length = 12) => number.toString(16).padStart(length, "0");
 export const stamp = (at: number) => `${hex(1e12 + at)}-${hex(at)}-0000`;

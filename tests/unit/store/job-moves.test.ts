@@ -1,8 +1,8 @@
 /** Tests which writes only move jobs, and that a full store bounds what such writes can take. */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
 import { isJobMove } from "../../../src/store/queues/job-moves.ts";
 import { stamp } from "./job-keys.ts";
 import { keys, times } from "./queue-store.ts";

@@ -5,7 +5,7 @@ import {
   parseStrings,
   RecordFields,
   startsLikeNewJob,
-} from "../../../src/store/operations/queues/job-record.ts";
+} from "../../../src/operations/queues/job-record.ts";
 
 const tricky = ['a"b', "\\", '\\"', ',"id":"x"}', "ü\n\u{1f600}", "[{", ""];
 const binary = (text: string) => toBinaryString(encodeUtf8(text));

@@ -1,9 +1,9 @@
 /** Tests the revision jump, which raises revisions and lease IDs after a restore. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
-import { getOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { chooseJump } from "../../../src/store/operations/revision-jump.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { getOperation, storeLimits } from "../../../src/operations/command.ts";
+import { chooseJump } from "../../../src/operations/revision-jump.ts";
+import { validateOperation } from "../../../src/operations/validation.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { put, SessionStore } from "./session-store.ts";
 

@@ -4,6 +4,8 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import type { KeyVersion } from "../../../src/operations/command.ts";
+import { type StoredValue, storeLimits } from "../../../src/operations/command.ts";
 import { HashIndex } from "../../../src/store/keys/hash-index.ts";
 import { KeyTable, toVersionView, type VersionScan } from "../../../src/store/keys/key-table.ts";
 import {
@@ -13,8 +15,6 @@ import {
   slabIndex,
 } from "../../../src/store/keys/slab-allocator.ts";
 import { headerBytes } from "../../../src/store/keys/version-layout.ts";
-import type { KeyVersion } from "../../../src/store/operations/command.ts";
-import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 import { readVersions } from "./scan.ts";

@@ -5,17 +5,17 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { StoreMachine } from "../../../src/store/machine.ts";
 import {
   getOperation,
   listAllKeys,
   putOperation,
   storeLimits,
-} from "../../../src/store/operations/command.ts";
-import { decodeCommand } from "../../../src/store/operations/encoding.ts";
-import { storeCodec } from "../../../src/store/operations/messages.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+} from "../../../src/operations/command.ts";
+import { decodeCommand } from "../../../src/operations/encoding.ts";
+import { storeCodec } from "../../../src/operations/messages.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { StoreMachine } from "../../../src/store/machine.ts";
 import {
   restoreStore,
   StoreSerializer,

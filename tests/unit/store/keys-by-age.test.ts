@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
+import { prefixInterval } from "../../../src/operations/rights.ts";
 import { KeysByAge } from "../../../src/store/keys/keys-by-age.ts";
-import { prefixInterval } from "../../../src/store/operations/rights.ts";
 import { fc } from "../../support/harness/properties.ts";
 
 test("the oldest keys in a range are found, whatever was searched, added and removed before", () => {

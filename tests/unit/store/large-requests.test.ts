@@ -4,19 +4,19 @@
  */
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
-import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
   firstLevelLimits,
   getOperation,
   listAllKeys,
   putOperation,
   storeLimits,
-} from "../../../src/store/operations/command.ts";
-import { replySchema } from "../../../src/store/operations/encoding.ts";
-import { joinLeaseId, splitLeaseId } from "../../../src/store/operations/lease-tags.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
-import { storeCodec } from "../../../src/store/operations/messages.ts";
-import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
+} from "../../../src/operations/command.ts";
+import { replySchema } from "../../../src/operations/encoding.ts";
+import { joinLeaseId, splitLeaseId } from "../../../src/operations/lease-tags.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
+import { storeCodec } from "../../../src/operations/messages.ts";
+import { changePageSchema } from "../../../src/operations/watch-messages.ts";
+import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";

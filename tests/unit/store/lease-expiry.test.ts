@@ -5,11 +5,11 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import type { Operation, StoreCommand } from "../../../src/operations/command.ts";
+import { decodeCommand } from "../../../src/operations/encoding.ts";
+import type { ClientRequest } from "../../../src/operations/messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { clockEntryIntervalMs } from "../../../src/store/machine.ts";
-import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
-import { decodeCommand } from "../../../src/store/operations/encoding.ts";
-import type { ClientRequest } from "../../../src/store/operations/messages.ts";
 import {
   LoneReplica,
   type ReplicaOutput,

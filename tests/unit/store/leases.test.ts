@@ -2,6 +2,13 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noDeadline, revision } from "../../../src/base/ids.ts";
+import {
+  firstLevelLimits,
+  type Operation,
+  putOperation,
+  type Reply,
+  type StoreCommand,
+} from "../../../src/operations/command.ts";
 import { ExpiryHeap } from "../../../src/store/leases/expiry-heap.ts";
 import {
   createLease,
@@ -9,13 +16,6 @@ import {
   expiredLeases,
   ttlsOf,
 } from "../../../src/store/leases/leases.ts";
-import {
-  firstLevelLimits,
-  type Operation,
-  putOperation,
-  type Reply,
-  type StoreCommand,
-} from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
 

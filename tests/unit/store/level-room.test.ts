@@ -1,8 +1,8 @@
 /** Tests the prediction of whether a store has room at a higher feature level. */
 import { expect, test } from "bun:test";
+import { freeIndexBytes } from "../../../src/operations/sizes/index-charges.ts";
 import { fillsUpAt as predict } from "../../../src/store/keys/level-room.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
-import { freeIndexBytes } from "../../../src/store/operations/sizes/index-charges.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";

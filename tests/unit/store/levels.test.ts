@@ -5,12 +5,12 @@
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
+import { encodeAuthor, withAuthor } from "../../../src/operations/author-header.ts";
+import { putOperation, storeLimits } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { levelOfOperation, levelTable, limitsAt } from "../../../src/operations/levels.ts";
+import { bytesOf, sizeRulesAt } from "../../../src/operations/sizes/size-rules.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { encodeAuthor, withAuthor } from "../../../src/store/operations/author-header.ts";
-import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { levelOfOperation, levelTable, limitsAt } from "../../../src/store/operations/levels.ts";
-import { bytesOf, sizeRulesAt } from "../../../src/store/operations/sizes/size-rules.ts";
 
 const limitsOfBothLevels = {
   ...{ listKeysMax: 1000, listBytesMax: 1_048_576, listSkippedKeysMax: 25_000 },

@@ -1,10 +1,10 @@
 /** Tests when the store drops the data of completed jobs, and which jobs lose it. */
 import { expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { reserveBytesOf } from "../../../src/store/operations/limits.ts";
 import {
   mustDropPayloads,
   reportedKeyBytes,

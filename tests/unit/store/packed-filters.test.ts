@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { storeLimits } from "../../../src/store/operations/command.ts";
-import type { KeyFilter } from "../../../src/store/operations/key-filter.ts";
-import { watchFiltersSchema } from "../../../src/store/operations/watch-messages.ts";
+import { storeLimits } from "../../../src/operations/command.ts";
+import type { KeyFilter } from "../../../src/operations/key-filter.ts";
+import { watchFiltersSchema } from "../../../src/operations/watch-messages.ts";
 import { decodeWatchFilters } from "../../../src/store/watches/filter-list.ts";
 import { PackedFilters } from "../../../src/store/watches/packed-filters.ts";
 

@@ -16,9 +16,9 @@ import {
   returnedKey,
   splitAtTimes,
   waitingKey,
-} from "../../../src/store/operations/queues/queue-keys.ts";
-import { isControlKey, jobStateOfKey } from "../../../src/store/operations/queues/queue-rules.ts";
-import { formatDue, formatRank } from "../../../src/store/operations/queues/timed-steps.ts";
+} from "../../../src/operations/queues/queue-keys.ts";
+import { isControlKey, jobStateOfKey } from "../../../src/operations/queues/queue-rules.ts";
+import { formatDue, formatRank } from "../../../src/operations/queues/timed-steps.ts";
 
 const keys = queueKeysOf("billing/mail");
 const { name, all, anyWaiting: _waiting, anyRunning: _running, ...kinds } = keys;

@@ -3,8 +3,8 @@
  */
 import { expect } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { queueKeysOf } from "../../../src/store/operations/queues/queue-keys.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { queueKeysOf } from "../../../src/operations/queues/queue-keys.ts";
 import { SessionStore } from "./session-store.ts";
 
 export const keys = queueKeysOf("q");

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { dropPayloads } from "../../../src/store/queues/payloads.ts";
 import { keys, Queue, times } from "./queue-store.ts";
 

@@ -3,22 +3,18 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { featureLevel, logIndex, term } from "../../../src/base/ids.ts";
-import { RequestCodec } from "../../../src/protocol/requests.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { storeDefinition } from "../../../src/store/machine.ts";
 import {
   getOperation,
   type Operation,
   putOperation,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
-import { denialSchema } from "../../../src/store/operations/denial.ts";
-import {
-  encodeCommand,
-  operationSchema,
-  replySchema,
-} from "../../../src/store/operations/encoding.ts";
-import { storeCodec } from "../../../src/store/operations/messages.ts";
+} from "../../../src/operations/command.ts";
+import { denialSchema } from "../../../src/operations/denial.ts";
+import { encodeCommand, operationSchema, replySchema } from "../../../src/operations/encoding.ts";
+import { storeCodec } from "../../../src/operations/messages.ts";
+import { RequestCodec } from "../../../src/protocol/requests.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 const quotaOf = (memoryBytes: number, diskBytes = memoryBytes, historyBytes = 1 << 20) =>

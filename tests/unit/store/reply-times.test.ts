@@ -2,7 +2,7 @@
  * Tests that key timestamps are removed from every part of a reply for clients of earlier releases.
  */
 import { expect, test } from "bun:test";
-import { replyHasTimes, replyWithoutTimes } from "../../../src/store/operations/key-timestamps.ts";
+import { replyHasTimes, replyWithoutTimes } from "../../../src/operations/key-timestamps.ts";
 import { withTimesOfChanges } from "../../../src/store/time/revision-times.ts";
 
 const replies = {

@@ -3,8 +3,8 @@
  * allowed row in only one respect.
  */
 import { expect, test } from "bun:test";
+import { itemBytes } from "../../../src/operations/sizes/size-rules.ts";
 import { reserveUseOf } from "../../../src/store/keys/reserve.ts";
-import { itemBytes } from "../../../src/store/operations/sizes/size-rules.ts";
 
 const [granted, ttl] = [7, 8];
 const job = (state: string, id = "old") => `queue/a/b/:${state}/${id}`;

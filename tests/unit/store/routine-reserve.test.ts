@@ -3,10 +3,10 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { keyCallsOf } from "../../../src/library/key-calls.ts";
 import { runTrigger } from "../../../src/library/queue/schedules.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { reserveBytesOf } from "../../../src/operations/limits.ts";
+import { parseTrigger, timedNameKey } from "../../../src/operations/queues/queue-keys.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { reserveBytesOf } from "../../../src/store/operations/limits.ts";
-import { parseTrigger, timedNameKey } from "../../../src/store/operations/queues/queue-keys.ts";
 import { keys, Queue } from "./queue-store.ts";
 import { put } from "./session-store.ts";
 

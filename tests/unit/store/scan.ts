@@ -1,9 +1,9 @@
 /** A test helper for reading a key table scan. */
 import { toBinaryString } from "../../../src/base/bytes.ts";
+import type { KeyVersion } from "../../../src/operations/command.ts";
+import { withExpiry } from "../../../src/operations/key-timestamps.ts";
+import { withLeaseTag } from "../../../src/operations/lease-tags.ts";
 import type { KeyTable, VersionScan } from "../../../src/store/keys/key-table.ts";
-import type { KeyVersion } from "../../../src/store/operations/command.ts";
-import { withExpiry } from "../../../src/store/operations/key-timestamps.ts";
-import { withLeaseTag } from "../../../src/store/operations/lease-tags.ts";
 
 /** Returns copies of the next versions in the scan. */
 export function readVersions(table: KeyTable, scan: VersionScan, bytesMin = 1 << 30): KeyVersion[] {

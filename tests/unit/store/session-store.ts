@@ -5,15 +5,15 @@
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { storeDefinition } from "../../../src/store/machine.ts";
 import {
   type Operation,
   putOperation,
   type Reply,
   type StoreCommand,
-} from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { prefixGrants } from "../../../src/store/operations/rights.ts";
+} from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { prefixGrants } from "../../../src/operations/rights.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 import type { Store } from "../../../src/store/store.ts";
 
 export const put = (key: string, bytes: number, options?: Parameters<typeof putOperation>[2]) =>

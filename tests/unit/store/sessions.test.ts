@@ -12,7 +12,7 @@ import {
   type Reply,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
+} from "../../../src/operations/command.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 
 const tight = { ...storeLimits, sessionsMax: 2, sessionWindow: 4, sessionIdleMs: 100 };

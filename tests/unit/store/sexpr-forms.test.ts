@@ -5,13 +5,13 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { formatSexp, list, parseSexp, symbol, tagged } from "../../../src/base/sexpr.ts";
-import { operationSchema } from "../../../src/store/operations/encoding.ts";
+import { operationSchema } from "../../../src/operations/encoding.ts";
 import {
   commandToSexp,
   operationToSexp,
   parseOperation,
   replyToSexp,
-} from "../../../src/store/operations/sexpr.ts";
+} from "../../../src/operations/sexpr.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text));
 const names = parse("(unknown)").usage.replace("valid names are ", "").split(" ");

@@ -6,17 +6,13 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
-import {
-  getOperation,
-  type Reply,
-  type StoreCommand,
-} from "../../../src/store/operations/command.ts";
+import { getOperation, type Reply, type StoreCommand } from "../../../src/operations/command.ts";
 import {
   commandToSexp,
   operationToSexp,
   parseOperation,
   replyToSexp,
-} from "../../../src/store/operations/sexpr.ts";
+} from "../../../src/operations/sexpr.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 

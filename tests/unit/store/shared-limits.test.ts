@@ -5,11 +5,11 @@
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import type { Operation, TxnOperation } from "../../../src/operations/command.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
-import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 

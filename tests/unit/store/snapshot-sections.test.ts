@@ -4,13 +4,9 @@ import { describe, expect, test } from "bun:test";
 import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { idLimits, logIndex, millis } from "../../../src/base/ids.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
-import type { StoreLimits } from "../../../src/store/operations/command.ts";
-import {
-  putOperation,
-  type StoreCommand,
-  storeLimits,
-} from "../../../src/store/operations/command.ts";
-import { replySchema } from "../../../src/store/operations/encoding.ts";
+import type { StoreLimits } from "../../../src/operations/command.ts";
+import { putOperation, type StoreCommand, storeLimits } from "../../../src/operations/command.ts";
+import { replySchema } from "../../../src/operations/encoding.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";

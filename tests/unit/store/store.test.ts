@@ -2,8 +2,6 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { putValue } from "../../../src/store/keys/keyspace.ts";
-import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
   firstLevelLimits,
   getOperation,
@@ -13,8 +11,10 @@ import {
   type Reply,
   type StoreCommand,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../src/store/operations/declarations.ts";
+} from "../../../src/operations/command.ts";
+import { isReadOperation } from "../../../src/operations/declarations.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
+import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { sampled, sweep } from "../../support/harness/sweep.ts";

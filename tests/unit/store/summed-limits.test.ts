@@ -15,9 +15,9 @@ import {
   type StoreLimits,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
-import { limitsAt } from "../../../src/store/operations/levels.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
+} from "../../../src/operations/command.ts";
+import { limitsAt } from "../../../src/operations/levels.ts";
+import { validateOperation } from "../../../src/operations/validation.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 
 const always: Compare = { kind: "and", operands: [] };

@@ -8,18 +8,18 @@ import { expect, spyOn, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
-import { KeyTable } from "../../../src/store/keys/key-table.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { putOperation } from "../../../src/store/operations/command.ts";
-import { operationSchema } from "../../../src/store/operations/encoding.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { putOperation } from "../../../src/operations/command.ts";
+import { operationSchema } from "../../../src/operations/encoding.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import {
   groupOfSchedule,
   renewalOf,
   returnedKey,
-} from "../../../src/store/operations/queues/queue-keys.ts";
-import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
-import { validateOperation } from "../../../src/store/operations/validation.ts";
+} from "../../../src/operations/queues/queue-keys.ts";
+import { operationToSexp, parseOperation } from "../../../src/operations/sexpr.ts";
+import { validateOperation } from "../../../src/operations/validation.ts";
+import { KeyTable } from "../../../src/store/keys/key-table.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";
 

@@ -3,7 +3,7 @@
  * and real time.
  */
 import { expect, test } from "bun:test";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { realTime, setClock, unsetClock, useClock } from "../../../src/store/time/clock.ts";
 import {
   createRevisionTimes,

@@ -5,12 +5,12 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
-import { operationSchema } from "../../../src/store/operations/encoding.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
-import { storeLimits } from "../../../src/store/operations/limits.ts";
-import { admissionsMax, admit } from "../../../src/store/operations/rate-window.ts";
-import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
-import { payloadBytes, validateOperation } from "../../../src/store/operations/validation.ts";
+import { operationSchema } from "../../../src/operations/encoding.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
+import { storeLimits } from "../../../src/operations/limits.ts";
+import { admissionsMax, admit } from "../../../src/operations/rate-window.ts";
+import { operationToSexp, parseOperation } from "../../../src/operations/sexpr.ts";
+import { payloadBytes, validateOperation } from "../../../src/operations/validation.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text)).operation;

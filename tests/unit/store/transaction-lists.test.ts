@@ -1,6 +1,6 @@
 /** Tests that the lists in a transaction share the size limit of its reply. */
 import { expect, test } from "bun:test";
-import { listAllKeys } from "../../../src/store/operations/command.ts";
+import { listAllKeys } from "../../../src/operations/command.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 test("a list is deferred to a later request if the lists before it have filled the reply", () => {

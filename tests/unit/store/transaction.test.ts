@@ -12,8 +12,8 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../../../src/store/operations/command.ts";
-import { parseOperation } from "../../../src/store/operations/sexpr.ts";
+} from "../../../src/operations/command.ts";
+import { parseOperation } from "../../../src/operations/sexpr.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { storedValue } from "../../support/harness/key-versions.ts";
 

@@ -3,15 +3,15 @@
  * etcd's server/auth/store.go. Also tests the limits.
  */
 import { expect, test } from "bun:test";
-import { AccessTable } from "../../../src/store/access/access-table.ts";
-import { answerUserQuery, applyUserChange } from "../../../src/store/access/user-operations.ts";
-import { accessLimits } from "../../../src/store/operations/access-commands.ts";
+import { accessLimits } from "../../../src/operations/access-commands.ts";
 import {
   userAnswerSchema,
   userChangeSchema,
   userLimits,
   userQuerySchema,
-} from "../../../src/store/operations/user-commands.ts";
+} from "../../../src/operations/user-commands.ts";
+import { AccessTable } from "../../../src/store/access/access-table.ts";
+import { answerUserQuery, applyUserChange } from "../../../src/store/access/user-operations.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { createStore, setLevel } from "../../../src/store/store.ts";
 import { fc } from "../../support/harness/properties.ts";

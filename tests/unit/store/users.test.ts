@@ -4,10 +4,10 @@
  */
 import { expect, test } from "bun:test";
 import { formatSexp } from "../../../src/base/sexpr.ts";
+import { operationToSexp } from "../../../src/operations/sexpr.ts";
+import { type UserChange, userLimits } from "../../../src/operations/user-commands.ts";
 import { AccessTable } from "../../../src/store/access/access-table.ts";
 import { applyUserChange } from "../../../src/store/access/user-operations.ts";
-import { operationToSexp } from "../../../src/store/operations/sexpr.ts";
-import { type UserChange, userLimits } from "../../../src/store/operations/user-commands.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { createStore, setLevel } from "../../../src/store/store.ts";
 

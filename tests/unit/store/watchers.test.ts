@@ -4,18 +4,18 @@ import { expect, spyOn, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term, revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { senderLimits } from "../../../src/protocol/reliable-transfer.ts";
-import type { Message } from "../../../src/raft/message.ts";
-import type { Entry } from "../../../src/raft/types.ts";
 import {
   firstLevelLimits,
   type Operation,
   putOperation,
   type TxnOperation,
-} from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import type { WatchRequest } from "../../../src/store/operations/watch-messages.ts";
-import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
+} from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import type { WatchRequest } from "../../../src/operations/watch-messages.ts";
+import { watcherLimits } from "../../../src/operations/watch-messages.ts";
+import { senderLimits } from "../../../src/protocol/reliable-transfer.ts";
+import type { Message } from "../../../src/raft/message.ts";
+import type { Entry } from "../../../src/raft/types.ts";
 import { LoneReplica, type ReplicaOutput } from "../../support/harness/lone-replica.ts";
 import { sweep } from "../../support/harness/sweep.ts";
 

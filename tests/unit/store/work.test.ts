@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { emptyBytes } from "../../../src/base/bytes.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { listAllKeys, putOperation } from "../../../src/operations/command.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { queueKeysOf, queuePrefixOf } from "../../../src/operations/queues/queue-keys.ts";
 import { workLimits } from "../../../src/replica/admission/limits.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
-import { encodeCommand } from "../../../src/store/operations/encoding.ts";
-import { queueKeysOf, queuePrefixOf } from "../../../src/store/operations/queues/queue-keys.ts";
 
 const machine = storeDefinition().create();
 machine.setLevel(latestLevel);

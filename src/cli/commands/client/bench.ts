@@ -2,7 +2,7 @@
 
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { seededRandom } from "../../../base/random.ts";
-import { storeLimits } from "../../../store/operations/command.ts";
+import { storeLimits } from "../../../operations/command.ts";
 import {
   countIn,
   duration,

@@ -10,8 +10,8 @@ import { Client, type ClientTarget } from "../../../connection/client.ts";
 import { Connection } from "../../../connection/connection.ts";
 import { Members } from "../../../connection/members.ts";
 import { queryStatus } from "../../../connection/node-client.ts";
+import type { Operation, Reply } from "../../../operations/command.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
-import type { Operation, Reply } from "../../../store/operations/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
 import {
   embeddedAdvice,

@@ -5,8 +5,8 @@
  */
 import { explainRestore } from "../../../client/restore-mark.ts";
 import type { Outcome } from "../../../connection/connection.ts";
-import { isReadOperation } from "../../../store/operations/declarations.ts";
-import { restoringCaller } from "../../../store/operations/identity.ts";
+import { isReadOperation } from "../../../operations/declarations.ts";
+import { restoringCaller } from "../../../operations/identity.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import type { OperationRequest, OperationScope } from "./context.ts";
 

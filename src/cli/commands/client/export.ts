@@ -9,7 +9,7 @@ import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatJson } from "../../../base/safe-message.ts";
 import { restoreIncompleteError } from "../../../client/restore-mark.ts";
-import type { ListOperation } from "../../../store/operations/command.ts";
+import type { ListOperation } from "../../../operations/command.ts";
 import { flag, keyType, option, optionalArgument, rangeEndType } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";

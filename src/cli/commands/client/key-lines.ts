@@ -3,8 +3,8 @@
  * show TTLs, and the keys of each queue are collapsed into a single line.
  */
 import { formatRoughly } from "../../../base/duration.ts";
-import { type KeyMetadata, type KeyVersion, noLease } from "../../../store/operations/command.ts";
-import { queueKeysOf, queueNameOf } from "../../../store/operations/queues/queue-keys.ts";
+import { type KeyMetadata, type KeyVersion, noLease } from "../../../operations/command.ts";
+import { queueKeysOf, queueNameOf } from "../../../operations/queues/queue-keys.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
 import type { Colors, Output } from "../../output/output.ts";
 

@@ -5,7 +5,7 @@ import {
   type ListedLease,
   noLease,
   storeLimits,
-} from "../../../store/operations/command.ts";
+} from "../../../operations/command.ts";
 import { argument, duration, leaseId, option } from "../../args/flag-values.ts";
 import { command, group } from "../../command.ts";
 import { clientArgs, withConnection, writeArgs } from "./context.ts";

@@ -16,7 +16,7 @@ import { encodeUtf8, toBinaryString } from "../../../base/bytes.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ReadConsistency, RequestResult } from "../../../client/request.ts";
-import { getOperation, type Operation, putOperation } from "../../../store/operations/command.ts";
+import { getOperation, type Operation, putOperation } from "../../../operations/command.ts";
 import { parseCount, type ValueType } from "../../args/flag-values.ts";
 import type { ClusterClient } from "./connection.ts";
 

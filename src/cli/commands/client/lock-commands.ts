@@ -6,8 +6,8 @@
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { OperatorError } from "../../../base/error.ts";
 import { type LockName, queuePrefix, waiterKey } from "../../../client/locks/lock-queue.ts";
+import { storeLimits } from "../../../operations/command.ts";
 import { processName } from "../../../platform/system.ts";
-import { storeLimits } from "../../../store/operations/command.ts";
 import {
   argument,
   countIn,

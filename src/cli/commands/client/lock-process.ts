@@ -6,6 +6,7 @@ import type {
 } from "../../../client/locks/lock-holder.ts";
 import type { RequestResult } from "../../../client/request.ts";
 import { LockRunner, lockServicesOf } from "../../../connection/lock-runner.ts";
+import type { KeyVersion } from "../../../operations/command.ts";
 import type { ChildProcess, ProcessGroup } from "../../../platform/child-process.ts";
 import { forwardedSignals } from "../../../platform/child-process.ts";
 import {
@@ -14,7 +15,6 @@ import {
   signalsToHandle,
 } from "../../../platform/hangup.ts";
 import { systemClock } from "../../../platform/system.ts";
-import type { KeyVersion } from "../../../store/operations/command.ts";
 import type { ClusterClient, CommandConnection } from "./connection.ts";
 
 import type { LockedCommandEffects } from "./locked-command.ts";

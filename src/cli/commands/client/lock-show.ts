@@ -15,7 +15,7 @@ import {
 } from "../../../client/locks/lock-queue.ts";
 import type { ListedReply } from "../../../client/pages.ts";
 import { joinPages, readPages } from "../../../connection/pages.ts";
-import type { KeyVersion, ListOperation } from "../../../store/operations/command.ts";
+import type { KeyVersion, ListOperation } from "../../../operations/command.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { OperationScope } from "./context.ts";
 import { executeExpecting } from "./run-operation.ts";

@@ -17,9 +17,9 @@ import {
   type Operation,
   type Reply,
   storeLimits,
-} from "../../../store/operations/command.ts";
-import { formatIdentity, identityJson } from "../../../store/operations/identity.ts";
-import { keyToSexp, replyToSexp } from "../../../store/operations/sexpr.ts";
+} from "../../../operations/command.ts";
+import { formatIdentity, identityJson } from "../../../operations/identity.ts";
+import { keyToSexp, replyToSexp } from "../../../operations/sexpr.ts";
 import {
   escapeControl,
   formatForTerminal,

@@ -17,7 +17,7 @@ import {
   type ListOperation,
   listAllKeys,
   type Operation,
-} from "../../../store/operations/command.ts";
+} from "../../../operations/command.ts";
 import {
   argument,
   countIn,

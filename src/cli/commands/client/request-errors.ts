@@ -28,9 +28,9 @@ import {
   type RequestResult,
 } from "../../../client/request.ts";
 import { type Failed, toFailed } from "../../../connection/connection.ts";
-import type { Operation, PutCondition, Reply } from "../../../store/operations/command.ts";
-import { isReadOperation } from "../../../store/operations/declarations.ts";
-import type { InvalidOperationReason } from "../../../store/operations/validation.ts";
+import type { Operation, PutCondition, Reply } from "../../../operations/command.ts";
+import { isReadOperation } from "../../../operations/declarations.ts";
+import type { InvalidOperationReason } from "../../../operations/validation.ts";
 import { udpAdvice } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey } from "../../output/format-values.ts";

@@ -5,7 +5,7 @@
 
 import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
-import { type Reply, readRevisionOperation } from "../../../store/operations/command.ts";
+import { type Reply, readRevisionOperation } from "../../../operations/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";

@@ -13,7 +13,7 @@ import {
   intersect,
   prefixInterval,
   rightsOf,
-} from "../../../store/operations/rights.ts";
+} from "../../../operations/rights.ts";
 import { sourceOf } from "./backup-source.ts";
 import type { Committed, OperationRequest, OperationScope } from "./context.ts";
 import { execute } from "./run-operation.ts";

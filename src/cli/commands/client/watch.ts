@@ -32,8 +32,8 @@ import {
   listAllKeys,
   readRevisionOperation,
   storeLimits,
-} from "../../../store/operations/command.ts";
-import { watcherLimits } from "../../../store/operations/watch-messages.ts";
+} from "../../../operations/command.ts";
+import { watcherLimits } from "../../../operations/watch-messages.ts";
 import type { ValueType } from "../../args/flag-values.ts";
 import {
   countIn,

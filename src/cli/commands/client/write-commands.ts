@@ -12,16 +12,16 @@ import { formatRequestId } from "../../../client/request.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
 import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
 import { removalRequests } from "../../../library/queue-requests.ts";
-import { streamInputFile } from "../../../platform/input-file.ts";
 import {
   type KeyRange,
   type Operation,
   putOperation,
   type Reply,
   storeLimits,
-} from "../../../store/operations/command.ts";
-import { isAppliedReply } from "../../../store/operations/declarations.ts";
-import { operationToSexp, parseOperation } from "../../../store/operations/sexpr.ts";
+} from "../../../operations/command.ts";
+import { isAppliedReply } from "../../../operations/declarations.ts";
+import { operationToSexp, parseOperation } from "../../../operations/sexpr.ts";
+import { streamInputFile } from "../../../platform/input-file.ts";
 import {
   argument,
   duration,

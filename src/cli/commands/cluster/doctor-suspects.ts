@@ -13,8 +13,8 @@ import {
   noSuspects,
   type Suspects,
 } from "../../../library/queue/suspects.ts";
-import type { Operation } from "../../../store/operations/command.ts";
-import { queuesPrefix } from "../../../store/operations/queues/queue-keys.ts";
+import type { Operation } from "../../../operations/command.ts";
+import { queuesPrefix } from "../../../operations/queues/queue-keys.ts";
 import { endpointOf, type Target } from "../../args/target.ts";
 import { escapeControl, pluralize, shorten } from "../../output/format-values.ts";
 

@@ -25,19 +25,19 @@ import {
 } from "../../../connection/named-keys.ts";
 import { hasResponse, queryPatiently } from "../../../connection/node-client.ts";
 import { Patience } from "../../../connection/patience.ts";
+import {
+  accessLimits,
+  type ListedPrincipal,
+  type NamedKey,
+} from "../../../operations/access-commands.ts";
+import { storeLimits } from "../../../operations/command.ts";
+import { type Grant, prefixGrants } from "../../../operations/rights.ts";
+import { keyToSexp } from "../../../operations/sexpr.ts";
 import { readPeerSecrets } from "../../../platform/secret-file.ts";
 import { formatSecret } from "../../../platform/secret-text.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { formatKeyId, keysOf } from "../../../protocol/encryption.ts";
 import { deriveNamedKey, isKeyName, keyNameRule } from "../../../protocol/named-keys.ts";
-import {
-  accessLimits,
-  type ListedPrincipal,
-  type NamedKey,
-} from "../../../store/operations/access-commands.ts";
-import { storeLimits } from "../../../store/operations/command.ts";
-import { type Grant, prefixGrants } from "../../../store/operations/rights.ts";
-import { keyToSexp } from "../../../store/operations/sexpr.ts";
 import {
   argument,
   durationIn,

@@ -18,6 +18,7 @@ import {
   siblingNotices,
   withRescueAdvice,
 } from "../../../node/rescue-advice.ts";
+import { emptyRevision } from "../../../operations/command.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { isExportedPipe } from "../../../platform/input-file.ts";
 import { secretPath } from "../../../platform/secret-file.ts";
@@ -39,7 +40,6 @@ import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { rejectionMarkName, rescuedNodes } from "../../../storage/file-names.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
-import { emptyRevision } from "../../../store/operations/command.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
 import { isFormat1, nodesInFolder } from "../../../upgrade/detect-format.ts";

@@ -15,7 +15,7 @@ import {
 } from "../../../client/status/cluster-level.ts";
 import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { queryPatiently } from "../../../connection/node-client.ts";
-import { cachesPrefix } from "../../../store/operations/cache-keys.ts";
+import { cachesPrefix } from "../../../operations/cache-keys.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { levelOf } from "../../output/status-table.ts";

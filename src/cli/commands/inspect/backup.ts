@@ -18,8 +18,8 @@ import {
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type StoreId } from "../../../base/ids.ts";
+import { type KeyVersion, noLease } from "../../../operations/command.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
-import { type KeyVersion, noLease } from "../../../store/operations/command.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { formatKey, formatValue, pluralize, shellQuote } from "../../output/format-values.ts";

@@ -6,10 +6,10 @@
 
 import { formatBytes } from "../../../base/byte-size.ts";
 import { headSymbol, listFrom, type Sexp, symbol, tagged } from "../../../base/sexpr.ts";
+import type { Operation } from "../../../operations/command.ts";
+import { parseQueueKey, queueOfTake } from "../../../operations/queues/queue-keys.ts";
+import { operationToSexp } from "../../../operations/sexpr.ts";
 import type { Entry } from "../../../raft/types.ts";
-import type { Operation } from "../../../store/operations/command.ts";
-import { parseQueueKey, queueOfTake } from "../../../store/operations/queues/queue-keys.ts";
-import { operationToSexp } from "../../../store/operations/sexpr.ts";
 import { formatKey, shorten } from "../../output/format-values.ts";
 import { bodySexp } from "./format-record.ts";
 import { decodeAnyCommand } from "./log-reader.ts";

@@ -6,10 +6,10 @@
 
 import { dirname } from "node:path";
 import { bytesEqual } from "../../../base/bytes.ts";
+import { decodeCommand, encodeCommand } from "../../../operations/encoding.ts";
 import type { Entry, EntryId } from "../../../raft/types.ts";
 import { snapshotNames } from "../../../storage/file-names.ts";
 import { SnapshotDecoder } from "../../../storage/snapshot.ts";
-import { decodeCommand, encodeCommand } from "../../../store/operations/encoding.ts";
 import { sectionName } from "../../../store/snapshot-sections.ts";
 import { unsetClock } from "../../../store/time/clock.ts";
 import { deserializeClock } from "../../../store/time/time-blocks.ts";

@@ -8,11 +8,11 @@ import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatClusterId } from "../../../base/ids.ts";
 import { formatSexp, list, type Sexp, type SexpList, tagged } from "../../../base/sexpr.ts";
+import type { StoreCommand } from "../../../operations/command.ts";
+import { commandToSexp, replyToSexp } from "../../../operations/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { JournalRecord, LocatedRecord } from "../../../storage/record-reader.ts";
-import type { StoreCommand } from "../../../store/operations/command.ts";
-import { commandToSexp, replyToSexp } from "../../../store/operations/sexpr.ts";
 import { jsonToSexpFields } from "../../output/format-values.ts";
 import { decodeAnyCommand, type EntryOutcome, type LogRecord } from "./log-reader.ts";
 

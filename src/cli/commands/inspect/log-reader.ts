@@ -21,6 +21,8 @@ import {
 } from "../../../base/ids.ts";
 import { latestLevel } from "../../../machine/feature-level.ts";
 import type { Restore } from "../../../machine/state-machine.ts";
+import type { Reply, StoreCommand } from "../../../operations/command.ts";
+import { decodeCommand } from "../../../operations/encoding.ts";
 import { entryBytes } from "../../../protocol/entry.ts";
 import type { Entry, EntryId, SnapshotId } from "../../../raft/types.ts";
 import {
@@ -53,8 +55,6 @@ import {
   loadSnapshot,
   type SnapshotLoadFailure,
 } from "../../../storage/snapshot.ts";
-import type { Reply, StoreCommand } from "../../../store/operations/command.ts";
-import { decodeCommand } from "../../../store/operations/encoding.ts";
 import { StoreDeserializer } from "../../../store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store, setLevel } from "../../../store/store.ts";
 import { convertStore } from "../../../upgrade/convert-store.ts";

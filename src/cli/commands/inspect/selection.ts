@@ -1,9 +1,9 @@
 /** The filters that decide which records and entries `inspect` lists. */
 
+import { isInRange, type Operation } from "../../../operations/command.ts";
+import { operationKinds } from "../../../operations/encoding.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";
-import { isInRange, type Operation } from "../../../store/operations/command.ts";
-import { operationKinds } from "../../../store/operations/encoding.ts";
 import { operationOf } from "./format-record.ts";
 import { decodeAnyCommand } from "./log-reader.ts";
 

@@ -6,15 +6,15 @@
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId, type Term } from "../../../base/ids.ts";
 import { formatSexp } from "../../../base/sexpr.ts";
-import { describeConfiguration } from "../../../raft/describe.ts";
-import type { SegmentHeader } from "../../../storage/record.ts";
-import type { JournalRecord } from "../../../storage/record-reader.ts";
 import {
   formatIdentity,
   identityJson,
   noIdentity,
   type StoreIdentity,
-} from "../../../store/operations/identity.ts";
+} from "../../../operations/identity.ts";
+import { describeConfiguration } from "../../../raft/describe.ts";
+import type { SegmentHeader } from "../../../storage/record.ts";
+import type { JournalRecord } from "../../../storage/record-reader.ts";
 import type { Store } from "../../../store/store.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";

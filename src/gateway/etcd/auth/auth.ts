@@ -3,8 +3,8 @@
  * them (store/access/user-table.ts).
  */
 
-import { etcdCaller } from "../../../store/operations/rights.ts";
-import { isUserName, type UserChange } from "../../../store/operations/user-commands.ts";
+import { etcdCaller } from "../../../operations/rights.ts";
+import { isUserName, type UserChange } from "../../../operations/user-commands.ts";
 import { EtcdError, etcdError } from "../errors.ts";
 import type { MessageOf } from "../grpc/protobuf.ts";
 import type { Caller } from "../keys/range-source.ts";

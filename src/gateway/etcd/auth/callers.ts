@@ -8,9 +8,9 @@
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
-import { accessLimits } from "../../../store/operations/access-commands.ts";
-import { anonymousCaller, etcdCaller } from "../../../store/operations/rights.ts";
-import { isUserName } from "../../../store/operations/user-commands.ts";
+import { accessLimits } from "../../../operations/access-commands.ts";
+import { anonymousCaller, etcdCaller } from "../../../operations/rights.ts";
+import { isUserName } from "../../../operations/user-commands.ts";
 import type { EtcdErrorName } from "../errors.ts";
 import type { EtcdServices } from "../services.ts";
 

@@ -5,8 +5,8 @@
 import { addMs } from "../../../base/ids.ts";
 import { explainDenial } from "../../../client/denial.ts";
 import type { Client, ClientTarget } from "../../../connection/client.ts";
-import { listAllKeys } from "../../../store/operations/command.ts";
-import { anonymousCaller } from "../../../store/operations/rights.ts";
+import { listAllKeys } from "../../../operations/command.ts";
+import { anonymousCaller } from "../../../operations/rights.ts";
 import { noKeys } from "../store.ts";
 
 type KeyHolder = { readonly client: Client; readonly target: ClientTarget };

@@ -1,19 +1,19 @@
 /**
- * Sends user and role operations (store/operations/user-commands.ts) to the cluster, and converts
+ * Sends user and role operations (operations/user-commands.ts) to the cluster, and converts
  * rejections to etcd errors.
  */
 
-import { accessLimits } from "../../../store/operations/access-commands.ts";
-import type { Operation } from "../../../store/operations/command.ts";
-import type { KeyInterval } from "../../../store/operations/rights.ts";
+import { accessLimits } from "../../../operations/access-commands.ts";
+import type { Operation } from "../../../operations/command.ts";
+import type { KeyInterval } from "../../../operations/rights.ts";
 import {
   type UserAnswer,
   type UserChange,
   type UserQuery,
   type UserRefusal,
   userLimits,
-} from "../../../store/operations/user-commands.ts";
-import { validateOperation } from "../../../store/operations/validation.ts";
+} from "../../../operations/user-commands.ts";
+import { validateOperation } from "../../../operations/validation.ts";
 import { DeniedError, EtcdError, etcdError } from "../errors.ts";
 import { orUnimplemented, orWithoutUsers } from "../first-level.ts";
 import { type EtcdStore, unexpected } from "../store.ts";

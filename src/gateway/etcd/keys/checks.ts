@@ -3,8 +3,8 @@
  * request gets the same error that etcd would return.
  */
 
-import type { KeyRange } from "../../../store/operations/command.ts";
-import { isInRange } from "../../../store/operations/command.ts";
+import type { KeyRange } from "../../../operations/command.ts";
+import { isInRange } from "../../../operations/command.ts";
 import { etcdError } from "../errors.ts";
 import type { Message } from "../grpc/protobuf.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../messages.ts";

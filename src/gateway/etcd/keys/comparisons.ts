@@ -1,7 +1,7 @@
 /** Translates a comparison in an etcd Txn into a store condition. */
 import { unreachable } from "../../../base/assert.ts";
 import { idLimits, isUint48 } from "../../../base/ids.ts";
-import { type Compare as Condition, storeLimits } from "../../../store/operations/command.ts";
+import { type Compare as Condition, storeLimits } from "../../../operations/command.ts";
 import { etcdError } from "../errors.ts";
 import { toStoreLease } from "../leases/lease-ids.ts";
 import type { Compare } from "../messages.ts";

@@ -5,9 +5,9 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { must } from "../../../base/assert.ts";
 import { emptyBytes } from "../../../base/bytes.ts";
+import { type KeyVersion, storeLimits } from "../../../operations/command.ts";
+import { keyVersion } from "../../../operations/encoding.ts";
 import { array } from "../../../protocol/schema.ts";
-import { type KeyVersion, storeLimits } from "../../../store/operations/command.ts";
-import { keyVersion } from "../../../store/operations/encoding.ts";
 import type { RangeRequest } from "../messages.ts";
 import { type Piece, RangeBuffer, type RangeResources } from "./range-buffers.ts";
 

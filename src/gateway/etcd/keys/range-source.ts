@@ -6,13 +6,13 @@ import { BackupSource, CompactedError } from "../../../backup/source.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import { countPages, readPagesInOrder } from "../../../connection/older-levels.ts";
 import type { Page } from "../../../connection/pages.ts";
-import { isCacheKey } from "../../../store/operations/cache-keys.ts";
+import { isCacheKey } from "../../../operations/cache-keys.ts";
 import {
   type CountOperation,
   type KeyRange,
   type ListOperation,
   listAllKeys,
-} from "../../../store/operations/command.ts";
+} from "../../../operations/command.ts";
 import type { EtcdError } from "../errors.ts";
 import { type EtcdStore, OutdatedList } from "../store.ts";
 import type { Pages } from "./range-order.ts";

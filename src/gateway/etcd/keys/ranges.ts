@@ -5,7 +5,7 @@
 
 import { emptyBytes } from "../../../base/bytes.ts";
 import { idLimits, noRevision, type Revision } from "../../../base/ids.ts";
-import type { KeyVersion, ListOperation } from "../../../store/operations/command.ts";
+import type { KeyVersion, ListOperation } from "../../../operations/command.ts";
 import { EtcdError } from "../errors.ts";
 import {
   type Header,

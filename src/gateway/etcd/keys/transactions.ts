@@ -1,6 +1,6 @@
 /** Implements the `Txn` method of etcd's KV service. */
 import { assert } from "../../../base/assert.ts";
-import type { KeyRange, TxnRefusal } from "../../../store/operations/command.ts";
+import type { KeyRange, TxnRefusal } from "../../../operations/command.ts";
 import { readStatus } from "../auth/user-requests.ts";
 import { DeniedError, EtcdError, etcdError } from "../errors.ts";
 import { sendTransaction } from "../first-level.ts";

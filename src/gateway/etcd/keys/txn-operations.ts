@@ -10,7 +10,7 @@ import {
   type PutOperation,
   putOperation,
   type TxnOperation,
-} from "../../../store/operations/command.ts";
+} from "../../../operations/command.ts";
 import { EtcdError } from "../errors.ts";
 import { toStoreLease } from "../leases/lease-ids.ts";
 import type {

@@ -9,8 +9,8 @@ import type {
   KeyVersion,
   Reply,
   TxnOperationReply,
-} from "../../../store/operations/command.ts";
-import { isInRange } from "../../../store/operations/command.ts";
+} from "../../../operations/command.ts";
+import { isInRange } from "../../../operations/command.ts";
 import { EtcdError, etcdError } from "../errors.ts";
 import { toStoreLease } from "../leases/lease-ids.ts";
 import {

@@ -2,7 +2,7 @@
 
 import { isUint48, revision as toRevision } from "../../../base/ids.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
-import type { ListOperation, Operation } from "../../../store/operations/command.ts";
+import type { ListOperation, Operation } from "../../../operations/command.ts";
 import { etcdError } from "../errors.ts";
 import { deleteInOneRequest } from "../first-level.ts";
 import {

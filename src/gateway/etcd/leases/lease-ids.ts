@@ -1,14 +1,10 @@
 /**
  * Converts between the store's lease IDs and etcd lease IDs. An etcd lease ID is a signed 64-bit
- * integer that the client may choose (store/operations/lease-tags.ts).
+ * integer that the client may choose (operations/lease-tags.ts).
  */
 import protobuf from "protobufjs/light.js";
 import { isUint48 } from "../../../base/ids.ts";
-import {
-  joinLeaseId,
-  splitLeaseId,
-  type TaggedLease,
-} from "../../../store/operations/lease-tags.ts";
+import { joinLeaseId, splitLeaseId, type TaggedLease } from "../../../operations/lease-tags.ts";
 import { DecodeError, type FieldType, int64 } from "../grpc/protobuf.ts";
 
 /**

@@ -10,9 +10,9 @@ import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../
 import type { Client } from "../../../connection/client.ts";
 import { Connection } from "../../../connection/connection.ts";
 import type { WatchStream } from "../../../connection/watch-stream.ts";
-import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
-import { isInRange } from "../../../store/operations/command.ts";
-import type { KeyFilter } from "../../../store/operations/key-filter.ts";
+import type { KeyRange, KeyVersion } from "../../../operations/command.ts";
+import { isInRange } from "../../../operations/command.ts";
+import type { KeyFilter } from "../../../operations/key-filter.ts";
 import { EtcdError, etcdError } from "../errors.ts";
 import { readRevisions } from "../store.ts";
 

@@ -8,7 +8,7 @@
  * second.
  */
 import { addMs } from "../../../base/ids.ts";
-import type { KeyInterval } from "../../../store/operations/rights.ts";
+import type { KeyInterval } from "../../../operations/rights.ts";
 import { type AuthStatus, readStatus } from "../auth/user-requests.ts";
 import { DeniedError } from "../errors.ts";
 import type { EtcdStore } from "../store.ts";

@@ -15,8 +15,8 @@ import {
   revision as toRevision,
 } from "../../../base/ids.ts";
 import { PreviousValues } from "../../../connection/previous-values.ts";
-import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
-import { watcherLimits } from "../../../store/operations/watch-messages.ts";
+import type { KeyRange, KeyVersion } from "../../../operations/command.ts";
+import { watcherLimits } from "../../../operations/watch-messages.ts";
 import { DeniedError, etcdError } from "../errors.ts";
 import {
   type Event,

@@ -3,7 +3,7 @@
  * a watch. The watch reports new jobs, pausing and resuming, and writes to the queue's `wake` key.
  * A write to that key means that a slot was freed or the queue's limits changed.
  */
-import { clockAgeMsMax } from "../../../store/operations/queues/timed-steps.ts";
+import { clockAgeMsMax } from "../../../operations/queues/timed-steps.ts";
 import { hasCode } from "../../errors.ts";
 import { type Host, sleep } from "../../recipes/host.ts";
 import { Retries } from "../../recipes/retries.ts";

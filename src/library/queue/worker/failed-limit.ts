@@ -2,7 +2,7 @@
  * Enforces a worker's `keepFailedCount` by discarding the queue's oldest failed jobs. The worker
  * polls the count, because failed jobs also come from other workers, `failedWith` and imports.
  */
-import { parseTimedName } from "../../../store/operations/queues/queue-keys.ts";
+import { parseTimedName } from "../../../operations/queues/queue-keys.ts";
 import type { CallOptions } from "../../calls.ts";
 import { atOneRevision } from "../../reads.ts";
 import { type Host, sleep } from "../../recipes/host.ts";

@@ -3,7 +3,7 @@
  * change. If that watch silently stopped working, the worker would sleep forever. The worker
  * therefore also reads the queue once a minute while it is idle.
  */
-import { parseQueueKey, type QueueKeyKind } from "../../../store/operations/queues/queue-keys.ts";
+import { parseQueueKey, type QueueKeyKind } from "../../../operations/queues/queue-keys.ts";
 import { atOnce, inBackground } from "../../calls.ts";
 import type { Host } from "../../recipes/host.ts";
 import type { QueueKeys } from "../jobs.ts";

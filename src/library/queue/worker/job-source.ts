@@ -2,7 +2,7 @@
  * Sends the `take` step with which a worker claims jobs. In that step, the store enforces the
  * queue's limits and the worker's own `limit`. Fallbacks for older clusters are in older-levels.ts.
  */
-import { labelBytesMax } from "../../../store/operations/queues/timed-steps.ts";
+import { labelBytesMax } from "../../../operations/queues/timed-steps.ts";
 import type { Host } from "../../recipes/host.ts";
 import type { Scheduled, TxnTimedStep } from "../../transaction.ts";
 import { type QueueKeys, unlessFull } from "../jobs.ts";

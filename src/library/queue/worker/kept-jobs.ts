@@ -2,7 +2,7 @@
  * Builds the data that is kept after a job completes: the job's record under `id/ID`, and a timer
  * key that says when to delete that record.
  */
-import { endNoteMark } from "../../../store/operations/queues/job-record.ts";
+import { endNoteMark } from "../../../operations/queues/job-record.ts";
 import { type JsonLimit, toJson } from "../../json-value.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnStep } from "../../transaction.ts";

@@ -8,7 +8,7 @@
  * requeues the rest.
  */
 import { type Feature, ifSupported } from "../../../connection/features.ts";
-import { limitKey } from "../../../store/operations/queues/queue-keys.ts";
+import { limitKey } from "../../../operations/queues/queue-keys.ts";
 import { type Host, retryMs } from "../../recipes/host.ts";
 import type { Admission } from "../../transaction.ts";
 import { untilAnswered } from "./completions.ts";

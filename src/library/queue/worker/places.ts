@@ -1,7 +1,7 @@
 /** Keeps a worker's claims and results in order with the application's writes. */
 import { noDeadline } from "../../../base/ids.ts";
 import type { Guard } from "../../../client/window/guards.ts";
-import type { Operation } from "../../../store/operations/command.ts";
+import type { Operation } from "../../../operations/command.ts";
 import { encodeKey } from "../../entry.ts";
 import { addPrefix } from "../../namespace.ts";
 import { callOnAbort, type Host } from "../../recipes/host.ts";

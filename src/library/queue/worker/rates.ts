@@ -3,7 +3,7 @@
  * against the limits once, when a worker claims it. If the handler is never called, the worker
  * refunds the charge. If a conflict makes the handler run again, the worker adds another charge.
  */
-import { limitKey, rateKey } from "../../../store/operations/queues/queue-keys.ts";
+import { limitKey, rateKey } from "../../../operations/queues/queue-keys.ts";
 import { type Host, sleep } from "../../recipes/host.ts";
 import type { Admission } from "../../transaction.ts";
 import type { QueueKeys } from "../jobs.ts";

@@ -3,7 +3,7 @@
  * schedules.ts). If the queue has no schedules, the scheduler performs only two reads.
  */
 import { toSafeMessage } from "../../../base/safe-message.ts";
-import { parseTrigger } from "../../../store/operations/queues/queue-keys.ts";
+import { parseTrigger } from "../../../operations/queues/queue-keys.ts";
 import { quote } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import { Alarm } from "../../recipes/alarm.ts";

@@ -7,7 +7,7 @@
  * costs nothing.
  */
 import { pluralize } from "../../../base/plural.ts";
-import { itemBytes } from "../../../store/operations/sizes/size-rules.ts";
+import { itemBytes } from "../../../operations/sizes/size-rules.ts";
 import type { Entry } from "../../entry.ts";
 import { BoatError } from "../../errors.ts";
 import { atOneRevision } from "../../reads.ts";

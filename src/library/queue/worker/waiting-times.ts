@@ -3,8 +3,8 @@
  * store's clock, so the result does not depend on the producer's clock.
  */
 
-import { realTimeMin } from "../../../store/operations/clock-operations.ts";
-import { positionOfRunning, timeOfStamp } from "../../../store/operations/queues/queue-keys.ts";
+import { realTimeMin } from "../../../operations/clock-operations.ts";
+import { positionOfRunning, timeOfStamp } from "../../../operations/queues/queue-keys.ts";
 import type { Host } from "../../recipes/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";

@@ -7,7 +7,7 @@ import type { ExplainedQueue } from "../../../library/queue/queue-admin.ts";
 import { readLargestQueue } from "../../../library/queue/queue-groups.ts";
 import { type QueueLimits, setLimits } from "../../../library/queue/queue-limits.ts";
 import { blockTexts, describeLimits } from "../../../library/queue/queue-texts.ts";
-import { queueLimitMax } from "../../../store/operations/queues/queue-limits.ts";
+import { queueLimitMax } from "../../../operations/queues/queue-limits.ts";
 import { useLoaded } from "../../loading.ts";
 import { useAction } from "../controls.tsx";
 import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";

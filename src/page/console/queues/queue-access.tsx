@@ -18,8 +18,8 @@ import {
 } from "../../../library/queue/queue-admin.ts";
 import { explainFullStore, type GroupInfo } from "../../../library/queue/queue-groups.ts";
 import { blockTexts, fullnessOf } from "../../../library/queue/queue-texts.ts";
-import type { ReadOperation } from "../../../store/operations/command.ts";
-import { queueKeysOf } from "../../../store/operations/queues/queue-keys.ts";
+import type { ReadOperation } from "../../../operations/command.ts";
+import { queueKeysOf } from "../../../operations/queues/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";

@@ -8,19 +8,19 @@ import { logIndex, millis, nodeId, term } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { formatSexp } from "../../../../src/base/sexpr.ts";
 import { latestLevel } from "../../../../src/machine/feature-level.ts";
-import { packValue } from "../../../../src/protocol/messagepack.ts";
-import { encodeSnapshot, loadSnapshot } from "../../../../src/storage/snapshot.ts";
-import { type StoreMachine, storeDefinition } from "../../../../src/store/machine.ts";
-import { accessChangeSchema } from "../../../../src/store/operations/access-commands.ts";
-import { encodeAuthor, withAuthor } from "../../../../src/store/operations/author-header.ts";
+import { accessChangeSchema } from "../../../../src/operations/access-commands.ts";
+import { encodeAuthor, withAuthor } from "../../../../src/operations/author-header.ts";
 import {
   decodeCommand,
   memberUrlsSchema,
   operationSchema,
   replySchema,
-} from "../../../../src/store/operations/encoding.ts";
-import { commandToSexp, replyToSexp } from "../../../../src/store/operations/sexpr.ts";
-import { userChangeSchema } from "../../../../src/store/operations/user-commands.ts";
+} from "../../../../src/operations/encoding.ts";
+import { commandToSexp, replyToSexp } from "../../../../src/operations/sexpr.ts";
+import { userChangeSchema } from "../../../../src/operations/user-commands.ts";
+import { packValue } from "../../../../src/protocol/messagepack.ts";
+import { encodeSnapshot, loadSnapshot } from "../../../../src/storage/snapshot.ts";
+import { type StoreMachine, storeDefinition } from "../../../../src/store/machine.ts";
 import { encodeWithDamage, generateField } from "../fields.ts";
 import { anyOf, oneIn, pick, times } from "../mutate.ts";
 import { checkEqual, type Note, type Target } from "../target.ts";

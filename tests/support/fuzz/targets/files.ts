@@ -17,6 +17,7 @@ import { revision } from "../../../../src/base/ids.ts";
 import { readU32, writeU32, writeU48 } from "../../../../src/base/little-endian.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { latestLevel } from "../../../../src/machine/feature-level.ts";
+import { changePageSchema } from "../../../../src/operations/watch-messages.ts";
 import { unpackValue } from "../../../../src/protocol/messagepack.ts";
 import { recoveredState, replayOptions } from "../../../../src/replica/applier.ts";
 import type { SimDisk } from "../../../../src/simulator/disk.ts";
@@ -32,7 +33,6 @@ import {
 } from "../../../../src/storage/record.ts";
 import { openOrSalvage } from "../../../../src/storage/salvage.ts";
 import { SnapshotDecoder, SnapshotLoader } from "../../../../src/storage/snapshot.ts";
-import { changePageSchema } from "../../../../src/store/operations/watch-messages.ts";
 import { visitSections } from "../../../../src/store/snapshot-sections.ts";
 import { isFormat1 } from "../../../../src/upgrade/detect-format.ts";
 import {

@@ -2,6 +2,9 @@
 import { assert } from "../../../../src/base/assert.ts";
 import { concat } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
+import { operationSchema, replySchema } from "../../../../src/operations/encoding.ts";
+import { storeCodec } from "../../../../src/operations/messages.ts";
+import * as watch from "../../../../src/operations/watch-messages.ts";
 import { activityRequestSchema, activitySchema } from "../../../../src/protocol/activity.ts";
 import {
   adminRequestSchema,
@@ -21,9 +24,6 @@ import {
   statusResponseSchema,
   stopNoticeSchema,
 } from "../../../../src/protocol/status-messages.ts";
-import { operationSchema, replySchema } from "../../../../src/store/operations/encoding.ts";
-import { storeCodec } from "../../../../src/store/operations/messages.ts";
-import * as watch from "../../../../src/store/operations/watch-messages.ts";
 import { anyMessage, anyRequest, anyResponse } from "../../../unit/protocol/arbitrary.ts";
 import { bodyOf, endpoints } from "../../../unit/protocol/samples.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";

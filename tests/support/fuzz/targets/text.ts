@@ -21,10 +21,10 @@ import {
 import { EncodingError, TextFileDecoder } from "../../../../src/base/text-file.ts";
 import { endsWithBracket, parseLine, toOneLine } from "../../../../src/cli/repl/parse-line.ts";
 import { parseNodeStatus, parseStoreStatus } from "../../../../src/client/status/node-status.ts";
-import { putOperation } from "../../../../src/store/operations/command.ts";
-import { operationSchema } from "../../../../src/store/operations/encoding.ts";
-import { operationToSexp, parseOperation } from "../../../../src/store/operations/sexpr.ts";
-import { validateOperation } from "../../../../src/store/operations/validation.ts";
+import { putOperation } from "../../../../src/operations/command.ts";
+import { operationSchema } from "../../../../src/operations/encoding.ts";
+import { operationToSexp, parseOperation } from "../../../../src/operations/sexpr.ts";
+import { validateOperation } from "../../../../src/operations/validation.ts";
 import { anySexp } from "../../../unit/base/arbitrary.ts";
 import { savedForms } from "../../harness/encodings.ts";
 import { generateField } from "../fields.ts";

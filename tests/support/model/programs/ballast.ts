@@ -1,6 +1,6 @@
 /** Writes the data of other applications, which makes a simulated store as full as it can get. */
 import type { Boat } from "../../../../src/index.ts";
-import { freeIndexBytes } from "../../../../src/store/operations/sizes/index-charges.ts";
+import { freeIndexBytes } from "../../../../src/operations/sizes/index-charges.ts";
 import type { Store } from "../../../../src/store/store.ts";
 import { machineOf, type Testbed } from "./testbed.ts";
 

@@ -16,13 +16,13 @@ import {
 } from "../../../../src/connection/client.ts";
 import { Connection } from "../../../../src/connection/connection.ts";
 import type { Boat } from "../../../../src/index.ts";
+import { chooseStoreId } from "../../../../src/operations/revision-jump.ts";
 import { defaultPacking } from "../../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import { randomDelays } from "../../../../src/simulator/network.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
 import type { StoreMachine } from "../../../../src/store/machine.ts";
-import { chooseStoreId } from "../../../../src/store/operations/revision-jump.ts";
 import { memoryTarget } from "../memory-target.ts";
 import { demand } from "../reference/replies.ts";
 import type { Setup } from "./program.ts";

@@ -7,9 +7,9 @@ import { unreachable } from "../../../../src/base/assert.ts";
 import { toBinaryString } from "../../../../src/base/bytes.ts";
 import { crc32 } from "../../../../src/base/checksum.ts";
 import { noRevision } from "../../../../src/base/ids.ts";
-import { isCacheKey } from "../../../../src/store/operations/cache-keys.ts";
-import type { Operation, Reply } from "../../../../src/store/operations/command.ts";
-import { isInRange } from "../../../../src/store/operations/command.ts";
+import { isCacheKey } from "../../../../src/operations/cache-keys.ts";
+import type { Operation, Reply } from "../../../../src/operations/command.ts";
+import { isInRange } from "../../../../src/operations/command.ts";
 import type {
   HistoryOperation,
   RegisterAction,

@@ -4,6 +4,7 @@
  */
 import { must } from "../../../../src/base/assert.ts";
 import { logIndex, type NodeId, type Term } from "../../../../src/base/ids.ts";
+import { storeCodec } from "../../../../src/operations/messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -13,7 +14,6 @@ import {
 import { decodeMessage, identityMessageSchema } from "../../../../src/protocol/peer-messages.ts";
 import type { AppendResponse, Message } from "../../../../src/raft/message.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
-import { storeCodec } from "../../../../src/store/operations/messages.ts";
 import type { Coverage } from "../coverage.ts";
 import type { DurableState } from "./durable-state.ts";
 import { Violation } from "./invariants.ts";

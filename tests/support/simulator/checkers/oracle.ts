@@ -15,9 +15,9 @@ import {
   type RequestId,
   type RequestResult,
 } from "../../../../src/client/request.ts";
-import type { Operation, Reply } from "../../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../../src/store/operations/declarations.ts";
-import { replyWithoutTimes } from "../../../../src/store/operations/key-timestamps.ts";
+import type { Operation, Reply } from "../../../../src/operations/command.ts";
+import { isReadOperation } from "../../../../src/operations/declarations.ts";
+import { replyWithoutTimes } from "../../../../src/operations/key-timestamps.ts";
 import { timeOfDay } from "../../../../src/store/time/clock.ts";
 import type { Coverage } from "../coverage.ts";
 import type { CommittedLog } from "./committed-log.ts";
@@ -248,7 +248,7 @@ export class Oracle {
 
   #checkPosition(request: RequestRecord, { index, term, reply }: Committed): void {
     const known = this.#safety.termAt(index);
-    // The encoding of this reply has no room for the term (store/operations/messages.ts).
+    // The encoding of this reply has no room for the term (operations/messages.ts).
     const lacksTerm = reply.kind === "store-full" && reply.resource === "named-key";
     if (lacksTerm ? known !== null : known === term) return;
     throw violation(

@@ -7,10 +7,10 @@
  * expires much too late.
  */
 import { indexBefore, millis } from "../../../../src/base/ids.ts";
+import type { StoreCommand } from "../../../../src/operations/command.ts";
+import { isPlainPut } from "../../../../src/operations/plain-put.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
-import type { StoreCommand } from "../../../../src/store/operations/command.ts";
-import { isPlainPut } from "../../../../src/store/operations/plain-put.ts";
 import {
   realTime,
   setClock,

@@ -5,12 +5,12 @@
 
 import { assert, must } from "../../../../src/base/assert.ts";
 import type { StateMachine } from "../../../../src/machine/state-machine.ts";
+import type { Operation, StoreCommand } from "../../../../src/operations/command.ts";
+import { decodeCommand } from "../../../../src/operations/encoding.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
 import { limitsOf } from "../../../../src/simulator/server.ts";
 import { cacheBytes, usedBytes } from "../../../../src/store/keys/quota.ts";
 import { StoreMachine } from "../../../../src/store/machine.ts";
-import type { Operation, StoreCommand } from "../../../../src/store/operations/command.ts";
-import { decodeCommand } from "../../../../src/store/operations/encoding.ts";
 import type { Store } from "../../../../src/store/store.ts";
 import { computeContentHash } from "../../harness/content-hash.ts";
 import type { Coverage } from "../coverage.ts";

@@ -23,7 +23,7 @@ import {
 } from "../../../../src/base/ids.ts";
 import { formatRequestId, type RequestId } from "../../../../src/client/request.ts";
 import type { Capacity } from "../../../../src/machine/quota.ts";
-import type { StoreLimits } from "../../../../src/store/operations/command.ts";
+import type { StoreLimits } from "../../../../src/operations/command.ts";
 import {
   type Compare,
   type KeyRange,
@@ -42,14 +42,11 @@ import {
   type TxnOperation,
   type TxnOperationReply,
   type WriteOperation,
-} from "../../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../../src/store/operations/declarations.ts";
-import type {
-  IdentityOperation,
-  StoreIdentity,
-} from "../../../../src/store/operations/identity.ts";
-import { isPlainPut } from "../../../../src/store/operations/plain-put.ts";
-import { isTimedStep } from "../../../../src/store/operations/queues/timed-steps.ts";
+} from "../../../../src/operations/command.ts";
+import { isReadOperation } from "../../../../src/operations/declarations.ts";
+import type { IdentityOperation, StoreIdentity } from "../../../../src/operations/identity.ts";
+import { isPlainPut } from "../../../../src/operations/plain-put.ts";
+import { isTimedStep } from "../../../../src/operations/queues/timed-steps.ts";
 import {
   clusterTimeOf,
   deadlineAt,

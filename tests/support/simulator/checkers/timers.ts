@@ -13,10 +13,6 @@ import { formatAddress } from "../../../../src/base/address.ts";
 import { must } from "../../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { majority } from "../../../../src/raft/quorum.ts";
-import type { SimClient } from "../../../../src/simulator/client.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
-import { type SimServer, storeOf } from "../../../../src/simulator/server.ts";
 import {
   type KeyExpiry,
   noLease,
@@ -24,10 +20,14 @@ import {
   putOperation,
   type Reply,
   type TxnOperation,
-} from "../../../../src/store/operations/command.ts";
-import { restoringCaller } from "../../../../src/store/operations/identity.ts";
-import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
-import { plainRank } from "../../../../src/store/operations/queues/timed-steps.ts";
+} from "../../../../src/operations/command.ts";
+import { restoringCaller } from "../../../../src/operations/identity.ts";
+import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
+import { plainRank } from "../../../../src/operations/queues/timed-steps.ts";
+import { majority } from "../../../../src/raft/quorum.ts";
+import type { SimClient } from "../../../../src/simulator/client.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
+import { type SimServer, storeOf } from "../../../../src/simulator/server.ts";
 import type { Store } from "../../../../src/store/store.ts";
 import { timeOfDay } from "../../../../src/store/time/clock.ts";
 import type { CoverageName } from "../coverage.ts";

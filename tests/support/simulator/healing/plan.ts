@@ -4,11 +4,11 @@
  * that time exceed the memory for the log, or the interval between snapshots, or both.
  */
 import { between, seededRandom } from "../../../../src/base/random.ts";
+import { storeLimits } from "../../../../src/operations/command.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
 import { newLog } from "../../../../src/simulator/cluster.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 import type { SimServerSettings } from "../../../../src/simulator/server.ts";
-import { storeLimits } from "../../../../src/store/operations/command.ts";
 import { drawPlan, faultKinds, type SimulationPlan } from "../plan.ts";
 
 export const chunkBytes = 1 << 14;

@@ -12,16 +12,16 @@ import { formatAddress } from "../../../../src/base/address.ts";
 import { must } from "../../../../src/base/assert.ts";
 import { emptyBytes } from "../../../../src/base/bytes.ts";
 import { queuePrefix } from "../../../../src/client/locks/lock-queue.ts";
-import type { SimClient } from "../../../../src/simulator/client.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
-import { dropOneWay } from "../../../../src/simulator/network.ts";
-import type { SimServer } from "../../../../src/simulator/server.ts";
 import {
   listAllKeys,
   type Operation,
   putOperation,
   type Reply,
-} from "../../../../src/store/operations/command.ts";
+} from "../../../../src/operations/command.ts";
+import type { SimClient } from "../../../../src/simulator/client.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
+import { dropOneWay } from "../../../../src/simulator/network.ts";
+import type { SimServer } from "../../../../src/simulator/server.ts";
 import { type Invariant, Violation } from "../checkers/invariants.ts";
 import { StoreChecker } from "../checkers/store-checker.ts";
 import { accessOf, holdLock } from "../lock-access.ts";

@@ -7,18 +7,18 @@ import { type Call, createCall } from "../../../../src/client/call.ts";
 import { formatRequestId, type RequestResult } from "../../../../src/client/request.ts";
 import { backlogLimits } from "../../../../src/client/window/backlog.ts";
 import { CallWindow } from "../../../../src/client/window/call-window.ts";
-import type { Replica } from "../../../../src/replica/replica.ts";
-import type { SimClient } from "../../../../src/simulator/client.ts";
-import type { SimCluster } from "../../../../src/simulator/cluster.ts";
-import { storeOf } from "../../../../src/simulator/server.ts";
 import {
   type Compare,
   isInRange,
   type KeyRange,
   type Operation,
   type Reply,
-} from "../../../../src/store/operations/command.ts";
-import { decodeCommand } from "../../../../src/store/operations/encoding.ts";
+} from "../../../../src/operations/command.ts";
+import { decodeCommand } from "../../../../src/operations/encoding.ts";
+import type { Replica } from "../../../../src/replica/replica.ts";
+import type { SimClient } from "../../../../src/simulator/client.ts";
+import type { SimCluster } from "../../../../src/simulator/cluster.ts";
+import { storeOf } from "../../../../src/simulator/server.ts";
 import { Violation } from "../checkers/invariants.ts";
 
 /** The first log entry that has used up a request ID. */

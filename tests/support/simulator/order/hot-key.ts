@@ -4,8 +4,6 @@
  * may fail, calls on other keys must not wait, and the requests must keep up (L12).
  */
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
-import { SimCluster } from "../../../../src/simulator/cluster.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
 import {
   getOperation,
   listAllKeys,
@@ -13,7 +11,9 @@ import {
   putOperation,
   storeLimits,
   type TxnOperation,
-} from "../../../../src/store/operations/command.ts";
+} from "../../../../src/operations/command.ts";
+import { SimCluster } from "../../../../src/simulator/cluster.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { describe, Executions, OrderChecker } from "./checker.ts";
 

@@ -6,13 +6,6 @@
  */
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
 import { denialIn } from "../../../../src/client/request.ts";
-import { keysOf, wellKnownKeys } from "../../../../src/protocol/encryption.ts";
-import { issueKey, seedBytes } from "../../../../src/protocol/named-keys.ts";
-import type { SimClient } from "../../../../src/simulator/client.ts";
-import { SimCluster } from "../../../../src/simulator/cluster.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
-import { dropOneWay } from "../../../../src/simulator/network.ts";
-import type { SimServer } from "../../../../src/simulator/server.ts";
 import {
   getOperation,
   listAllKeys,
@@ -20,8 +13,15 @@ import {
   putOperation,
   storeLimits,
   type TxnOperation,
-} from "../../../../src/store/operations/command.ts";
-import { prefixInterval } from "../../../../src/store/operations/rights.ts";
+} from "../../../../src/operations/command.ts";
+import { prefixInterval } from "../../../../src/operations/rights.ts";
+import { keysOf, wellKnownKeys } from "../../../../src/protocol/encryption.ts";
+import { issueKey, seedBytes } from "../../../../src/protocol/named-keys.ts";
+import type { SimClient } from "../../../../src/simulator/client.ts";
+import { SimCluster } from "../../../../src/simulator/cluster.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
+import { dropOneWay } from "../../../../src/simulator/network.ts";
+import type { SimServer } from "../../../../src/simulator/server.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { type CheckedCall, describe, Executions, OrderChecker } from "./checker.ts";
 import { drawHotKeyPlan, HotKeyScenario } from "./hot-key.ts";

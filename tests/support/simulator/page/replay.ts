@@ -1,10 +1,10 @@
 /** Identifies a simulator test run (`bun run simulate`) to reproduce and record in the browser. */
 
 import type { Millis } from "../../../../src/base/ids.ts";
+import type { ReadOperation, Reply } from "../../../../src/operations/command.ts";
 import { Recording } from "../../../../src/page/model/recording.ts";
 import type { ClusterSource, Note } from "../../../../src/page/model/source.ts";
 import { storeOf } from "../../../../src/simulator/server.ts";
-import type { ReadOperation, Reply } from "../../../../src/store/operations/command.ts";
 import { readStore } from "../../../../src/store/store.ts";
 import type { FaultKind } from "../plan.ts";
 import { runSeed, type SimulationFailure } from "../run.ts";

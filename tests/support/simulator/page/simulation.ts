@@ -6,6 +6,12 @@
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { millis } from "../../../../src/base/ids.ts";
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
+import {
+  type Operation,
+  putOperation,
+  type ReadOperation,
+  type Reply,
+} from "../../../../src/operations/command.ts";
 import { toKey } from "../../../../src/page/format.ts";
 import { Recording } from "../../../../src/page/model/recording.ts";
 import {
@@ -22,12 +28,6 @@ import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import { dropOneWay, randomDelays } from "../../../../src/simulator/network.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
 import { storeOf } from "../../../../src/simulator/server.ts";
-import {
-  type Operation,
-  putOperation,
-  type ReadOperation,
-  type Reply,
-} from "../../../../src/store/operations/command.ts";
 import { readStore } from "../../../../src/store/store.ts";
 import { LockUsers } from "./lock-users.ts";
 import { ClusterObserver } from "./observer.ts";

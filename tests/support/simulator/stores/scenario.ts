@@ -8,15 +8,11 @@ import { nodeId } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { wouldTokenFall } from "../../../../src/client/request.ts";
 import type { KnownStore } from "../../../../src/client/stores/known-store.ts";
+import { type Operation, putOperation, storeLimits } from "../../../../src/operations/command.ts";
+import { chooseSuccessor } from "../../../../src/operations/revision-jump.ts";
 import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
 import { SimClient, type SimRequest } from "../../../../src/simulator/client.ts";
 import { type SimServer, storeOf } from "../../../../src/simulator/server.ts";
-import {
-  type Operation,
-  putOperation,
-  storeLimits,
-} from "../../../../src/store/operations/command.ts";
-import { chooseSuccessor } from "../../../../src/store/operations/revision-jump.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { founderId, Site, spareId, type TrueStore, trialId } from "./site.ts";
 

@@ -5,8 +5,7 @@
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
-import { cachePrefixOf, cachesPrefix } from "../../../../src/store/operations/cache-keys.ts";
+import { cachePrefixOf, cachesPrefix } from "../../../../src/operations/cache-keys.ts";
 import {
   getOperation,
   type KeyExpiry,
@@ -14,8 +13,9 @@ import {
   type Operation,
   putOperation,
   type TxnOperation,
-} from "../../../../src/store/operations/command.ts";
-import { prefixGrants } from "../../../../src/store/operations/rights.ts";
+} from "../../../../src/operations/command.ts";
+import { prefixGrants } from "../../../../src/operations/rights.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
 import type { StoreModel } from "../checkers/store-model.ts";
 
 export type CacheRequest = { readonly operation: Operation; readonly onBehalfOf?: string };

@@ -7,7 +7,6 @@ import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { noRevision, type Revision, revision as toRevision } from "../../../../src/base/ids.ts";
 import { between, type Random } from "../../../../src/base/random.ts";
 import type { ReadConsistency } from "../../../../src/client/request.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
 import {
   type Compare,
   comparedFields,
@@ -24,9 +23,10 @@ import {
   type PutOperation,
   putOperation,
   type TxnOperation,
-} from "../../../../src/store/operations/command.ts";
-import { isReadOperation } from "../../../../src/store/operations/declarations.ts";
-import { chooseJump } from "../../../../src/store/operations/revision-jump.ts";
+} from "../../../../src/operations/command.ts";
+import { isReadOperation } from "../../../../src/operations/declarations.ts";
+import { chooseJump } from "../../../../src/operations/revision-jump.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
 import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";

@@ -25,15 +25,15 @@ import {
   toRevisions,
   type WatchStart,
 } from "../../../../src/client/watches/watch-cursor.ts";
-import type { SimClient, SimWatch } from "../../../../src/simulator/client.ts";
-import { pick } from "../../../../src/simulator/distributions.ts";
 import {
   type KeyVersion,
   type ListOperation,
   listAllKeys,
-} from "../../../../src/store/operations/command.ts";
-import type { KeyFilter } from "../../../../src/store/operations/key-filter.ts";
-import { withoutTimes } from "../../../../src/store/operations/key-timestamps.ts";
+} from "../../../../src/operations/command.ts";
+import type { KeyFilter } from "../../../../src/operations/key-filter.ts";
+import { withoutTimes } from "../../../../src/operations/key-timestamps.ts";
+import type { SimClient, SimWatch } from "../../../../src/simulator/client.ts";
+import { pick } from "../../../../src/simulator/distributions.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { valuesEqual } from "../checkers/store-model.ts";
 import type { StoreWorld } from "../store-world.ts";

@@ -13,13 +13,9 @@ import { must } from "../../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import type { RequestResult } from "../../../../src/client/request.ts";
+import { getOperation, type Operation, putOperation } from "../../../../src/operations/command.ts";
 import type { SimClient } from "../../../../src/simulator/client.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
-import {
-  getOperation,
-  type Operation,
-  putOperation,
-} from "../../../../src/store/operations/command.ts";
 import { exponential } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";

@@ -1,7 +1,7 @@
 /** Checks the size and the timeouts of the window against a model of a cluster. */
 import { expect, test } from "bun:test";
 import { backlogLimits } from "../../../../src/client/window/backlog.ts";
-import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../../../src/operations/command.ts";
 import { sampled } from "../../../support/harness/sweep.ts";
 import { isProbe, play } from "../../../support/harness/window-model.ts";
 

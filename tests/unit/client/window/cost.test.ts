@@ -4,11 +4,7 @@ import {
   estimateWorkUs,
   payloadBytes,
 } from "../../../../src/client/window/cost.ts";
-import {
-  getOperation,
-  listAllKeys,
-  putOperation,
-} from "../../../../src/store/operations/command.ts";
+import { getOperation, listAllKeys, putOperation } from "../../../../src/operations/command.ts";
 
 const put = (key, bytes = 0) => putOperation(key, new Uint8Array(bytes));
 const txn = (success, failure = [], operands = []) => ({

@@ -1,6 +1,6 @@
 /** Checks which calls the end of a lock or job waits for, against a model of a cluster. */
 import { expect, mock, test } from "bun:test";
-import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../../../src/operations/command.ts";
 import { play } from "../../../support/harness/window-model.ts";
 
 const putOf = (key) => putOperation(key, new Uint8Array(1));

@@ -4,7 +4,7 @@ import { seededRandom } from "../../../../src/base/random.ts";
 import { closeLink, createLink } from "../../../../src/client/link.ts";
 import { footprintOf } from "../../../../src/client/window/footprint.ts";
 import { KeyOrder } from "../../../../src/client/window/key-order.ts";
-import { isInRange, listAllKeys } from "../../../../src/store/operations/command.ts";
+import { isInRange, listAllKeys } from "../../../../src/operations/command.ts";
 
 const letters = ["a", "b", "c", "\xff"];
 const longer = (keys) => keys.flatMap((key) => letters.map((letter) => key + letter));

@@ -1,10 +1,6 @@
 /** Checks the order in which calls leave the window, against a model of a cluster. */
 import { describe, expect, mock, test } from "bun:test";
-import {
-  getOperation,
-  listAllKeys,
-  putOperation,
-} from "../../../../src/store/operations/command.ts";
+import { getOperation, listAllKeys, putOperation } from "../../../../src/operations/command.ts";
 import { play } from "../../../support/harness/window-model.ts";
 
 const putOf = (key, bytes = 1) => putOperation(key, new Uint8Array(bytes));

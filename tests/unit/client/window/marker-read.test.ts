@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { createCall } from "../../../../src/client/call.ts";
 import { groupEqualReads, resultFor } from "../../../../src/client/window/marker-read.ts";
-import { getOperation } from "../../../../src/store/operations/command.ts";
+import { getOperation } from "../../../../src/operations/command.ts";
 
 const getOf = (key, pin?) => createCall(getOperation(key), 0, { pin });
 const store = { isReplaced: false };

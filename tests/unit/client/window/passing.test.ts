@@ -1,6 +1,6 @@
 /** Checks when a write passes the gets before it, against a model of a cluster. */
 import { expect, test } from "bun:test";
-import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../../../src/operations/command.ts";
 import { play } from "../../../support/harness/window-model.ts";
 
 const putOf = (key, bytes = 1) => putOperation(key, new Uint8Array(bytes));

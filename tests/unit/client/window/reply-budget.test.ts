@@ -3,7 +3,7 @@ import { createCall } from "../../../../src/client/call.ts";
 import { createLink } from "../../../../src/client/link.ts";
 import { payloadBytes } from "../../../../src/client/window/cost.ts";
 import { ReplyBudget } from "../../../../src/client/window/reply-budget.ts";
-import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
+import { getOperation, putOperation } from "../../../../src/operations/command.ts";
 
 const mib = 1 << 20;
 const [largestValue, largestTransaction] = [1.5 * mib, 2.25 * mib];

@@ -1,6 +1,6 @@
 /** Tests a cache's arguments and feature level. The public suite has its ordinary use. */
 import { describe, expect, test } from "bun:test";
-import { storeLimits } from "../../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../../src/operations/command.ts";
 import { fillStore, restartWithQuota } from "../../patterns/support.ts";
 import { atLevel, useWarnings } from "../jobs/support.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";

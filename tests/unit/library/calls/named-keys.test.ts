@@ -11,8 +11,8 @@ import {
   writablePrefixes,
 } from "../../../../src/library/named-keys.ts";
 import * as warnings from "../../../../src/library/recipes/warnings.ts";
-import { accessLimits } from "../../../../src/store/operations/access-commands.ts";
-import { prefixGrants } from "../../../../src/store/operations/rights.ts";
+import { accessLimits } from "../../../../src/operations/access-commands.ts";
+import { prefixGrants } from "../../../../src/operations/rights.ts";
 import { testCluster } from "../../../../src/testing.ts";
 import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { times } from "../recipe-support.ts";

@@ -5,7 +5,7 @@ import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.t
 import * as admin from "../../../../src/library/queue/queue-admin.ts";
 import * as names from "../../../../src/library/queue/queue-names.ts";
 import * as schedules from "../../../../src/library/queue/schedules.ts";
-import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
+import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { createMemoryStore } from "../memory-store.ts";
 import { gate, times } from "../recipe-support.ts";

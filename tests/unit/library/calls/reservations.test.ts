@@ -12,7 +12,7 @@ import {
   reservablesOfWrites,
   reserve,
 } from "../../../../src/library/recipes/reservations.ts";
-import { storeLimits } from "../../../../src/store/operations/command.ts";
+import { storeLimits } from "../../../../src/operations/command.ts";
 import { createMemoryStore } from "../memory-store.ts";
 import { times } from "../recipe-support.ts";
 

@@ -7,7 +7,7 @@ import { conditionsMax, ReadSet } from "../../../../src/library/recipes/read-set
 import * as reservations from "../../../../src/library/recipes/reservations.ts";
 import { runUntilCommitted, transact } from "../../../../src/library/recipes/transact.ts";
 import { Tx } from "../../../../src/library/recipes/tx.ts";
-import { isInRange, storeLimits } from "../../../../src/store/operations/command.ts";
+import { isInRange, storeLimits } from "../../../../src/operations/command.ts";
 import { restoreStubs, settle, stub, track } from "../../../support/harness/stubs.ts";
 import { errorOf, gate, times } from "../recipe-support.ts";
 import { bytes, failure, formatError, ManualClock, refusalOf } from "./support.ts";

@@ -4,7 +4,7 @@ import { expect, mock, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../../src/index.ts";
 import { observe } from "../../../../src/library/election.ts";
 import { endError, Watches } from "../../../../src/library/watch.ts";
-import { watcherLimits } from "../../../../src/store/operations/watch-messages.ts";
+import { watcherLimits } from "../../../../src/operations/watch-messages.ts";
 import { errorOf, gate } from "../recipe-support.ts";
 import { led, put, scripted, silence } from "./scripted-watches.ts";
 import { bytes, failure, listenerCount } from "./support.ts";

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { BoatError, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
-import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
+import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { sampled } from "../../../support/harness/sweep.ts";
 import { fillStore, restartWithQuota } from "../../patterns/support.ts";
 import { times, useBench } from "../recipe-support.ts";

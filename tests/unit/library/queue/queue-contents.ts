@@ -4,7 +4,7 @@ import {
   formatTurn,
   timedNameKey,
   waitingKey,
-} from "../../../../src/store/operations/queues/queue-keys.ts";
+} from "../../../../src/operations/queues/queue-keys.ts";
 import { entry, job, keys, runningKey, stamp } from "./scripted-host.ts";
 
 export const [cluster, realTime] = [5000, 2 ** 40 + 100];

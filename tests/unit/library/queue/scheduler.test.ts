@@ -1,7 +1,7 @@
 /** Tests when a worker reads its queue's schedules. */
 import { beforeEach, expect, test } from "bun:test";
 import { Scheduler } from "../../../../src/library/queue/worker/scheduler.ts";
-import { timedNameKey } from "../../../../src/store/operations/queues/queue-keys.ts";
+import { timedNameKey } from "../../../../src/operations/queues/queue-keys.ts";
 import {
   committed,
   entry,

@@ -10,7 +10,7 @@ import {
   setSchedule,
 } from "../../../../src/library/queue/schedules.ts";
 import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
-import { timedNameKey } from "../../../../src/store/operations/queues/queue-keys.ts";
+import { timedNameKey } from "../../../../src/operations/queues/queue-keys.ts";
 import { useWarnings } from "../jobs/support.ts";
 import {
   committed,

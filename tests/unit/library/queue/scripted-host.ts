@@ -6,9 +6,9 @@
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
-import { endNoteMark } from "../../../../src/store/operations/queues/job-record.ts";
-import { queueKeysOf } from "../../../../src/store/operations/queues/queue-keys.ts";
-import { formatDue } from "../../../../src/store/operations/queues/timed-steps.ts";
+import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
+import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
+import { formatDue } from "../../../../src/operations/queues/timed-steps.ts";
 import { idleWindow } from "../../../support/harness/idle-window.ts";
 import { createMemoryStore } from "../memory-store.ts";
 

@@ -7,7 +7,7 @@ import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/queue/queue.ts";
 import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import { Upkeep } from "../../../../src/library/queue/worker/upkeep.ts";
-import { itemBytes } from "../../../../src/store/operations/sizes/size-rules.ts";
+import { itemBytes } from "../../../../src/operations/sizes/size-rules.ts";
 import {
   committed,
   entry,

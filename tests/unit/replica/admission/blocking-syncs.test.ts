@@ -1,7 +1,7 @@
 /** Tests that a burst shares its syncs if each of them blocks the server, as in an embedded node. */
 import { expect, test } from "bun:test";
+import { putOperation } from "../../../../src/operations/command.ts";
 import { decodingLimits } from "../../../../src/replica/admission/limits.ts";
-import { putOperation } from "../../../../src/store/operations/command.ts";
 import { SickCluster } from "../../../support/harness/sick-cluster.ts";
 
 const put = putOperation("key", new Uint8Array(1));

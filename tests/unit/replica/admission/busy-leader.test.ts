@@ -2,15 +2,15 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { emptyBytes } from "../../../../src/base/bytes.ts";
 import { findHeldBackClients } from "../../../../src/client/status/held-back-clients.ts";
-import { activitySchema } from "../../../../src/protocol/activity.ts";
-import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import {
   getOperation,
   listAllKeys,
   probeOperation,
   putOperation,
   storeLimits,
-} from "../../../../src/store/operations/command.ts";
+} from "../../../../src/operations/command.ts";
+import { activitySchema } from "../../../../src/protocol/activity.ts";
+import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import {
   drawGreedyPlan,
   GreedyScenario,

@@ -1,8 +1,8 @@
 /** Tests how much work the leader lets into its log, and how that follows the commit latency. */
 import { describe, expect, test } from "bun:test";
+import { getOperation, putOperation } from "../../../../src/operations/command.ts";
 import { workLimits } from "../../../../src/replica/admission/limits.ts";
 import { LogWindow } from "../../../../src/replica/admission/log-window.ts";
-import { getOperation, putOperation } from "../../../../src/store/operations/command.ts";
 import { SickCluster } from "../../../support/harness/sick-cluster.ts";
 import { sampled } from "../../../support/harness/sweep.ts";
 

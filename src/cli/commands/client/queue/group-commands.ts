@@ -12,7 +12,7 @@ import {
   readLimits,
 } from "../../../../library/queue/queue-limits.ts";
 import { describeLimits } from "../../../../library/queue/queue-texts.ts";
-import { groupSizeMax, queueLimitMax } from "../../../../store/operations/queues/queue-limits.ts";
+import { groupSizeMax, queueLimitMax } from "../../../../operations/queues/queue-limits.ts";
 import {
   countIn,
   option,

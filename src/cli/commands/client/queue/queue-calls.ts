@@ -11,7 +11,7 @@ import { keysOfQueue, type QueueCalls, type QueueKeys } from "../../../../librar
 import { describeFillingQueue } from "../../../../library/queue/queue-groups.ts";
 import { pageOfQueues, queueExists } from "../../../../library/queue/queue-names.ts";
 import { OutpacedError } from "../../../../library/queue-requests.ts";
-import type { Operation } from "../../../../store/operations/command.ts";
+import type { Operation } from "../../../../operations/command.ts";
 import { argument, isValidUtf8, option, text, type ValueType } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import type { CommandContext } from "../../../command.ts";

@@ -1,0 +1,173 @@
+/**
+ * Defines what each feature level (machine/feature-level.ts) adds to the store.
+ *
+ * 1. The store of the first releases.
+ * 2. "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history",
+ *    reversed "list", `isUnbounded`, lease tags, and TTLs in "incr" and in transactions. The quota,
+ *    the members' client URLs, and larger limits (limits.ts). Principals and command authors. The
+ *    steps in timed-steps.ts, and comparing a key count.
+ * 3. The store ID, from which session IDs are derived, and the restore mark (identity.ts). Ranks,
+ *    labels, pauses and the value of `unique` in "schedule" and "take". The "sizes" read. The
+ *    reserve, the cap on rate limit storage, and quotas for named keys (keys/quota.ts). Wall-clock
+ *    time (clock-operations.ts). TTLs that include downtime, and expiry at a fixed time
+ *    (leases/key-ttls.ts).
+ * 4. Queue limits and groups (queues/), fixed-time deadlines that follow a clock correction, and
+ *    `parent` in "restore-end".
+ * 5. The in-memory index of groups, "sweep", "queue-query", suspect jobs in "take", paused groups,
+ *    `waitingPerGroup`, and queue totals. The data of completed jobs is dropped when space runs low
+ *    (queues/).
+ * 6. The data of completed jobs is dropped only for a write that needs the space
+ *    (queues/make-space.ts). The memory of queues and groups counts toward the store's quota
+ *    (index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
+ *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
+ *    "queue-query", and waking workers when a group's pause expires. The quota's surcharge.
+ * 7. No new operations. Lower charges for groups, a surcharge that yields to them, and restores
+ *    beyond the quota (size-rules.ts). No quota refuses moving a job (queues/job-moves.ts).
+ * 8. `coalesce` in "schedule" (queues/coalesce.ts).
+ * 9. No new operations. The keys under a reserved prefix are cache entries (cache-keys.ts), which
+ *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
+ *    waiting run may use the reserve (keys/reserve.ts).
+ *
+ * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
+ */
+
+import { must } from "../base/assert.ts";
+import { type FeatureLevel, featureLevel } from "../base/ids.ts";
+import {
+  type Compare,
+  isReversedList,
+  type Operation,
+  ownExpiryOf,
+  type StoreCommand,
+} from "./command.ts";
+import { operationLevels } from "./declarations.ts";
+import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
+import type { QueueQuery } from "./queues/queue-operations.ts";
+import {
+  hasFifthLevelField,
+  hasFourthLevelField,
+  hasSixthLevelField,
+  hasThirdLevelField,
+} from "./queues/timed-steps.ts";
+import { operandsOf, validateOperation } from "./validation.ts";
+
+const sixthLevelTopics: readonly QueueQuery["topic"][] = [
+  "sized-groups",
+  "largest-groups",
+  "suspects",
+];
+
+export type LevelTable = {
+  /** The limits for each level, starting with level 1. */
+  readonly limits: readonly StoreLimits[];
+  /** The feature level that introduced each kind of operation. */
+  readonly operations: Readonly<Record<Operation["kind"], number>>;
+  readonly commands: Readonly<Record<StoreCommand["kind"], number>>;
+};
+
+export const levelTable: LevelTable = {
+  limits: [
+    firstLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+    secondLevelLimits,
+  ],
+  operations: operationLevels,
+  commands: {
+    register: 1,
+    request: 1,
+    expire: 1,
+    quota: 2,
+    "client-urls": 2,
+    "store-id": 3,
+    time: 3,
+  },
+};
+
+/**
+ * Returns the feature level that a command requires, taking into account its kind, its author and
+ * its operation.
+ */
+export function levelOfCommand(command: StoreCommand, table = levelTable): FeatureLevel {
+  return featureLevel(
+    Math.max(
+      table.commands[command.kind],
+      "author" in command ? 2 : 1,
+      command.kind === "expire" && command.leases.length > secondLevelLimits.expiryLeasesMax
+        ? 3
+        : 1,
+      command.kind === "quota" && command.quota.surchargeBytes !== undefined ? 6 : 1,
+      command.kind === "request" ? levelIn(table, command.operation) : 1,
+    ),
+  );
+}
+
+/**
+ * Returns the lowest feature level that supports the operation and accepts its size. For a
+ * transaction, this includes all nested operations.
+ */
+export const levelOfOperation = (operation: Operation): FeatureLevel =>
+  featureLevel(levelIn(levelTable, operation));
+
+/**
+ * Implements `levelOfOperation` for a given table. The operation's size is not checked against the
+ * highest level's limits, because that level accepts everything that can be decoded.
+ */
+function levelIn(table: LevelTable, operation: Operation): number {
+  let level = levelOfParts(table, operation);
+  while (level < table.limits.length && validateOperation(operation, table.limits[level - 1]))
+    level += 1;
+  return level;
+}
+
+function levelOfParts(table: LevelTable, operation: Operation): number {
+  let level = Math.max(table.operations[operation.kind], levelOfFields(operation));
+  if (operation.kind !== "txn") return level;
+  for (const inner of [...operation.success, ...operation.failure])
+    level = Math.max(level, levelOfParts(table, inner), ownExpiryOf(inner) === null ? 1 : 2);
+  return level;
+}
+
+/**
+ * Returns the feature level required by the operation's optional fields, which may have been added
+ * later than the operation itself.
+ */
+function levelOfFields(operation: Operation): number {
+  if (operation.kind === "restore-end") return operation.parent === undefined ? 3 : 4;
+  if (ownExpiryOf(operation)?.kind === "at") return 3;
+  if (operation.kind === "access-read" && operation.query.kind === "users")
+    return operation.query.query.kind === "hash" ? 3 : 2;
+  if (operation.kind === "time") return operation.withShifts === undefined ? 3 : 4;
+  if (operation.kind === "queue-query" && sixthLevelTopics.includes(operation.topic)) return 6;
+  if (operation.kind === "schedule" && operation.coalesce !== undefined) return 8;
+  if (hasSixthLevelField(operation)) return 6;
+  if (hasFifthLevelField(operation)) return 5;
+  if (hasFourthLevelField(operation)) return 4;
+  if (hasThirdLevelField(operation)) return 3;
+  if (operation.kind === "admit") return operation.mode === undefined ? 2 : 3;
+  if (operation.kind === "access-read" && operation.query.kind === "principals")
+    return operation.query.withQuotas === undefined ? 2 : 3;
+  if (operation.kind === "access" && operation.change.kind === "set-key-quota") return 3;
+  if (operation.kind === "access" && operation.change.kind === "create-key")
+    return operation.change.quotaBytes === undefined ? 2 : 3;
+  const isExtended =
+    ("isUnbounded" in operation && operation.isUnbounded === true) ||
+    (operation.kind === "incr" && operation.ttlMs !== undefined) ||
+    (operation.kind === "lease-grant" && operation.leaseTag !== undefined) ||
+    (operation.kind === "txn" && needsLevel2(operation.compare)) ||
+    isReversedList(operation);
+  return isExtended ? 2 : 1;
+}
+
+const needsLevel2 = (compare: Compare): boolean =>
+  compare.kind === "number"
+    ? compare.leaseTag !== undefined || compare.field === "count"
+    : operandsOf(compare).some(needsLevel2);
+
+export const limitsAt = (level: FeatureLevel, table = levelTable): StoreLimits =>
+  must(table.limits[level - 1], "the level of a store is supported");

@@ -1,0 +1,73 @@
+/**
+ * A store's lineage: how and when it began, and where its members have run. Feature level 7 records
+ * these facts, so that two stores at the same addresses can be told apart without guessing
+ * (client/stores/store-verdict.ts). store/identity.ts keeps the record up to date.
+ */
+import { isNodeId, type NodeId } from "../base/ids.ts";
+import { getField, list, type Sexp, symbol, tagged } from "../base/sexpr.ts";
+import { array, node, nullable, oneOf, struct, text, uint } from "../protocol/schema.ts";
+
+const originKinds = { founded: 0, restored: 1, recovered: 2 } as const;
+
+export type Origin = {
+  readonly kind: keyof typeof originKinds;
+  /** The wall-clock time on the machine that gave the store its ID. */
+  readonly unixMs: number;
+};
+
+export type MemberAddress = { readonly id: NodeId; readonly address: string };
+
+export type Lineage = {
+  /** Null if the store began below feature level 7. */
+  readonly origin: Origin | null;
+  /** The addresses of present and former members, in the order in which they first appeared. */
+  readonly members: readonly MemberAddress[];
+};
+
+export const noLineage: Lineage = { origin: null, members: [] };
+
+const membersMax = 32;
+
+/**
+ * Adds the members that are not on record yet. If the record is full, the oldest addresses are
+ * dropped, except for the first. That one is the founder's, where a second store is most likely.
+ */
+export function withMembers(lineage: Lineage, members: readonly MemberAddress[]): Lineage {
+  const isNew = ({ id, address }: MemberAddress): boolean =>
+    !lineage.members.some((known) => known.id === id && known.address === address);
+  const all = [...lineage.members, ...members.filter(isNew)];
+  all.splice(1, Math.max(0, all.length - membersMax));
+  return { ...lineage, members: all };
+}
+
+export const lineageSchema = struct({
+  origin: nullable(struct({ kind: oneOf(originKinds), unixMs: uint })),
+  members: array(struct({ id: node, address: text }), membersMax),
+});
+
+/**
+ * Returns the fields for a node's status, for example `(origin founded 1798600000000)` and
+ * `(member-history (1 "10.0.0.1:7101") …)`.
+ */
+export const lineageToSexps = ({ origin, members }: Lineage): readonly Sexp[] => [
+  ...(origin === null ? [] : [tagged("origin", symbol(origin.kind), origin.unixMs)]),
+  ...(members.length === 0
+    ? []
+    : [tagged("member-history", ...members.map(({ id, address }) => list(id, address)))]),
+];
+
+/** Reads the fields of `lineageToSexps` from a node's status. */
+export function lineageOfStatus(status: Sexp): Lineage {
+  const [kind, time] = getField(status, "origin") ?? [];
+  const origin =
+    kind?.kind === "symbol" && Object.hasOwn(originKinds, kind.name) && time?.kind === "integer"
+      ? { kind: kind.name as Origin["kind"], unixMs: time.value }
+      : null;
+  const members = (getField(status, "member-history") ?? []).flatMap((member) => {
+    const [id, address] = member.kind === "list" ? member.items : [];
+    return id?.kind === "integer" && isNodeId(id.value) && address?.kind === "string"
+      ? { id: id.value, address: address.text }
+      : [];
+  });
+  return { origin, members };
+}
