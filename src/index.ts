@@ -8,6 +8,12 @@ import { type ConnectOptions, findTarget } from "./library/target.ts";
 export { Boat } from "./library/boat.ts";
 export type { Cache, CachePutOptions, GetOrLoadOptions } from "./library/cache/cache.ts";
 export type { CallOptions, ReadOptions } from "./library/calls.ts";
+export type {
+  Message,
+  MessageHandler,
+  SubscribeOptions,
+  Subscription,
+} from "./library/channels/subscription.ts";
 export type { ObserveOptions } from "./library/election.ts";
 export type { Change, Entry, Listed, ListedKey, Value } from "./library/entry.ts";
 export {

@@ -318,6 +318,13 @@ export const examples: Readonly<Record<string, Example>> = {
     // The second call is a hit, so it does not load.
     assert.equal(await prices.getOrLoad("oar", async () => 30, { ttlMs: 60_000 }), 25);
   },
+  "Boat.subscribe": async (boat) => {
+    const subscription = await boat.subscribe("news", (message) => {
+      assert.deepEqual(message.json(), { title: "Hello" });
+    });
+    await boat.publish("news", { title: "Hello" });
+    subscription.close();
+  },
   "Boat.rateLimit": async (boat) => {
     const twoPerMinute = { limit: 2, windowMs: 60_000 };
     await boat.rateLimit("api/7", twoPerMinute);

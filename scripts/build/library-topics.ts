@@ -105,6 +105,15 @@ export const topics: readonly Topic[] = [
     names: words("Boat.cache Cache GetOrLoadOptions CachePutOptions"),
   },
   {
+    file: "messages",
+    title: "Messages",
+    introduction:
+      "Send messages to other processes. For an introduction, see [the guide](../../guides/messages.md).",
+    names: words(
+      "Boat.publish Boat.subscribe Subscription Message MessageHandler SubscribeOptions",
+    ),
+  },
+  {
     file: "rate-limits",
     title: "Rate limits",
     introduction:

@@ -22,6 +22,12 @@ import {
   type Requests,
   urgentRequests,
 } from "./calls.ts";
+import { publish } from "./channels/publish.ts";
+import {
+  type MessageHandler,
+  type SubscribeOptions,
+  Subscription,
+} from "./channels/subscription.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
 import { type EmbeddedNode, targetOfEmbedded } from "./embedded-node.ts";
 import {
@@ -370,6 +376,30 @@ export class Boat {
   }
 
   /**
+   * Sends a message to the current subscribers of a channel. The message can be any value that `put`
+   * accepts. One client's messages on a channel keep their order, whether or not you await them.
+   * Each message is a synced write, but it is not kept. Requires feature level 9.
+   */
+  publish(channel: string, message: Value, options: CallOptions = {}): Promise<void> {
+    return publish(this.#calls, { namespace: this.#host.prefix, channel, value: message }, options);
+  }
+
+  /**
+   * Calls `handler` for each message that is published on a channel after this call has resolved.
+   * Pass `{ prefix }` for all channels whose names start with it. Every subscriber gets the messages
+   * once and in the same order, even across a failover. If it may have missed any, `onMissed` is
+   * called, and the subscription continues with new messages. Requires feature level 9.
+   */
+  subscribe(
+    channel: string | { readonly prefix: string },
+    handler: MessageHandler,
+    options: SubscribeOptions = {},
+  ): Promise<Subscription> {
+    const client = { host: this.#host, calls: this.#calls, watches: this.#watches };
+    return Subscription.open(client, { channels: channel, handler }, options);
+  }
+
+  /**
    * Returns the cache with this name, which must not contain `/:`. No request is sent. Unlike other
    * keys, a cache's entries are evicted when the store needs their space. Requires feature level 9.
    */
@@ -430,7 +460,7 @@ export class Boat {
 
   /**
    * Returns a client that prepends `prefix` to every key and to the name of every lock, election,
-   * queue, cache and rate limit.
+   * queue, cache, channel and rate limit.
    *
    * The returned client shares its parent's connection and is closed when the parent is closed.
    * Calling `close` or `dispose` on the returned client does nothing.

@@ -39,5 +39,8 @@ export const lineageLevel: FeatureLevel = featureLevel(7);
 /** The first level at which a store has caches, whose entries it may evict. */
 export const cacheLevel: FeatureLevel = featureLevel(9);
 
+/** The first level at which a store reports the messages of channels to watches. */
+export const channelLevel: FeatureLevel = featureLevel(9);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(9);

@@ -26,7 +26,8 @@
  * 8. `coalesce` in "schedule" (queues/coalesce.ts).
  * 9. No new operations. The keys under a reserved prefix are cache entries (cache-keys.ts), which
  *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
- *    waiting run may use the reserve (keys/reserve.ts).
+ *    waiting run may use the reserve (keys/reserve.ts). A transaction records a put of a channel's
+ *    key even if it deletes the key again (channel-keys.ts), and named keys cover channels too.
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

@@ -2,6 +2,7 @@
 
 import type { ByteRange } from "../base/bytes.ts";
 import { cachesPrefix } from "./cache-keys.ts";
+import { channelsPrefix } from "./channel-keys.ts";
 
 /**
  * `Caller.onBehalfOf` starts with this prefix if the caller is an etcd client
@@ -20,7 +21,7 @@ export type Grant = KeyInterval & {
   readonly access: "read" | "write" | "readwrite";
   /**
    * If true, the grant also covers the locks, elections, semaphores, queues and rate limits whose
-   * names fall in the interval. At feature level 9 and above, it covers such caches too.
+   * names fall in the interval. At feature level 9 and above, it covers such caches and channels too.
    */
   readonly coversNames: boolean;
 };
@@ -91,12 +92,15 @@ const prefixGrant = (access: Grant["access"], prefix: string): Grant => ({
   coversNames: true,
 });
 
-/** Returns the rights that grants give. Pass `hasCaches` for a store that has caches. */
+/**
+ * Returns the rights that grants give. Pass `hasCaches` for a store that has caches. Channels begin at
+ * the same feature level.
+ */
 export function rightsOf(
   grants: readonly Grant[],
   { hasCaches }: { readonly hasCaches: boolean } = { hasCaches: false },
 ): Rights {
-  const prefixes = hasCaches ? [...namePrefixes, cachesPrefix] : namePrefixes;
+  const prefixes = hasCaches ? [...namePrefixes, cachesPrefix, channelsPrefix] : namePrefixes;
   const without = (excluded: Grant["access"]): Intervals =>
     merge(
       grants
@@ -176,7 +180,8 @@ export function isAtLeast({ bytes, from, to }: ByteRange, bound: string): boolea
 
 /**
  * Returns the first right in `grants` that `rights` does not cover, or null if they are all
- * covered. Caches are not checked, so that a grant is valid at all feature levels or at none.
+ * covered. Caches and channels are not checked, so that a grant is valid at all feature levels or at
+ * none.
  */
 export function findExcess(
   rights: Rights,

@@ -25,6 +25,7 @@ export function requestRead(state: RaftState, readId: ReadId): void {
 export function onReadIndexRequest(state: RaftState, m: ReadIndexRequest): void {
   const { role } = state;
   if (role.kind !== "leader" || m.term !== state.term || !role.followers.has(m.from)) return;
+  role.followers.get(m.from)!.readRequestedAt = state.now;
   const { pending } = role.reads;
   role.reads.pending = pending.filter((r) => r.kind === "local" || r.follower !== m.from);
   role.reads.pending.push({ kind: "follower", follower: m.from, id: m.id });

@@ -45,6 +45,11 @@ export const replicationLimits = {
    * was not needed for the last commit. The interval applies only to routes that preserve order.
    */
   spareIntervalMs: 4,
+  /**
+   * How long after its last read index request a follower counts as having readers. A follower that
+   * serves watches repeats that request about twice a second.
+   */
+  readersMs: 1500,
   /** Number of heartbeat intervals after which the leader resends an unacknowledged append. */
   resendHeartbeats: 2,
 } as const;
@@ -151,6 +156,10 @@ export type Progress = {
    */
   isSpare: boolean;
   lastAppendAt: Millis;
+  /** The commit index in the last append. */
+  sentCommitIndex: LogIndex;
+  /** When the follower last asked for a read index, which it does on behalf of reads and watches. */
+  readRequestedAt: Millis;
   /** Time of the follower's last response in this term. */
   lastContactAt: Millis;
   /** The latest heartbeat round that the follower has acknowledged. */
@@ -501,6 +510,8 @@ export const initialProgress = (state: RaftState): Progress => ({
   deliveringAt: distantPast,
   isSpare: false,
   lastAppendAt: distantPast,
+  sentCommitIndex: noIndex,
+  readRequestedAt: distantPast,
   lastContactAt: state.now,
   acknowledgedRound: 0,
   matchIndexAtRound: noIndex,

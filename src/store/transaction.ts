@@ -4,13 +4,16 @@
  *
  * The operations run in order and write to a buffer, where each operation can see the earlier
  * writes. If no operation fails, the buffered writes are applied to the store. A key that is
- * written several times in one transaction gets only one new version.
+ * written several times in one transaction gets only one new version, except for a message
+ * (operations/channel-keys.ts).
  */
 
 import { unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
+import { channelLevel } from "../machine/feature-level.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
+import { isChannelKey } from "../operations/channel-keys.ts";
 import {
   type Compare,
   type ComparisonOperator,
@@ -177,6 +180,8 @@ class TransactionView implements QueueView {
   deletionBudget: DeletionBudget | null = null;
   /** The buffered writes by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
+  /** For each channel's key that `writes` deletes, the value that the transaction had put there. */
+  messages: Map<string, Uint8Array> | null = null;
   /** The writes made by "admit" steps, which count toward the rate limits' share of the quota. */
   readonly admissions = new Map<string, KeyWrite>();
   /**
@@ -306,6 +311,7 @@ class TransactionView implements QueueView {
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
     const earlier = this.writes.get(key);
     if (earlier === null) this.#deletedKeys?.remove(key);
+    if (earlier === null) this.messages?.delete(key);
     const stored = earlier ?? this.committed.peek(key);
     if (stored === undefined && earlier === undefined) {
       if (this.#orderedNewKeys === null) this.#unorderedNewKeys.push(key);
@@ -324,6 +330,11 @@ class TransactionView implements QueueView {
   }
 
   delete(key: string): void {
+    const message = this.level >= channelLevel && isChannelKey(key) && this.writes.get(key);
+    if (message) {
+      this.messages ??= new Map();
+      this.messages.set(key, message.value);
+    }
     this.#deletedKeys?.add(key);
     this.writes.set(key, null);
     this.#onChanged(key);
@@ -523,9 +534,11 @@ function withoutLists(reply: TxnOperationReply): TxnOperationReply {
 
 type Writes = ReadonlyMap<string, StoredValue | null>;
 
-function changeBytes({ writes, limits }: TransactionView): number {
+function changeBytes({ writes, messages, limits }: TransactionView): number {
   let bytes = writes.size * limits.changeHeaderBytes;
   for (const [key, write] of writes) bytes += key.length + (write?.value.length ?? 0);
+  for (const [key, value] of messages ?? [])
+    bytes += limits.changeHeaderBytes + key.length + value.length;
   return bytes;
 }
 
@@ -544,13 +557,16 @@ function attachedKeys(writes: Writes): ReadonlyMap<LeaseId, readonly string[]> {
 
 function commit(
   store: Keyspace,
-  { writes, commitCalls }: TransactionView,
+  { writes, messages, commitCalls }: TransactionView,
   writeRevision: Revision,
 ): void {
   store.keys.advanceTo(writeRevision);
   const remaining = writes.entries();
   store.slices.add(writes.size, () => {
     const [key, write] = remaining.next().value!;
+    const message = messages?.get(key);
+    if (message !== undefined)
+      putValue(store, key, message, { revision: writeRevision, lease: noLease });
     if (write === null) deleteKey(store, key, writeRevision);
     else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
   });

@@ -69,7 +69,7 @@ type NodeResponseMessage = Extract<ServerMessage, { kind: "node-response" }>;
 
 type Connection = {
   readonly node: Node;
-  readonly connectedAt: Millis;
+  connectedAt: Millis;
   lastResponseAt: Millis | null;
   /** When the node started lagging, or null while it is up to date. */
   laggingSince: Millis | null;
@@ -112,6 +112,8 @@ export class Subscription implements Progress {
   #connection: Connection;
   /** When the next request is due. It is due immediately if there are events to acknowledge. */
   #nextRequestAt: Millis;
+  /** When the subscription last asked to run again. */
+  #dueAt: Millis = noDeadline;
   /** When `next` last advanced. */
   #lastProgressAt: Millis;
   #advertisedWindow = watchWindowBytes;
@@ -287,6 +289,7 @@ export class Subscription implements Progress {
   /** Switches to another node if the current one has timed out. */
   tick(now: Millis): void {
     this.#freshness.onRun(now);
+    if (now > this.#dueAt) this.#postponeTimeouts(now - this.#dueAt, now);
     if (now >= this.#connectionDeadline()) this.#noteProgress();
     if (now < this.#connectionDeadline()) return;
     const { node, lastResponseAt } = this.#connection;
@@ -298,6 +301,22 @@ export class Subscription implements Progress {
     if (lastResponseAt === null) this.#leftUnanswered.add(node);
     this.cancel();
     this.#connect(now);
+  }
+
+  /**
+   * Keeps the time for which this process was blocked from counting against the node. A node responds
+   * only when it is asked. It also keeps the subscription's place, whereas a new subscription would
+   * need a revision that may have been compacted in the meantime.
+   */
+  #postponeTimeouts(blockedMs: number, now: Millis): void {
+    const later = (time: Millis): Millis =>
+      time >= now ? time : minTime(addMs(time, blockedMs), now);
+    const connection = this.#connection;
+    connection.connectedAt = later(connection.connectedAt);
+    if (connection.lastResponseAt !== null)
+      connection.lastResponseAt = later(connection.lastResponseAt);
+    if (connection.laggingSince !== null) connection.laggingSince = later(connection.laggingSince);
+    this.#lastProgressAt = later(this.#lastProgressAt);
   }
 
   /**
@@ -326,7 +345,11 @@ export class Subscription implements Progress {
   }
 
   sendIfDue(now: Millis): void {
-    if (now < this.#sendAt) return;
+    if (now >= this.#sendAt) this.#send(now);
+    this.#dueAt = this.wakeAt;
+  }
+
+  #send(now: Millis): void {
     const { nodes, transport } = this.#host;
     const { node, lastResponseAt } = this.#connection;
     const statusId = this.#freshness.takeRequest(now);

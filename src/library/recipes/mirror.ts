@@ -9,12 +9,13 @@ import { untilAborted } from "../abort.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, dated, type Entry, encodeBound, encodeKey } from "../entry.ts";
-import { BoatError, closedError, quote, TimeoutError } from "../errors.ts";
+import { closedError, quote } from "../errors.ts";
 import type { Watch } from "../watch.ts";
 import { callOnAbort, type Host, notify, sleep } from "./host.ts";
 import { Retries } from "./retries.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
 import { warn } from "./warnings.ts";
+import { isGap, waitUntilServed } from "./watch-start.ts";
 
 /**
  * Options for `mirror`. `timeoutMs` limits the initial read of the keys and the wait for the watch
@@ -88,7 +89,7 @@ export class Mirror<T = unknown> {
       const deadline = limits.timeoutMs === undefined ? null : host.clock.now() + limits.timeoutMs;
       const served = mirror
         .#list(timeoutMs === undefined ? limits : { ...limits, timeoutMs })
-        .then((watch) => mirror.#waitUntilServed(watch, deadline));
+        .then((watch) => waitUntilServed(host, watch, { deadline, signal: mirror.#closed.signal }));
       await untilAborted(served, mirror.#closed.signal, endedError);
     } catch (error) {
       mirror.close();
@@ -179,28 +180,6 @@ export class Mirror<T = unknown> {
     this.close();
   }
 
-  /**
-   * Waits until a node has started serving the watch. If `deadline` is null, the client's timeout
-   * applies, as it does for `watch.ready`. If `deadline` is set, this method stops waiting at that
-   * time without throwing. The mirror is already usable at that point, although it may be out of
-   * date.
-   */
-  async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
-    const host = this.#host;
-    const { signal } = this.#closed;
-    for (;;) {
-      const until = watch.ready;
-      const leftMs = (deadline ?? Number.POSITIVE_INFINITY) - host.clock.now();
-      if (!(await sleep(host, leftMs, { signal, until }))) return;
-      try {
-        return await until;
-      } catch (error) {
-        if (needsNewList(error)) return;
-        if (deadline === null || !(error instanceof TimeoutError)) throw error;
-      }
-    }
-  }
-
   async #follow(): Promise<void> {
     const { signal } = this.#closed;
     const retries = new Retries(this.#host.clock);
@@ -223,7 +202,7 @@ export class Mirror<T = unknown> {
           const text = `the mirror of ${quote(this.#prefix)} keeps failing to follow the store and may be out of date: ${this.#error?.message}`;
           warn("mirror-failing", text);
         }
-        if (retries.isPersistent || !wasFollowing || !needsNewList(error)) {
+        if (retries.isPersistent || !wasFollowing || !isGap(error)) {
           const until = this.#host.whenReconnected(error, delayMs);
           await sleep(this.#host, delayMs, { signal, until });
         }
@@ -303,9 +282,6 @@ export class Mirror<T = unknown> {
 
 const isCurrentAt = (watch: Watch, revision: number): boolean =>
   watch.connected && watch.hasCaughtUp(revision);
-
-const needsNewList = (error: unknown): boolean =>
-  error instanceof BoatError && (error.code === "compacted" || error.code === "replaced");
 
 /**
  * Returns whether an entry is unchanged. Comparing revisions is not enough. After the store is

@@ -99,7 +99,8 @@ export class AccessTable {
   }
 
   /**
-   * Extends the rights of all present and future principals to caches. Call `sizes.count` afterward.
+   * Extends the rights of all present and future principals to caches and channels. Call
+   * `sizes.count` afterward.
    */
   coverCaches(): void {
     this.#hasCaches = true;

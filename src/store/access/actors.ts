@@ -112,7 +112,8 @@ function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
   if (excess !== null) return keysDenial(name, excess, "child");
   const owner = `${parent.owner}/${toHex(childDigest(bytes))}`;
   const expiresAt = Math.min(child.expiresAt, parent.expiresAt ?? child.expiresAt);
-  // The child's grants cover caches only as far as the parent's do, which depends on the level.
+  // The child's grants cover caches and channels only as far as the parent's do, which depends on
+  // the level.
   const { read, write } = rightsOf(grants, { hasCaches: true });
   const rights = {
     read: intersect(read, parent.rights.read),

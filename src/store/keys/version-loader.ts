@@ -109,7 +109,9 @@ export class VersionLoader {
       const words = slabs.words[slabIndex(previous)]!;
       const at = byteOffset(previous) >> 2;
       const replacedRevision = readRevision(words, at);
-      if (!isChange || replacedRevision >= revision) return false;
+      if (!isChange || replacedRevision > revision) return false;
+      // Only a message's put is followed by another version in its own revision: the tombstone.
+      if (replacedRevision === revision && version.valueLength !== null) return false;
       if (replacedRevision > compactRevision)
         milestone = milestoneFor(this.#target.changes, words[at + atChange]!);
       replacedLength = readValueLength(words, at);

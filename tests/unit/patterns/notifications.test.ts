@@ -1,11 +1,24 @@
-/** Runs docs/patterns/notifications.md, and checks its claims. */
+/** Checks that the recipe for notifications in the manual of 0.10.0 keeps working. */
 import { expect, test } from "bun:test";
 import { sampled } from "../../support/harness/sweep.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
-import { fillStore, loadRecipe, restartWithQuota, setupsOf } from "./support.ts";
+import { fillStore, restartWithQuota, setupsOf } from "./support.ts";
 
 const t = useBench();
-const { publish, subscribe } = await loadRecipe("notifications");
+
+const publish = (boat, channel, message) =>
+  boat.put(`channel/${channel}`, { message }, { ttlMs: 60_000 });
+
+async function subscribe(boat, channel, { onMessage, onError, signal }) {
+  const watch = boat.watch({ key: `channel/${channel}`, signal });
+  await watch.ready;
+  const deliver = async () => {
+    for await (const change of watch) {
+      if (change.type === "put") await onMessage(change.json().message);
+    }
+  };
+  deliver().catch(onError);
+}
 
 /** Subscribes to "news". `ended` resolves with the messages that precede the message "end". */
 async function listen(boat) {

@@ -1,0 +1,27 @@
+/**
+ * Defines how messages are written. A channel's key is `~boat-channel/NAME/`, and a message is a
+ * transaction that puts the key and then deletes it. Because of the final slash, the right to
+ * `billing/` covers a channel named `billing`, as it covers such a queue.
+ *
+ * A transaction normally records only its last write to each key. At feature level 9 and above, it
+ * records both of these changes, in one revision. Watches therefore report the message, although no
+ * read sees it at any revision, and the store does not grow.
+ */
+import { type Operation, putOperation } from "./command.ts";
+
+export const channelsPrefix = "~boat-channel/";
+
+export const channelEnd = "/";
+
+export const isChannelKey = (key: string): boolean => key.startsWith(channelsPrefix);
+
+/** Returns the operation that publishes a message. `channel` is a binary string. */
+export function publishOperation(channel: string, value: Uint8Array): Operation {
+  const key = channelsPrefix + channel + channelEnd;
+  return {
+    kind: "txn",
+    compare: { kind: "and", operands: [] },
+    success: [putOperation(key, value), { kind: "delete", key }],
+    failure: [],
+  };
+}
