@@ -14,6 +14,7 @@
 import { type Address, addressesEqual } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { toBinaryString } from "../base/bytes.ts";
+import type { Clock } from "../base/clock.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
 import type { DirectRoute, OpenDirectRoute } from "../platform/secure-socket.ts";
 import {
@@ -29,6 +30,7 @@ import { ownFeatures } from "../protocol/peer-features.ts";
 import { streamLimits } from "../protocol/stream/packets.ts";
 import type { Route } from "../protocol/stream/status.ts";
 import { unusedStreams } from "../protocol/stream/streams.ts";
+import { DirectInbox } from "./direct-inbox.ts";
 
 /**
  * The information that clients need to use the direct route. The node's thread sends it to the
@@ -121,6 +123,11 @@ class Link {
     else this.#port.postMessage({ kind: "batch", buffer: batch.buffer }, [batch.buffer]);
   }
 
+  /** Takes back bytes that were counted as received, or counts them again if `bytes` is negative. */
+  countAsUnread(bytes: number): void {
+    Atomics.sub(this.#receivedBytes, this.#side, bytes);
+  }
+
   receive(posted: Batch, onMessage: OnMessage): void {
     const batch =
       typeof posted === "string" ? Buffer.from(posted, "latin1") : new Uint8Array(posted.buffer);
@@ -147,6 +154,7 @@ const portOf = ({ port }: Address): number => port;
 export class DirectServer {
   readonly #counters = new SharedArrayBuffer(2 * Int32Array.BYTES_PER_ELEMENT);
   readonly #link: Link;
+  readonly #inbox: DirectInbox;
   #socket: Parameters<OpenDirectRoute>[0] | null = null;
   /**
    * The source address of the last request. Later requests from the same source reuse this object,
@@ -154,9 +162,17 @@ export class DirectServer {
    */
   #lastSource: Address = { host: ownHost, port: 0 };
 
-  constructor(port: Port) {
+  constructor(port: Port, clock: Pick<Clock, "defer">) {
     this.#link = new Link("node", this.#counters, port);
+    this.#inbox = new DirectInbox({
+      clock,
+      deliver: (datagram) => this.#socket?.onDatagram(datagram),
+      onWaiting: (bytes) => this.#link.countAsUnread(bytes),
+    });
   }
+
+  /** Must be told how much the node sends through the folder's socket (see direct-inbox.ts). */
+  readonly onSentToGuest = (bytes: number): void => this.#inbox.onSentToGuest(bytes);
 
   get access(): DirectAccess {
     return { node: must(this.#socket, "the node listens").me, counters: this.#counters };
@@ -180,7 +196,7 @@ export class DirectServer {
 
   readonly #onMessage: OnMessage = (port, kind, body) => {
     if (this.#lastSource.port !== port) this.#lastSource = { host: ownHost, port };
-    this.#socket?.onDatagram({ from: this.#lastSource, sender: ownClient, kind, body });
+    this.#inbox.add({ from: this.#lastSource, sender: ownClient, kind, body });
   };
 }
 

@@ -53,6 +53,8 @@ function forEachIn(batch: Uint8Array, use: (port: number, bytes: Uint8Array) => 
  * appears as a loopback address, and each client in that process as a port on that address.
  */
 export class NodeNetwork {
+  /** Called with the size of each batch that is sent on a link. */
+  onSent = (_bytes: number): void => undefined;
   /** Maps each link's loopback address to the function that sends on that link. */
   readonly #links = new Map<string, SendBatch>();
   #lastLink = 0;
@@ -98,7 +100,13 @@ export class NodeNetwork {
       const { host } = datagram.to;
       if (byHost.get(host)?.push(datagram) === undefined) byHost.set(host, [datagram]);
     }
-    for (const [host, some] of byHost) this.#links.get(host)?.(toBatch(some, ({ port }) => port));
+    for (const [host, some] of byHost) {
+      const send = this.#links.get(host);
+      if (send === undefined) continue;
+      const batch = toBatch(some, ({ port }) => port);
+      this.onSent(batch.length);
+      send(batch);
+    }
   }
 }
 

@@ -144,6 +144,13 @@ export const watcherLimits = {
   /** Maximum total size and number of unacknowledged batches per watcher. */
   windowBytesMax: 256 << 10,
   windowBatchesMax: 64,
+  /**
+   * A turn can apply 1 MiB of writes, so a watcher needs a window of that size to keep up. Unread
+   * batches take memory from the clients' streams, though. Both limits above are therefore multiplied
+   * by `wideFactor` only while all watchers' batches total less than `wideShare × keptBytesMax`.
+   */
+  wideFactor: 4,
+  wideShare: 1 / 4,
   /** Maximum size of a batch. A batch that contains only one revision may exceed this limit. */
   batchBytesMax: 8 << 10,
   /**
@@ -171,6 +178,13 @@ export const watcherLimits = {
   changesPerTurn: 512,
   bytesPerTurn: 64 << 10,
   batchesPerTurn: 32,
+  /**
+   * The per-turn limits grow by `writtenFactor` times what the store has applied since the watchers
+   * were last served, up to `scaleMax` times their size. A factor above 1 lets a watcher catch up
+   * while the writes continue.
+   */
+  writtenFactor: 2,
+  scaleMax: 32,
   /**
    * When a replica turn hits one of the per-turn limits above, the node stops serving watchers for
    * `pauseTurns` times the duration of that turn. These pauses leave three quarters of the node's

@@ -136,9 +136,12 @@ export class ChangeLog {
           ? at >= table.changesEnd || table.revisionAt(at) !== revision
           : at === kept.changes.length;
       if (isEnd) return { changes, bytes, next: null };
-      if (count >= part.changesMax || bytes >= part.bytesMax)
+      const key = kept?.changes[at]?.key ?? table.keyAt(at);
+      // Each part takes a round trip, so a large message's delete stays with its put.
+      const isFull = bytes >= part.bytesMax && key !== changes.at(-1)?.key;
+      if (count >= part.changesMax || isFull)
         return { changes, bytes, next: kept?.positions[at] ?? at - first };
-      if (!isWanted(kept?.changes[at]?.key ?? table.keyAt(at))) continue;
+      if (!isWanted(key)) continue;
       if (kept === null && table.isStubAt(at)) continue;
       const change = kept?.changes[at] ?? table.changeAt(at);
       changes.push(change);

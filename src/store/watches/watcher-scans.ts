@@ -42,6 +42,7 @@ export class WatcherScans {
    */
   #head: Revision;
   #tail = noRevision;
+  #stepsMax: number = watcherLimits.scanStepsPerTurn;
   #filterCount = 0;
   #filterBytes = 0;
 
@@ -168,10 +169,11 @@ export class WatcherScans {
   }
 
   /**
-   * Advances both scans by one replica turn's worth of work. Returns true if either scan has more
-   * to do.
+   * Advances each scan by up to `stepsMax` steps (see `scanStepsPerTurn`). Returns true if either
+   * scan has more to do.
    */
-  advance(): boolean {
+  advance(stepsMax: number): boolean {
+    this.#stepsMax = stepsMax;
     const end = nextRevision(this.#log.table.revision);
     if (this.#head < end) this.#head = this.#scan(this.#current, this.#head, end);
     if (this.#catchingUp.size > 0) this.#catchUp();
@@ -223,7 +225,7 @@ export class WatcherScans {
     let steps = 0;
     for (const { revision, keys } of this.#log.keysFrom(from)) {
       if (revision >= end || readers.size === 0) break;
-      if (steps >= watcherLimits.scanStepsPerTurn) return revision;
+      if (steps >= this.#stepsMax) return revision;
       steps += keys.length * (1 + this.#packed.size / 8);
       const groups = new Set<ReadonlySet<Watcher>>();
       for (const key of keys) for (const group of this.#find(key)) groups.add(group);

@@ -4,6 +4,7 @@
  */
 
 import type { Address } from "../../base/address.ts";
+import { assert } from "../../base/assert.ts";
 import {
   addMs,
   type Millis,
@@ -28,6 +29,11 @@ type InflightBatch = {
   dueAt: Millis;
   isInTransfer: boolean;
 };
+
+/** The unacknowledged bytes of all of a node's watchers. Below `wideBytesMax`, windows are wide. */
+export type InflightTotal = { bytes: number; readonly wideBytesMax: number };
+
+type Owner = { readonly address: Address; readonly caller: Caller; readonly total: InflightTotal };
 
 /**
  * One client subscription and its send queue. The queue holds only the numbers of the revisions
@@ -64,10 +70,12 @@ export class Watcher {
   #receiveWindow: number;
   #inflight: InflightBatch[] = [];
   #inflightBytes = 0;
+  readonly #total: InflightTotal;
   #resendMs: number = watcherLimits.resendMsMin;
   #lastRequestAt: Millis;
 
-  constructor(address: Address, caller: Caller, request: WatchRequest, now: Millis) {
+  constructor({ address, caller, total }: Owner, request: WatchRequest, now: Millis) {
+    this.#total = total;
     this.address = address;
     this.caller = caller;
     this.id = request.id;
@@ -129,7 +137,7 @@ export class Watcher {
     this.#queue.splice(0, count);
     this.#sentCount = Math.max(0, this.#sentCount - count);
     while (this.#inflight.length > 0 && this.#inflight[0]!.lastRevision < next)
-      this.#inflightBytes -= this.#inflight.shift()!.bytes;
+      this.#addInflight(-this.#inflight.shift()!.bytes);
     // If the request acknowledges no events, the client is asking for a progress report.
     if (count === 0) this.isResponseDue = true;
     else this.#resendMs = watcherLimits.resendMsMin;
@@ -161,24 +169,40 @@ export class Watcher {
       for (const batch of this.#inflight) batch.dueAt = addMs(now, this.#resendMs);
       return false;
     }
-    this.#inflight = [];
-    this.#inflightBytes = 0;
-    this.#sentCount = 0;
+    this.forgetInflight();
     this.#resendMs = Math.min(2 * this.#resendMs, watcherLimits.resendMsMax);
     return true;
+  }
+
+  /** Treats the in-flight revisions as unsent. */
+  forgetInflight(): void {
+    this.#inflight = [];
+    this.#addInflight(-this.#inflightBytes);
+    this.#sentCount = 0;
+  }
+
+  #addInflight(bytes: number): void {
+    this.#inflightBytes += bytes;
+    this.#total.bytes += bytes;
+    assert(this.#total.bytes >= this.#inflightBytes, "the total includes each watcher's bytes");
   }
 
   /**
    * Returns the number of event bytes that may be sent now. A single batch may exceed this if
    * nothing else is in flight.
    */
-  sendWindowBytes(): number {
-    if (this.#inflight.length >= watcherLimits.windowBatchesMax) return 0;
+  sendWindowBytes(keepsOrder: boolean): number {
+    // The client buffers only one narrow window of batches that arrive out of order.
+    const isWide = keepsOrder && this.#total.bytes < this.#total.wideBytesMax;
+    const factor = isWide ? watcherLimits.wideFactor : 1;
+    if (this.#inflight.length >= factor * watcherLimits.windowBatchesMax) return 0;
     // Send nothing while a batch that was split into chunks is in flight. If the node sent a later
     // batch in a single datagram, that batch would overtake the chunks, and the client would see a
     // gap.
     if (this.#inflight.at(-1)?.isSplit === true) return 0;
-    return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;
+    return (
+      Math.min(factor * watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes
+    );
   }
 
   get isWindowEmpty(): boolean {
@@ -203,7 +227,7 @@ export class Watcher {
       isInTransfer: false,
       dueAt: addMs(now, resendMs),
     });
-    this.#inflightBytes += batch.bytes;
+    this.#addInflight(batch.bytes);
     this.#sentCount += count;
   }
 }

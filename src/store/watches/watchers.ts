@@ -47,7 +47,8 @@ import type { Store } from "../store.ts";
 import { withTimeOfChange } from "../time/revision-times.ts";
 import type { PartRequest } from "./change-log.ts";
 import { decodeWatchFilters, type FilterList } from "./filter-list.ts";
-import { Watcher } from "./watcher.ts";
+import { TurnShare } from "./turn-share.ts";
+import { type InflightTotal, Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
 /**
@@ -79,12 +80,8 @@ export class WatcherGroup implements MachineService {
    * long for a response, so the node serves the longest-waiting watcher first.
    */
   readonly #due = new Set<Watcher>();
-  /** The number of changes read, bytes sent and batches sent so far in this replica turn. */
-  #used = { changes: 0, bytes: 0, batches: 0 };
-  /** Start time of the previous replica turn if it left work unfinished, and null otherwise. */
-  #limitReachedAt: Millis | null = null;
-  /** Watchers are not served before this time. */
-  #resumeAt: Millis = millis(0);
+  readonly #share = new TurnShare();
+  readonly #inflight: InflightTotal;
   #checkedAt: Millis = millis(0);
   #checkAt: Millis = millis(0);
 
@@ -100,6 +97,7 @@ export class WatcherGroup implements MachineService {
       bytesMax: watcherLimits.partBytesMax,
     };
     this.#keptBytesMax = keptBytesMax;
+    this.#inflight = { bytes: 0, wideBytesMax: watcherLimits.wideShare * keptBytesMax };
   }
 
   /**
@@ -173,32 +171,22 @@ export class WatcherGroup implements MachineService {
     scans.follow(this.#table);
     const filterBytes = scans.filterBytes + scans.filterCount * filterOverheadBytes;
     this.#host.machine().pacing.serviceBytes = scans.keptBytes + filterBytes;
-    if (this.#limitReachedAt !== null) {
-      const pauseMs = watcherLimits.pauseTurns * (now - this.#limitReachedAt);
-      this.#resumeAt = addMs(now, Math.min(pauseMs, watcherLimits.pauseMsMax));
-      this.#limitReachedAt = null;
-    }
-    if (now < this.#resumeAt) return;
+    if (!this.#share.begin(now, this.#table)) return;
     if (now >= this.#checkAt) this.#checkAll(now, scans);
-    const hasScanLeft = scans.advance();
-    this.#used = { changes: 0, bytes: 0, batches: 0 };
+    const hasScanLeft = scans.advance(this.#share.scale * watcherLimits.scanStepsPerTurn);
     // If the loop adds a watcher back to the set, it visits that watcher again after all the
     // others.
     for (const watcher of this.#due) {
-      if (this.#isLimitReached()) break;
+      if (this.#share.isUsedUp) break;
       this.#due.delete(watcher);
       if (this.#serveWatcher(now, scans, watcher)) this.#due.add(watcher);
     }
-    if (hasScanLeft || this.#due.size > 0) this.#limitReachedAt = now;
+    if (hasScanLeft || this.#due.size > 0) this.#share.leaveUnfinished(now);
   }
 
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
-    const now = this.#host.now();
-    // When `serve` hits a per-turn limit, it pauses for a time proportional to the duration of that
-    // replica turn. Request the next turn immediately, so that `serve` can measure this duration.
-    if (this.#limitReachedAt !== null) return now;
-    return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
+    return this.#share.nextDeadline(this.#host.now()) ?? this.#checkAt;
   }
 
   get #table(): KeyTable {
@@ -219,7 +207,9 @@ export class WatcherGroup implements MachineService {
     const existing = this.#watchers.get(watcherKey(from, id));
     if (existing !== undefined && existing.prefix !== prefix) this.#remove(existing);
     const isNew = existing?.prefix !== prefix;
-    const watcher = isNew ? new Watcher(from, caller, request, now) : existing;
+    const watcher = isNew
+      ? new Watcher({ address: from, caller, total: this.#inflight }, request, now)
+      : existing;
     const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : null);
     if (wanted !== null && !this.#mayRead(watcher, wanted)) return;
     const isFull = isNew && this.#watchers.size >= watcherLimits.watchersMax;
@@ -227,6 +217,7 @@ export class WatcherGroup implements MachineService {
       return this.#end(watcher, "busy");
     if (isNew && request.next < this.#table.firstKnownRevision)
       return this.#end(watcher, "compacted");
+    if (this.#scans === null) this.#share.restart(this.#table);
     this.#scans ??= new WatcherScans(this.#table, this.#keptBytesMax, (due) => this.#due.add(due));
     const scans = this.#scans;
     scans.follow(this.#table);
@@ -294,12 +285,6 @@ export class WatcherGroup implements MachineService {
     this.#checkAt = minTime(this.#checkAt, millis(Math.max(time, earliest)));
   }
 
-  #isLimitReached(): boolean {
-    const { changesPerTurn, bytesPerTurn, batchesPerTurn } = watcherLimits;
-    const { changes, bytes, batches } = this.#used;
-    return changes >= changesPerTurn || bytes >= bytesPerTurn || batches >= batchesPerTurn;
-  }
-
   /** Sends at most one batch to a watcher. Returns true if more can be sent right away. */
   #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
     // Check only that the client's named access key has not expired or been revoked. A named key's
@@ -334,8 +319,7 @@ export class WatcherGroup implements MachineService {
     // A batch without events serves as a heartbeat for the client, so it must not wait behind other
     // messages.
     const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
-    this.#used.batches += 1;
-    this.#used.bytes += body.length;
+    this.#share.onBatchSent(body.length);
     // If the batch cannot be sent, the node tries again when the client's next request arrives.
     if (!isSent) return false;
     const isSplit = body.length > route.wholeBytesMax;
@@ -369,21 +353,23 @@ export class WatcherGroup implements MachineService {
     const revision = watcher.unsent(0)!;
     const position = watcher.part?.revision === revision ? watcher.part.position : 0;
     const part = { ...this.#firstPart, position };
-    const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
+    const { changes, bytes, next } = scans.changesFor(
+      watcher,
+      revision,
+      part,
+      this.#share.onChangeRead,
+    );
     const batch = this.#message(now, scans, watcher, { events: changes, count: 1 });
     const body = watchPartSchema.encode({ revision, position, next, batch });
     this.#host.clients.send(watcher.address, "watch-part", body, true);
     this.#host.counters.add("watch-parts");
-    this.#used.batches += 1;
-    this.#used.bytes += body.length;
+    this.#share.onBatchSent(body.length);
     watcher.isResponseDue = false;
     watcher.part = next === null ? null : { revision, position: next };
     if (next !== null) return;
     watcher.onSent({ lastRevision: batch.to, bytes, isSplit: false }, 1, now);
     this.#checkBy(watcher.resendAt);
   }
-
-  readonly #onRead = (): void => void this.#used.changes++;
 
   /**
    * Reads the next batch for a watcher. Returns "large" if the first unsent revision is too large
@@ -403,13 +389,18 @@ export class WatcherGroup implements MachineService {
         }
       : this.#firstPart;
     const batch = emptyBatch();
-    for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
+    for (; batch.bytes < watcher.sendWindowBytes(route.keepsOrder); batch.count++) {
       const revision = watcher.unsent(batch.count);
       if (revision === undefined) break;
       if (!isFirstRelease && batch.count === 0 && watcher.part?.revision === revision)
         return "large";
-      if (this.#isLimitReached()) return { ...batch, isFull: true };
-      const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
+      if (this.#share.isUsedUp) return { ...batch, isFull: true };
+      const { changes, bytes, next } = scans.changesFor(
+        watcher,
+        revision,
+        part,
+        this.#share.onChangeRead,
+      );
       const isLarge =
         next !== null ||
         (isFirstRelease && (bytes > part.bytesMax || changes.some(isLargeVersion)));
@@ -439,14 +430,13 @@ export class WatcherGroup implements MachineService {
 
   #remove(watcher: Watcher): void {
     this.#watchers.delete(watcherKey(watcher.address, watcher.id));
+    watcher.forgetInflight();
     this.#due.delete(watcher);
     this.#scans?.remove(watcher);
     if (this.#watchers.size > 0) return;
     this.#scans?.release([]);
     this.#scans = null;
     this.#host.machine().pacing.serviceBytes = 0;
-    this.#used = { changes: 0, bytes: 0, batches: 0 };
-    this.#limitReachedAt = null;
   }
 }
 

@@ -74,7 +74,10 @@ export class CountedCluster {
       },
     });
     const clients = new DirectClients();
-    const server = new DirectServer(portTo(0, () => clients));
+    const server = new DirectServer(
+      portTo(0, () => clients),
+      this.clock,
+    );
     for (const id of ids)
       await this.#startNode(id, ids, isEmbedded ? { openDirectRoute: server.open } : {});
     if (isEmbedded)

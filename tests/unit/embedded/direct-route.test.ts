@@ -23,7 +23,8 @@ function connect(addresses: readonly Address[] | null = [nodeAddress]) {
     postMessage: (batch: Batch, transfer: ArrayBuffer[] = []) =>
       void queue.push(structuredClone(batch, { transfer })),
   });
-  const server = new DirectServer(portTo(posted.toClients));
+  const deferred: (() => void)[] = [];
+  const server = new DirectServer(portTo(posted.toClients), { defer: (run) => deferred.push(run) });
   const clients = new DirectClients();
   const open = (side: DirectServer | DirectClients) => {
     const received: ReceivedDatagram[] = [];
@@ -35,7 +36,7 @@ function connect(addresses: readonly Address[] | null = [nodeAddress]) {
     for (const batch of posted.toNode.splice(0)) server.receive(batch);
     for (const batch of posted.toClients.splice(0)) clients.receive(batch);
   };
-  return { server, atNode, openClient: () => open(clients), deliver, posted };
+  return { server, atNode, openClient: () => open(clients), deliver, posted, deferred };
 }
 
 const bytesOf = (length: number): Uint8Array => Uint8Array.from({ length }, (_, at) => 255 - at);
