@@ -7,7 +7,6 @@
  * records both of these changes, in one revision. Watches therefore report the message, although no
  * read sees it at any revision, and the store does not grow.
  */
-import { type Operation, putOperation } from "./command.ts";
 
 export const channelsPrefix = "~boat-channel/";
 
@@ -15,13 +14,5 @@ export const channelEnd = "/";
 
 export const isChannelKey = (key: string): boolean => key.startsWith(channelsPrefix);
 
-/** Returns the operation that publishes a message. `channel` is a binary string. */
-export function publishOperation(channel: string, value: Uint8Array): Operation {
-  const key = channelsPrefix + channel + channelEnd;
-  return {
-    kind: "txn",
-    compare: { kind: "and", operands: [] },
-    success: [putOperation(key, value), { kind: "delete", key }],
-    failure: [],
-  };
-}
+/** Returns the key of a channel. `name` is a binary string. */
+export const channelKeyOf = (name: string): string => channelsPrefix + name + channelEnd;

@@ -1,8 +1,8 @@
 /** Implements `Boat.publish`, and checks the names of channels. */
 
 import { channelLevel } from "../../machine/feature-level.ts";
-import { channelEnd, channelsPrefix, publishOperation } from "../../operations/channel-keys.ts";
-import { storeLimits } from "../../operations/command.ts";
+import { channelKeyOf } from "../../operations/channel-keys.ts";
+import { type Operation, putOperation, storeLimits } from "../../operations/command.ts";
 import { type Argument, argumentError, checkOptions, tooLongError } from "../arguments.ts";
 import { withStackOfCall } from "../call-stack.ts";
 import { type CallOptions, type Calls, callOptions, type SendOptions } from "../calls.ts";
@@ -18,7 +18,7 @@ const atChannelLevel: SendOptions = { levelMin: channelLevel };
  */
 export function encodeChannel(namespace: string, name: string, argument: Argument): string {
   const start = encodeKey(namespace);
-  const bytesMax = storeLimits.keyBytesMax - (channelsPrefix + start + channelEnd).length;
+  const bytesMax = storeLimits.keyBytesMax - channelKeyOf(start).length;
   if (isLongerThan(name, bytesMax))
     throw tooLongError(argument, `at most ${bytesMax} bytes long`, name);
   if (name === "" && argument.name === "channel")
@@ -35,10 +35,14 @@ export async function publish(
   options: CallOptions,
 ): Promise<void> {
   const call = "publish";
-  const operation = publishOperation(
-    encodeChannel(namespace, channel, { call, name: "channel" }),
-    encodeValue(value, { call, name: "message" }),
-  );
+  const key = channelKeyOf(encodeChannel(namespace, channel, { call, name: "channel" }));
+  const put = putOperation(key, encodeValue(value, { call, name: "message" }));
+  const operation: Operation = {
+    kind: "txn",
+    compare: { kind: "and", operands: [] },
+    success: [put, { kind: "delete", key }],
+    failure: [],
+  };
   checkOptions(options, callOptions, call);
   try {
     const { reply } = await calls.send(operation, options, atChannelLevel);

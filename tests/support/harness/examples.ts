@@ -34,6 +34,7 @@ export const libraryPages = [
   "patterns/tenants.md",
   "guides/rate-limits.md",
   "guides/cache.md",
+  "guides/messages.md",
   "reference/errors.md",
 ];
 

@@ -84,7 +84,7 @@ test("other nodes and clients in other processes have no direct route", () => {
 });
 
 test("bytes that the receiving thread has not read count as pending, and streamed messages that would exceed 8 MiB are dropped", () => {
-  const { atNode, openClient, deliver } = connect();
+  const { atNode, openClient, deliver, deferred } = connect();
   const client = openClient();
   const route = client.routeTo(nodeAddress, 0)!;
   for (let count = 0; count < 4; count++)
@@ -92,8 +92,48 @@ test("bytes that the receiving thread has not read count as pending, and streame
   client.send([message(nodeAddress, bytesOf(5))]);
   expect(route.pendingBytes >> 20).toBe(6);
   deliver();
+  // The node pauses after each of the large messages.
+  expect(route.pendingBytes >> 20).toBe(3);
+  while (deferred.length > 0) deferred.shift()!();
   expect(route.pendingBytes).toBe(0);
   expect(atNode.received.map(({ body }) => body.length)).toEqual([3 << 20, 3 << 20, 5]);
+});
+
+/** Sends messages of 64 KiB, and returns how many of them the node gets between its pauses. */
+function stepsOf(count: number, sentToGuestBytes: number): number[] {
+  const { server, atNode, openClient, deliver, deferred } = connect();
+  server.onSentToGuest(sentToGuestBytes);
+  const bodies = Array.from({ length: count }, (_, at) => new Uint8Array(64 << 10).fill(at));
+  openClient().send(bodies.map((body) => message(nodeAddress, body, true)));
+  deliver();
+  const totals = [atNode.received.length];
+  while (deferred.length > 0) {
+    expect(deferred).toHaveLength(1);
+    deferred.pop()!();
+    totals.push(atNode.received.length);
+  }
+  expect(atNode.received.map(({ body }) => body[0])).toEqual(bodies.map((body) => body[0]));
+  return totals.map((total, at) => total - (totals[at - 1] ?? 0));
+}
+
+test("the node returns to its event loop after each MiB of a burst, and keeps the order", () => {
+  expect(stepsOf(40, 0)).toEqual([16, 16, 8]);
+  expect(stepsOf(40, (64 << 10) - 1)).toEqual([16, 16, 8]);
+});
+
+test("the node pauses more often in proportion to what it has sent to guests, up to a limit", () => {
+  expect(stepsOf(23, 64 << 10)).toEqual([2, 16, 5]);
+  expect(stepsOf(23, 192 << 10)).toEqual([2, 2, 2, 16, 1]);
+  expect(stepsOf(50, 100 << 20)).toEqual([...new Array(16).fill(2), 16, 2]);
+});
+
+test("a watch's acknowledgement passes the writes that are waiting for the end of a pause", () => {
+  const { atNode, openClient, deliver, deferred } = connect();
+  const write = message(nodeAddress, new Uint8Array(1 << 20), true);
+  openClient().send([write, write, { ...message(nodeAddress, bytesOf(5)), kind: "watch-request" }]);
+  deliver();
+  expect(atNode.received.map(({ kind }) => kind)).toEqual(["request-batch", "watch-request"]);
+  expect(deferred).toHaveLength(1);
 });
 
 test("messages that other tools post to the thread are not mistaken for batches", () => {
