@@ -63,7 +63,7 @@ const seeds = [1, 2, 3, 18];
 const floors = [
   ...["commits", "audits", "jobs", "admissions", "mirrorUpdates", "pauses", "delays", "lostParts"],
   ...["leases", "locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
-  ...["refusedBackups", "interruptedRestores", "restores"],
+  ...["refusedBackups", "interruptedRestores", "restores", "messagesReceived", "messagesMissed"],
 ];
 
 test(`the recipes keep their guarantees for seeds ${seeds.join(", ")}`, () => {

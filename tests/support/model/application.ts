@@ -1,6 +1,6 @@
 /**
  * A simulated application process. It uses a real `Boat` in a namespace to keep a mirror, run
- * workers, hold locks and make random calls.
+ * workers, hold locks, exchange messages and make random calls.
  */
 import { emptyBytes } from "../../../src/base/bytes.ts";
 import { Client } from "../../../src/connection/client.ts";
@@ -9,6 +9,7 @@ import { type Operation, putOperation, storeLimits } from "../../../src/operatio
 import { pick } from "../../../src/simulator/distributions.ts";
 import { type Holder, Holders } from "./holders.ts";
 import { type JobData, jobLimit } from "./jobs-model.ts";
+import { Messages } from "./messages.ts";
 import { check, rate } from "./model.ts";
 import { Process } from "./process.ts";
 import type { Run } from "./run.ts";
@@ -41,6 +42,7 @@ export class Application {
   /** The number of calls in progress. */
   pending = 0;
   mirror: Mirror | null = null;
+  messages: Messages | null = null;
   readonly #run: Run;
   readonly #claims: Claims;
   /** The abort signals of the jobs whose handler has already run at least once. */
@@ -108,6 +110,10 @@ export class Application {
     process.guard(this.#startPatiently(() => this.#work()));
     process.guard(this.#startPatiently(() => this.#workTimed()));
     process.guard(this.#repeat(() => this.#hold(), this.#run.ttlMs / 2));
+    const messages = new Messages(this.#run, process, this.#boat);
+    this.messages = messages;
+    process.guard(this.#startPatiently(() => messages.subscribe()));
+    process.guard(this.#repeat(() => messages.publish(), 4 * plan.thinkTimeMsMean + 200));
     for (let caller = 0; caller < Math.min(3, plan.requestsInFlight); caller++)
       process.guard(this.#repeat(() => this.#callAtRandom(), 2 * plan.thinkTimeMsMean));
   }

@@ -3,6 +3,7 @@
  * after each entry it checks that the keys satisfy the recipes' guarantees at that entry's time. It
  * depends on the stored format of jobs, but uses no code from the recipes.
  */
+import { previousRevision } from "../../../src/base/ids.ts";
 import { parseRestoreMark } from "../../../src/client/restore-mark.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { limitsOf } from "../../../src/simulator/server.ts";
@@ -24,6 +25,9 @@ type Version = {
   readonly ttlMs: number;
 };
 
+/** A published message. Its ID is the publisher's name and a number that grows with each message. */
+export type LoggedMessage = { readonly channel: string; readonly id: string };
+
 export const lockPattern = /^(lock|elect|semaphore)\//;
 
 export const rate = { limit: 3, windowMs: 700 };
@@ -33,6 +37,7 @@ export class RecipesModel implements MachineModel {
   readonly banks = [{ revision: 0, text: "" }];
   /** The IDs of the `transact` calls that have committed. */
   readonly commits = new Set<string>();
+  readonly messages: LoggedMessage[] = [];
   readonly jobs = new JobsModel();
   readonly admissions: number[] = [];
   readonly counts = { audits: 0, reservations: 0 };
@@ -75,6 +80,7 @@ export class RecipesModel implements MachineModel {
     const { hash } = this.#machine;
     if (hash !== this.#hashes.at(-1)!.hash) this.#hashes.push({ index: entry.index, hash });
     if (keys.revision === before) return;
+    this.#readMessage();
     const changes = this.#readChanges();
     const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.textOf(key)]);
     const text = accounts.map((account) => account.join("=")).join();
@@ -90,6 +96,29 @@ export class RecipesModel implements MachineModel {
       else if (key.startsWith(`${queuePrefix}id/`)) this.#checkUnused(key);
     }
     this.jobs.onEntry(this.#current, { cluster: entry.time, real });
+  }
+
+  get hasChannels(): boolean {
+    return this.#machine.store.level >= 9;
+  }
+
+  /** Records the latest revision's message, if it has one. */
+  #readMessage(): void {
+    const { keys } = this.#machine.store;
+    const at = keys.changesEnd - 2;
+    if (at < keys.findChange(previousRevision(keys.revision))) return;
+    const { key, value } = keys.changeAt(at);
+    const channel = /^~boat-channel\/app\/(.*)\/$/.exec(key)?.[1];
+    if (channel === undefined) return;
+    check(!keys.has(key), `a message has left the key ${key} behind`);
+    const id = new TextDecoder().decode(value!).trim();
+    const [publisher, number] = id.split(" ");
+    const isSame = (one: LoggedMessage) =>
+      one.channel === channel && one.id.startsWith(`${publisher} `);
+    const before = this.messages.findLast(isSame)?.id.split(" ")[1] ?? 0;
+    check(Number(number) > Number(before), `message ${id} is committed after message ${before}`);
+    check(this.#saved?.messages.some((one) => one.id === id) !== true, `message ${id} is restored`);
+    this.messages.push({ channel, id });
   }
 
   get identity() {

@@ -21,6 +21,7 @@ export const countNames = [
   ...["holds", "leases", "locksTakenOver", "toldAfterPause", "displaced"],
   ...["backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["installations", "refusedBackups", "interruptedRestores", "restores"],
+  ...["messagesReceived", "messagesMissed"],
   ...["pauses", "delays", "parts", "lostParts"],
 ] as const;
 

@@ -52,6 +52,7 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
     const wakeKey = `${timedPrefix}waiting_wake`;
     const left = prefixes.flatMap((prefix) => model.keys(prefix)).find((key) => key !== wakeKey);
     if (left !== undefined) return `the key ${left} is left`;
+    if (applications.some(({ messages }) => !messages?.isCurrent)) return "a subscriber is behind";
     const isBehind = ({ mirror }: Application) =>
       !mirror?.isCurrent || textOf(mirror.list()) !== model.bankAt(Number.POSITIVE_INFINITY);
     return applications.some(isBehind) ? "a mirror is out of date" : null;

@@ -140,6 +140,7 @@ export const coverageCounters = {
   "reserve-used": "locks and leases that a full store has accepted",
   "writes-above-quota":
     "writes that were accepted above the quota, because they do not grow the store",
+  messages: "messages published on a channel",
   evictions: "cache entries evicted for the store's quota or the caches' share",
   "evictions-for-named-key": "cache entries evicted for the quota of a named key",
   "evictions-for-lower-quota": "cache entries evicted because the quota fell",

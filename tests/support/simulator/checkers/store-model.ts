@@ -68,6 +68,7 @@ type Version = KeyVersion & { readonly index: LogIndex };
 type NamedKey = { readonly name: string; readonly prefixes: readonly string[]; quotaBytes: number };
 
 const cachesPrefix = "~boat-cache/";
+const isChannelKey = (key: string): boolean => key.startsWith("~boat-channel/");
 
 type Session = {
   acknowledged: number;
@@ -411,12 +412,13 @@ export class StoreModel {
       const isUsed = this.#keysOfLease(id, at.index).length > 0;
       if (!isUsed && this.leases.findOpen(id)?.origin === "put") this.leases.end(id, at.index);
     }
-    for (const { key, value, revision } of this.#changes.slice(before)) {
+    for (const change of this.#changes.slice(before)) {
+      const { key, value, revision } = change;
       const overhead = 64;
       const size = (content: Uint8Array) => overhead + key.length + content.length;
-      const replaced = this.#valueAt(key, at.index - 1);
-      const bytes =
-        replaced === null ? overhead : size(this.isEntry(key) ? emptyBytes : replaced.value);
+      const versions = this.#versions.get(key)!;
+      const replaced = versions[versions.lastIndexOf(change) - 1]?.value ?? null;
+      const bytes = replaced === null ? overhead : size(this.isEntry(key) ? emptyBytes : replaced);
       this.#history.push({ revision, bytes: value === null ? bytes + size(emptyBytes) : bytes });
     }
   }
@@ -1040,8 +1042,14 @@ export class StoreModel {
       const isUsed = [...writes.values()].some((write) => write?.lease === id);
       if (isUsed) this.leases.grant({ id, origin: "put", ...created }, at);
     }
-    for (const [key, write] of writes)
+    for (const [key, write] of writes) {
+      const value = transaction.lastPuts.get(key);
+      if (write === null && value !== undefined && this.level >= 9 && isChannelKey(key)) {
+        this.#change(index, key, { value, lease: 0 });
+        this.#coverage.add("messages");
+      }
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
+    }
     return reply;
   }
 }
@@ -1171,6 +1179,8 @@ type TransactionStart = View & {
 class TransactionModel {
   /** The transaction's writes so far, by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, ModelWrite | null>();
+  /** The last value that the transaction has put into each key. */
+  readonly lastPuts = new Map<string, Uint8Array>();
   /** The leases that the transaction creates. Writes with the same TTL share one lease. */
   readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
   readonly #store: TransactionStart;
@@ -1244,6 +1254,7 @@ class TransactionModel {
     const expiry =
       created === undefined ? this.#store.expiryOf(lease) : this.#store.expiryOfNew(created);
     this.writes.set(key, { value, lease, ...expiry });
+    this.lastPuts.set(key, value);
   }
 
   #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {

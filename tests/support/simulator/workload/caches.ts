@@ -1,11 +1,13 @@
 /**
  * Generates requests for cache entries, alone and mixed with other keys. Some are sent on behalf of
- * a named key, whose quota changes during the run.
+ * a named key, whose quota changes during the run. Some transactions also publish messages, which
+ * need the same feature level.
  */
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { cachePrefixOf, cachesPrefix } from "../../../../src/operations/cache-keys.ts";
+import { channelKeyOf } from "../../../../src/operations/channel-keys.ts";
 import {
   getOperation,
   type KeyExpiry,
@@ -88,9 +90,22 @@ export class CacheRequests {
       return { kind: "cas", key, expected: expected ?? this.#value(), value: this.#value() };
     }
     if (drawn === 2) return putOperation(this.#storedEntry(caches), new Uint8Array(oversizedBytes));
-    if (drawn > 6) return this.#step(caches, isNamed);
-    const success = Array.from({ length: 2 + random.below(4) }, () => this.#step(caches, isNamed));
+    if (drawn > 8) return this.#step(caches, isNamed);
+    const steps = Array.from({ length: drawn === 8 ? 0 : 2 + random.below(4) }, () =>
+      this.#step(caches, isNamed),
+    );
+    const success = drawn > 6 ? [...steps, ...this.#message(isNamed)] : steps;
     return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+  }
+
+  /** Usually returns a message's steps. Other sequences leave a value in the channel's key. */
+  #message(isNamed: boolean): readonly TxnOperation[] {
+    const key = channelKeyOf(isNamed ? `${tenantPrefix}news` : "news");
+    const put = () => putOperation(key, this.#value(), { expiry: this.#expiry(isNamed) });
+    const remove = { kind: "delete", key } as const;
+    const drawn = isNamed ? 9 : this.#random.below(10);
+    if (drawn === 0) return [put(), remove, put()];
+    return drawn === 1 ? [remove, put(), put(), remove] : [put(), remove];
   }
 
   #step(caches: readonly string[], isNamed: boolean): TxnOperation {
