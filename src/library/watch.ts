@@ -60,8 +60,8 @@ export type WatchOptions = {
   /** If true, each change includes the entry that it replaced, as `previous`. */
   readonly previous?: boolean;
   /**
-   * If true, the watch is served by the leader when possible. On an idle cluster, changes then
-   * arrive up to one heartbeat interval sooner.
+   * If true, the watch is served by the leader when possible. Changes then arrive one network hop
+   * sooner.
    */
   readonly atLeader?: boolean;
   /** Ends the watch when aborted. */

@@ -74,7 +74,7 @@ export type WatchOptions = {
   readonly from: Revision;
   /**
    * If true, the client prefers to run the watch on the leader. A follower delivers events later,
-   * because it only learns of a commit from the leader's next message.
+   * because the leader must first tell it of the commit.
    */
   readonly atLeader?: boolean;
   /**

@@ -2,12 +2,15 @@
 
 import { channelLevel } from "../../machine/feature-level.ts";
 import { channelKeyOf } from "../../operations/channel-keys.ts";
-import { type Operation, putOperation, storeLimits } from "../../operations/command.ts";
+import { type Operation, putOperation } from "../../operations/command.ts";
 import { type Argument, argumentError, checkOptions, tooLongError } from "../arguments.ts";
 import { withStackOfCall } from "../call-stack.ts";
 import { type CallOptions, type Calls, callOptions, type SendOptions } from "../calls.ts";
 import { encodeBound, encodeKey, encodeValue, isLongerThan, type Value } from "../entry.ts";
 import { replyError } from "../errors.ts";
+
+/** The limit includes the namespace. A message repeats the name, and must still fit in a request. */
+const nameBytesMax = 4096;
 
 /** Below this level, the store would accept a message, but no watch would report it. */
 const atChannelLevel: SendOptions = { levelMin: channelLevel };
@@ -18,7 +21,7 @@ const atChannelLevel: SendOptions = { levelMin: channelLevel };
  */
 export function encodeChannel(namespace: string, name: string, argument: Argument): string {
   const start = encodeKey(namespace);
-  const bytesMax = storeLimits.keyBytesMax - channelKeyOf(start).length;
+  const bytesMax = Math.max(0, nameBytesMax - start.length);
   if (isLongerThan(name, bytesMax))
     throw tooLongError(argument, `at most ${bytesMax} bytes long`, name);
   if (name === "" && argument.name === "channel")

@@ -1,7 +1,7 @@
 /**
  * Extends the sample data in application-data.ts with what level 9 adds: cache entries that are
  * replaced, evicted and refused. The caches are cleared afterward, because backups leave them out.
- * Their changes stay in the log and in the history.
+ * Their changes stay in the log and in the history, as does a message.
  */
 import { expect } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
@@ -15,6 +15,7 @@ export async function writeLevel9Data(boat: Boat, part: string): Promise<void> {
   await cache.put("deleted", "1");
   await cache.delete("deleted");
   await cache.clear();
+  await boat.publish(`${part}-news`, "message");
 }
 
 /** `named` must have a quota of `quotaBytes` on the cache `cacheName`, and no other data. */

@@ -167,3 +167,55 @@ test("the leader wakes up when the next append to a spare follower is due", () =
   expect(nextDeadline(solo.state)).toBe(addMs(solo.now, 10 + spareIntervalMs));
   expect(streamTurn(solo, 10 + spareIntervalMs)).toMatchObject([{ to: 3 }]);
 });
+
+/** Returns a leader whose spare follower n3 has just asked for a read index. */
+function withReaders(): Solo {
+  const solo = withSpareFollower();
+  solo.receive({ kind: "read-index-request", from: 3, to: 1, term: 1, id: 1 });
+  return solo;
+}
+
+/** Lets the leader and n2 commit the entries up to `index`, without running the leader's flush. */
+function commit(solo: Solo, at: number, index: number): void {
+  const now = addMs(solo.now, at);
+  step(solo.state, now, { kind: "durable", last: entryId(index, 1) });
+  step(solo.state, now, { kind: "message", message: appendAccepted(2, 1, index) });
+}
+
+test("a follower with readers is not held back, and is told of each commit once, even before its own sync", () => {
+  const solo = withReaders();
+  streamTurn(solo, 10, { proposes: true });
+  expect(streamTurn(solo, 11, { proposes: true })).toMatchObject([{ to: 2 }, { to: 3 }]);
+  commit(solo, 12, 2);
+  const empty = { to: 3, previous: entryId(3, 1), entries: [] };
+  expect(streamTurn(solo, 12)).toMatchObject([{ ...empty, commitIndex: 2 }]);
+  expect(streamTurn(solo, 13)).toEqual([]);
+  commit(solo, 14, 3);
+  const sent = streamTurn(solo, 14, { proposes: true });
+  expect(sent.map(({ to, entries, commitIndex }) => [to, entries.length, commitIndex])).toEqual([
+    [2, 1, 3],
+    [3, 1, 3],
+  ]);
+});
+
+test.each([
+  [replicationLimits.readersMs - 1, 1],
+  [replicationLimits.readersMs, 0],
+])("%d ms after a follower's read index request, a commit causes %d appends", (at, count) => {
+  const solo = withReaders();
+  for (const id of [2, 3]) solo.receive(appendAccepted(id, 1, 1));
+  streamTurn(solo, at - 1, { proposes: true });
+  commit(solo, at, 2);
+  expect(streamTurn(solo, at)).toHaveLength(count);
+});
+
+test("empty appends count toward the limit on a follower's unacknowledged appends", () => {
+  const solo = withReaders();
+  let count = 0;
+  for (let index = 2; index < replicationLimits.inflightMessagesMax; index++) {
+    const sent = streamTurn(solo, 10, { proposes: true });
+    commit(solo, 10, index);
+    count += [...sent, ...streamTurn(solo, 10)].filter(({ to }) => to === 3).length;
+  }
+  expect(count + 1).toBe(replicationLimits.inflightMessagesMax);
+});

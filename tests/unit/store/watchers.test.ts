@@ -233,6 +233,18 @@ test("after a turn that reached a limit, watchers are paused for three times the
   expect(eventRevisions(follower.wait(1)).length).toBeGreaterThan(0);
 });
 
+test("a turn sends as many changes as it has applied, beyond the limits for an idle turn", () => {
+  const follower = withPuts(0);
+  follower.append();
+  follower.watch(watch(2));
+  for (let at = 0; at < 20; at++) follower.put("k", new Uint8Array(10_000));
+  expect(nextTurns(follower, follower.append(0))).toEqual([]);
+  follower.wait(1);
+  const outputs = [follower.append()];
+  while (follower.replica.applied < 21) outputs.push(follower.wait(1));
+  expect(outputs.flatMap(eventRevisions)).toHaveLength(20);
+});
+
 test("an event that is larger than a datagram is sent on its own, in chunks", () => {
   const follower = withPuts(1);
   follower.put("large", new Uint8Array(59_965));
