@@ -20,6 +20,7 @@ const layers = [
   "store",
   "upgrade",
   "client",
+  "diagnostics",
   "simulator",
   "platform",
   "connection",
@@ -42,6 +43,10 @@ const layers = [
 const impure = layers.slice(layers.indexOf("platform"));
 /** The only paths that may import the simulator. Production code must not import it. */
 const simulatorUsers = ["simulator/", "testing.ts"];
+
+/** The two sides of the network. They share only the layers up to operations/. */
+const clientLayers = ["client", "diagnostics", "connection", "library"];
+const serverLayers = ["storage", "replica", "store"];
 
 /**
  * The paths that may import the store's internals, because they run a store or read its files.
@@ -123,11 +128,13 @@ function importErrors(file: string, text: string): string[] {
         errors.push(`${path}: production code does not import the simulator`);
       }
     }
-    if (layer === "platform" && folder === "client")
+    if (layer === "platform" && (folder === "client" || folder === "diagnostics"))
       errors.push(`${path}: the platform knows no client`);
-    if (
+    if (clientLayers.includes(layer) && serverLayers.includes(folder ?? ""))
+      errors.push(`${path}: a client imports nothing from the server`);
+    else if (
       folder === "store" &&
-      impure.concat("client").includes(layer) &&
+      impure.includes(layer) &&
       !storeUsers.some((user) => file.startsWith(user))
     )
       errors.push(`${path}: a client imports only operations/`);
@@ -232,7 +239,7 @@ test("node code does not use signals, exit codes or child processes", () => {
 
 test("the library and the client do not use operating system processes or signals", () => {
   const pattern = /\bSIG[A-Z]|process\.(on|exit|kill|pid)|spawn|child.process|onExit/;
-  expect(findMatches(pattern, filesIn("library", "client"), codeOf)).toEqual([]);
+  expect(findMatches(pattern, filesIn("library", "client", "diagnostics"), codeOf)).toEqual([]);
 });
 
 /**
@@ -243,7 +250,7 @@ const asksForStream =
   /hasStream|streamTo(\?\.)?\(|\bstream [!=]==|stream\/streams\.ts|ReliableTransfer|\bstreamedAt/i;
 
 test("Raft, the store and the client never check whether a stream exists", () => {
-  for (const file of filesIn("raft", "store", "client")) {
+  for (const file of filesIn("raft", "store", "client", "diagnostics")) {
     const text = codeOf(file);
     // The one exception is the statement in which the client's transport connects its `Routes` to
     // the socket.
@@ -272,6 +279,10 @@ test("the rules in this file detect sample violations", () => {
   expect(importErrors("raft/log.ts", 'import { pack } from "msgpackr/pack";')).toHaveLength(1);
   expect(importErrors("cli/run.ts", 'import chalk from "chalk";')).toHaveLength(1);
   expect(importErrors("library/boat.ts", 'import { x } from "../store/store.ts";')).toHaveLength(1);
+  expect(importErrors("cli/run.ts", 'import { x } from "../store/store.ts";')).toHaveLength(1);
+  for (const file of ["client/a.ts", "diagnostics/a.ts", "connection/a.ts", "library/a.ts"])
+    for (const folder of ["storage", "replica", "store"])
+      expect(importErrors(file, `import type { x } from "../${folder}/a.ts";`)).toHaveLength(1);
   expect(importErrors("platform/disk.ts", 'import { x } from "../client/nodes.ts";')).toHaveLength(
     1,
   );

@@ -7,7 +7,7 @@ import { noRevision } from "../../src/base/ids.ts";
 import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
 import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
 import { rootCommand } from "../../src/cli/commands/root.ts";
-import { formatBackupMetrics, metrics } from "../../src/client/status/metrics.ts";
+import { formatBackupMetrics, metrics } from "../../src/diagnostics/metrics.ts";
 import { queueMetricTable } from "../../src/library/monitoring/queue-metrics.ts";
 
 type Row = readonly string[];

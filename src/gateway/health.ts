@@ -1,6 +1,6 @@
 /** Builds the responses for `/livez` and `/readyz`, in the format that Kubernetes and etcd use. */
 import type { FeedMessage } from "../client/status/cluster-activity.ts";
-import { reportHealth } from "../client/status/health-checks.ts";
+import { reportHealth } from "../diagnostics/health-checks.ts";
 
 /**
  * Returns status 200 if all checks pass on all nodes. Otherwise returns 503 with the list of

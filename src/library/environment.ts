@@ -11,7 +11,7 @@ import type { LocalCluster } from "../connection/cluster-search.ts";
 import { BoatError } from "./errors.ts";
 
 /** @internal */
-export { readJournalCluster } from "../connection/journal-cluster.ts";
+export { readJournalCluster } from "../platform/journal-cluster.ts";
 /** @internal */
 export { findSecretFile, followSecretFile } from "../platform/secret-file.ts";
 

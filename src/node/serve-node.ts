@@ -1,6 +1,6 @@
 /** Connects a node's replica to its socket, and to the checks that run around each turn. */
 import type { Address } from "../base/address.ts";
-import { statusIfAlone } from "../client/stores/member-search.ts";
+import { parseNodeStatus } from "../client/status/node-status.ts";
 import { FsyncPolicy } from "../platform/disk.ts";
 import { garbageCollector } from "../platform/garbage-collector.ts";
 import { systemClock } from "../platform/system.ts";
@@ -72,7 +72,10 @@ function startMemberSearch(node: OpenNode, defer: Defer): (from: Address) => voi
     config,
     keys,
     cluster: journal.identity.cluster,
-    status: () => statusIfAlone(replica),
+    status() {
+      const text = replica.describeIfAlone();
+      return text === null ? null : parseNodeStatus(text);
+    },
     onResult({ ids, leader }) {
       if (leader !== null) push({ kind: "rejected", by: leader });
       else if (ids.length > 0 && !hasWarnedOfMembers)

@@ -595,6 +595,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#status.describe(options);
   }
 
+  /** See `StatusReporter.describeIfAlone`. */
+  describeIfAlone(): string | null {
+    return this.#status.describeIfAlone();
+  }
+
   /** See `StatusReporter.activity`. */
   activity(request: ActivityRequest, showsUsers = true): NodeActivity {
     return this.#status.activity(request, showsUsers);

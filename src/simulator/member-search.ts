@@ -3,7 +3,7 @@ import type { Address } from "../base/address.ts";
 import type { NodeId } from "../base/ids.ts";
 import { seededRandom } from "../base/random.ts";
 import { parseNodeStatus } from "../client/status/node-status.ts";
-import { MemberSearch, searchTiming, statusIfAlone } from "../client/stores/member-search.ts";
+import { MemberSearch, searchTiming } from "../client/stores/member-search.ts";
 import type { StoreReport } from "../client/stores/store-facts.ts";
 import type { Replica } from "../replica/replica.ts";
 import { SimClient, type SimClientOptions } from "./client.ts";
@@ -35,7 +35,8 @@ export function createSimSearch(options: SimSearchOptions): MemberSearch {
     // An alarm that is set on the server's own clock during a freeze would never be brought forward.
     clock: options.clock,
     self() {
-      const status = statusIfAlone(replica);
+      const text = replica.describeIfAlone();
+      const status = text === null ? null : parseNodeStatus(text);
       return status && { status };
     },
     ask,

@@ -3,7 +3,7 @@
  * sweeps the severity of each fault.
  */
 import { describe, expect, test } from "bun:test";
-import { findSlowLeader } from "../../src/client/status/slow-leader.ts";
+import { findSlowLeader } from "../../src/diagnostics/slow-leader.ts";
 import { getOperation, putOperation } from "../../src/operations/command.ts";
 import { SickCluster, unharmed } from "../support/harness/sick-cluster.ts";
 

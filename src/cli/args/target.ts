@@ -16,9 +16,9 @@ import {
   relayedMachine,
   resolveCluster,
 } from "../../connection/cluster-search.ts";
-import { readJournalCluster } from "../../connection/journal-cluster.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { type FolderNode, findFolderNode } from "../../embedded/sharing/folder-client.ts";
+import { readJournalCluster } from "../../platform/journal-cluster.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
 import { activeSegmentName } from "../../storage/file-names.ts";

@@ -3,7 +3,6 @@
 import { formatAddress } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import { restoreMarkOf } from "../../client/restore-mark.ts";
-import { type ClusterLevel, clusterLevel } from "../../client/status/cluster-level.ts";
 import {
   type ClusterSpace,
   clusterSpace,
@@ -11,17 +10,18 @@ import {
 } from "../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../client/status/cluster-status.ts";
 import { unreachedLeader } from "../../client/status/cluster-status.ts";
-import { formatRemovedNode } from "../../client/status/health-checks.ts";
-import { type ClusterLimit, clusterLimits } from "../../client/status/limit-warnings.ts";
 import type { ReportedMembers } from "../../client/status/node-status.ts";
+import { conflictJson, formatConflict, storeIdJson } from "../../client/stores/store-conflict.ts";
+import { findSplit, type StoreFacts } from "../../client/stores/store-facts.ts";
+import { findDispute } from "../../client/stores/store-verdict.ts";
+import { type ClusterLevel, clusterLevel } from "../../diagnostics/cluster-level.ts";
+import { formatRemovedNode } from "../../diagnostics/health-checks.ts";
+import { type ClusterLimit, clusterLimits } from "../../diagnostics/limit-warnings.ts";
 import {
   findQuorumProblems,
   formatQuorumProblem,
   type QuorumProblem,
-} from "../../client/status/quorum-problems.ts";
-import { conflictJson, formatConflict, storeIdJson } from "../../client/stores/store-conflict.ts";
-import { findSplit, type StoreFacts } from "../../client/stores/store-facts.ts";
-import { findDispute } from "../../client/stores/store-verdict.ts";
+} from "../../diagnostics/quorum-problems.ts";
 import { combineLostCommits, type LostCommits } from "../../protocol/lost-commits.ts";
 import type { TargetFlags } from "../args/target.ts";
 import { withClusterFlags } from "./format-error.ts";

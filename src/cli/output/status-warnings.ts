@@ -2,21 +2,17 @@
 
 import { explainRestore, parseRestoreMark } from "../../client/restore-mark.ts";
 import {
-  type ClusterLevel,
-  formatLevelNote,
-  heldBackBy,
-} from "../../client/status/cluster-level.ts";
-import {
   type ClusterSpace,
   formatLargest,
   formatUsage,
 } from "../../client/status/cluster-space.ts";
-import { formatSpaceAdvice } from "../../client/status/diagnosis.ts";
+import { type ClusterLevel, formatLevelNote, heldBackBy } from "../../diagnostics/cluster-level.ts";
+import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
 import {
   type ClusterLimit,
   formatClusterLimit,
   nearLimits,
-} from "../../client/status/limit-warnings.ts";
+} from "../../diagnostics/limit-warnings.ts";
 import { isNearLimit, limitKind, remedyOf } from "../../machine/shared-limits.ts";
 import {
   explainLostCommits,

@@ -11,7 +11,6 @@ import { assert, must } from "../../base/assert.ts";
 import type { Clock } from "../../base/clock.ts";
 import { exponentialBackoff } from "../../base/duration.ts";
 import { addMs, type NodeId } from "../../base/ids.ts";
-import type { Replica } from "../../replica/replica.ts";
 import { type NodeStatus, parseNodeStatus } from "../status/node-status.ts";
 import { clientLimits } from "../timing.ts";
 import { clusterOf, findStores, type StoreReport } from "./store-facts.ts";
@@ -167,16 +166,6 @@ function findMembers(
     return { ids, leader: real === earlier ? earlier.leader : null };
   }
   return noMembers;
-}
-
-/**
- * Returns the status of a replica that has always been alone, or null for any other replica. Until
- * the replica has applied its log, its status does not show how its store began.
- */
-export function statusIfAlone(replica: Replica): NodeStatus | null {
-  const { role } = replica.state;
-  const hasApplied = role.kind === "leader" && replica.applied >= role.firstIndexOfTerm;
-  return replica.isFounderAlone && hasApplied ? parseNodeStatus(replica.describe()) : null;
 }
 
 /** Returns the status that a node would have just after creating a cluster of its own. */

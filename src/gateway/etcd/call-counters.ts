@@ -3,7 +3,7 @@
  * metrics. As in etcd, calls to the JSON API are included.
  */
 
-import { histogramLines, sampleLine } from "../../client/status/metrics.ts";
+import { histogramLines, sampleLine } from "../../diagnostics/metrics.ts";
 import { DurationCounter } from "../../replica/counters.ts";
 import { type GrpcCode, grpcCodes } from "./errors.ts";
 import { type Method, methodsByGrpcPath } from "./services.ts";

@@ -5,9 +5,9 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { errorMessage } from "../../base/error.ts";
-import { readinessProblem } from "../../client/status/health-checks.ts";
-import { formatMetrics, metricsContentType } from "../../client/status/metrics.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { readinessProblem } from "../../diagnostics/health-checks.ts";
+import { formatMetrics, metricsContentType } from "../../diagnostics/metrics.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { etcdClusterVersion, etcdVersion, readAlarms } from "./maintenance.ts";
 import type { EtcdServices } from "./services.ts";

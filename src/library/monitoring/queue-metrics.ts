@@ -5,7 +5,7 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
-import { sampleLine } from "../../client/status/metrics.ts";
+import { sampleLine } from "../../diagnostics/metrics.ts";
 import type { QueueTotals } from "../../operations/queues/queue-totals.ts";
 import { deferred } from "../../platform/deferred.ts";
 import type { KeyCalls } from "../key-calls.ts";

@@ -3,7 +3,7 @@
  * and the entire UI for the simulator.
  */
 import type { ComponentChildren } from "preact";
-import { type Diagnosis, diagnoseCluster } from "../../client/status/diagnosis.ts";
+import { type Diagnosis, diagnoseCluster } from "../../diagnostics/diagnosis.ts";
 import type { ClusterView } from "../model/cluster-view.ts";
 import { messagesAt, type Recording } from "../model/recording.ts";
 import { currentSource, lastCommand, view } from "../state.ts";

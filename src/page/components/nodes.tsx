@@ -5,7 +5,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { statusOf } from "../../client/status/cluster-activity.ts";
-import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
+import { clusterLevel, formatLevelNote } from "../../diagnostics/cluster-level.ts";
 import { formatCount, formatNodes, formatNumber } from "../format.ts";
 import type { NodeView } from "../model/cluster-view.ts";
 import { electionTimerAt } from "../model/election-timer.ts";

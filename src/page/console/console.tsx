@@ -3,7 +3,7 @@
  * health, and the key that the user signed in with.
  */
 import { useEffect } from "preact/hooks";
-import type { Diagnosis } from "../../client/status/diagnosis.ts";
+import type { Diagnosis } from "../../diagnostics/diagnosis.ts";
 import { App, diagnose, StateBadge } from "../components/app.tsx";
 import { Confirmation } from "../components/confirmation.tsx";
 import { Keys } from "../components/keys.tsx";

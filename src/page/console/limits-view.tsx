@@ -5,9 +5,9 @@
 import { useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { formatAdvice } from "../../base/command-line.ts";
-import { clusterLimits } from "../../client/status/limit-warnings.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../connection/prefix-sizes.ts";
+import { clusterLimits } from "../../diagnostics/limit-warnings.ts";
 import {
   formatAmount,
   formatTopUser,

@@ -5,10 +5,10 @@
 import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
-import { clusterLevel, formatLevelNote } from "../../client/status/cluster-level.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
-import { uptimeMs } from "../../client/status/diagnosis.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { clusterLevel, formatLevelNote } from "../../diagnostics/cluster-level.ts";
+import { uptimeMs } from "../../diagnostics/diagnosis.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";

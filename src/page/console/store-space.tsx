@@ -7,8 +7,8 @@ import {
   formatLargest,
   formatUsage,
 } from "../../client/status/cluster-space.ts";
-import { formatSpaceAdvice } from "../../client/status/diagnosis.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
 import { remedyOf, type TopUser } from "../../machine/shared-limits.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
 import { formatNodes, toKey } from "../format.ts";

@@ -1,6 +1,6 @@
 /** Computes how much time is left on a node's election timer. */
 import { statusOf } from "../../client/status/cluster-activity.ts";
-import { uptimeMs } from "../../client/status/diagnosis.ts";
+import { uptimeMs } from "../../diagnostics/diagnosis.ts";
 import { lastAt, type NodeTrack } from "./recording.ts";
 
 export type ElectionTimer = { readonly remainingMs: number; readonly maxMs: number };

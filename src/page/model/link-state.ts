@@ -2,7 +2,7 @@
  * Determines the state of a one-way network link between two nodes, and whether the working links
  * are enough for a quorum.
  */
-import { diagnosisLimits } from "../../client/status/diagnosis.ts";
+import { diagnosisLimits } from "../../diagnostics/diagnosis.ts";
 import { majorityOf } from "./cluster-view.ts";
 import { lastAt } from "./recording.ts";
 import { type ClusterSource, linkName } from "./source.ts";

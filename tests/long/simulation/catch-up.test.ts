@@ -1,6 +1,6 @@
 /** Tests catching up over a limited link while clients keep writing, with faults on the way. */
 import { expect, test } from "bun:test";
-import { findSlowFollowers } from "../../../src/client/status/slow-followers.ts";
+import { findSlowFollowers } from "../../../src/diagnostics/slow-followers.ts";
 import { LaggingCluster, storeBytes } from "../../support/harness/lagging-cluster.ts";
 
 /** Returns a cluster whose follower has installed a snapshot, and is still far behind. */

@@ -3,7 +3,7 @@
  * filling a queue.
  */
 import { expect, spyOn, test } from "bun:test";
-import { formatMetrics } from "../../../src/client/status/metrics.ts";
+import { formatMetrics } from "../../../src/diagnostics/metrics.ts";
 import { PermanentError } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";

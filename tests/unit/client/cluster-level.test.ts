@@ -1,11 +1,11 @@
 import { expect, test } from "bun:test";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import {
   clusterLevel,
   formatLevelNote,
   heldBackBy,
   stuckJobLines,
-} from "../../../src/client/status/cluster-level.ts";
-import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+} from "../../../src/diagnostics/cluster-level.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 
 const latest: number = latestLevel;

@@ -4,9 +4,9 @@
  */
 import { describe, expect, test } from "bun:test";
 import { clusterSpace, formatUsage } from "../../../src/client/status/cluster-space.ts";
-import { diagnoseCluster, formatSpaceAdvice } from "../../../src/client/status/diagnosis.ts";
-import { failedChecks, formatFailedCheck } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { diagnoseCluster, formatSpaceAdvice } from "../../../src/diagnostics/diagnosis.ts";
+import { failedChecks, formatFailedCheck } from "../../../src/diagnostics/health-checks.ts";
 
 /**
  * Returns the activity messages of a cluster of `size` nodes. Each fault is a function that

@@ -3,13 +3,13 @@ import { describe, expect, test } from "bun:test";
 import { throwWithoutQuorum } from "../../../src/cli/commands/cluster/status-errors.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
 import { statusResult } from "../../../src/cli/output/status-table.ts";
-import { diagnoseCluster, loneNodeLines } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { chooseStore } from "../../../src/client/stores/store-choice.ts";
 import { formatConflict } from "../../../src/client/stores/store-conflict.ts";
 import { findStores } from "../../../src/client/stores/store-facts.ts";
 import { judgeStores } from "../../../src/client/stores/store-verdict.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
+import { diagnoseCluster, loneNodeLines } from "../../../src/diagnostics/diagnosis.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 
 const [oldId, newId] = ["100000000001", "100000000002"];

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import type { FeedMessage } from "../../../src/client/status/cluster-activity.ts";
-import { formatMetrics } from "../../../src/client/status/metrics.ts";
+import { formatMetrics } from "../../../src/diagnostics/metrics.ts";
 import { healthResponse } from "../../../src/gateway/health.ts";
 import { activity } from "../protocol/samples.ts";
 

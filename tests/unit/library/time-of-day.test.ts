@@ -7,7 +7,7 @@ import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { statusOf } from "../../../src/client/status/cluster-activity.ts";
 import { explainClockJump, latestClockJump } from "../../../src/client/status/cluster-clocks.ts";
-import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
+import { diagnoseCluster } from "../../../src/diagnostics/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { sampled } from "../../support/harness/sweep.ts";

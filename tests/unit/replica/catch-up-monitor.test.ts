@@ -3,8 +3,8 @@
  * if the next node is stopped too early.
  */
 import { expect, test } from "bun:test";
-import { readinessProblem } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { readinessProblem } from "../../../src/diagnostics/health-checks.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";

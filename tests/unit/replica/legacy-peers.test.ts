@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import {
   formatLegacyHandshakeUse,
   legacyHandshakeUse,
-} from "../../../src/client/status/legacy-handshake.ts";
-import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+} from "../../../src/diagnostics/legacy-handshake.ts";
 import { latestLevel, noiseLevel } from "../../../src/machine/feature-level.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { LegacyPeers } from "../../../src/replica/legacy-peers.ts";

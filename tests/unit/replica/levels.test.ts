@@ -5,8 +5,8 @@
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
-import { clusterLevel, formatLevelNote } from "../../../src/client/status/cluster-level.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { clusterLevel, formatLevelNote } from "../../../src/diagnostics/cluster-level.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { cachesPrefix } from "../../../src/operations/cache-keys.ts";
 import { putOperation } from "../../../src/operations/command.ts";

@@ -4,8 +4,8 @@
  */
 import { expect, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { readinessProblem } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { readinessProblem } from "../../../src/diagnostics/health-checks.ts";
 import { getOperation, putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { backupRequestSchema } from "../../../src/protocol/backup-messages.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";

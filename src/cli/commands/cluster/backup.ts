@@ -20,8 +20,8 @@ import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type StoreId } from "../../../base/ids.ts";
-import { formatBackupMetrics, metricsContentType } from "../../../client/status/metrics.ts";
 import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
+import { formatBackupMetrics, metricsContentType } from "../../../diagnostics/metrics.ts";
 import { sleep } from "../../../platform/deferred.ts";
 import { hostToBind } from "../../../platform/local-hosts.ts";
 import {

@@ -16,34 +16,34 @@ import {
   explainSkews,
   latestClockJump,
 } from "../../../client/status/cluster-clocks.ts";
-import { clusterLevel, stuckJobLines } from "../../../client/status/cluster-level.ts";
 import { clusterSpace } from "../../../client/status/cluster-space.ts";
 import {
   type ClusterStatus,
   mostUpToDate,
   unresolvedError,
 } from "../../../client/status/cluster-status.ts";
+import type { NodeStatus } from "../../../client/status/node-status.ts";
+import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
+import { ClusterObserver } from "../../../connection/cluster-observer.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
+import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
+import { clusterLevel, stuckJobLines } from "../../../diagnostics/cluster-level.ts";
 import {
   type Diagnosis,
   diagnoseCluster,
   findBootstrappingMembers,
   formatBootstrapNote,
   loneNodeLines,
-} from "../../../client/status/diagnosis.ts";
-import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
-import { findHeldBackClients } from "../../../client/status/held-back-clients.ts";
+} from "../../../diagnostics/diagnosis.ts";
+import { failedChecks, formatFailedCheck } from "../../../diagnostics/health-checks.ts";
+import { findHeldBackClients } from "../../../diagnostics/held-back-clients.ts";
 import {
   formatLegacyHandshakeUse,
   legacyHandshakeUse,
-} from "../../../client/status/legacy-handshake.ts";
-import { clusterLimits } from "../../../client/status/limit-warnings.ts";
-import type { NodeStatus } from "../../../client/status/node-status.ts";
-import { findSlowFollowers } from "../../../client/status/slow-followers.ts";
-import { findSlowLeader, formatSlowLeader } from "../../../client/status/slow-leader.ts";
-import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
-import { ClusterObserver } from "../../../connection/cluster-observer.ts";
-import { queryCluster } from "../../../connection/node-client.ts";
-import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
+} from "../../../diagnostics/legacy-handshake.ts";
+import { clusterLimits } from "../../../diagnostics/limit-warnings.ts";
+import { findSlowFollowers } from "../../../diagnostics/slow-followers.ts";
+import { findSlowLeader, formatSlowLeader } from "../../../diagnostics/slow-leader.ts";
 import { noSuspects } from "../../../library/queue/suspects.ts";
 import { formatHeldBack } from "../../../machine/held-back.ts";
 import { formatSlowFollower } from "../../../machine/slowdown.ts";

@@ -5,14 +5,14 @@
 
 import { unreachable } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
+import type { ClusterReady } from "../../../devcluster/control.ts";
+import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
 import {
   noSpaceReason,
   noSpaceRemedy,
   reservedKeysReason,
   reservedKeysRemedy,
-} from "../../../client/status/cluster-level.ts";
-import type { ClusterReady } from "../../../devcluster/control.ts";
-import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
+} from "../../../diagnostics/cluster-level.ts";
 import { describeExit } from "../../../platform/child-process.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { BrokenPipe, type CommandResult, type Output } from "../../output/output.ts";

@@ -5,6 +5,8 @@
 
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
+import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
+import { queryPatiently } from "../../../connection/node-client.ts";
 import {
   type ClusterLevel,
   formatHeldBack,
@@ -12,9 +14,7 @@ import {
   noSpaceRemedy,
   reservedKeysReason,
   reservedKeysRemedy,
-} from "../../../client/status/cluster-level.ts";
-import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
-import { queryPatiently } from "../../../connection/node-client.ts";
+} from "../../../diagnostics/cluster-level.ts";
 import { cachesPrefix } from "../../../operations/cache-keys.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";

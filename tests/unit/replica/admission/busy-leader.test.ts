@@ -1,7 +1,7 @@
 /** Tests what happens to requests that have to wait for their turn. */
 import { describe, expect, spyOn, test } from "bun:test";
 import { emptyBytes } from "../../../../src/base/bytes.ts";
-import { findHeldBackClients } from "../../../../src/client/status/held-back-clients.ts";
+import { findHeldBackClients } from "../../../../src/diagnostics/held-back-clients.ts";
 import {
   getOperation,
   listAllKeys,

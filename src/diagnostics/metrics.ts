@@ -6,7 +6,7 @@
  * Metrics whose names start with `etcd_` have the same meaning as in etcd (see "Alerts" in
  * docs/reference/etcd-api.md).
  */
-import { escapeTerminalControls } from "../../base/safe-message.ts";
+import { escapeTerminalControls } from "../base/safe-message.ts";
 import {
   getField,
   getIntegerField,
@@ -14,19 +14,19 @@ import {
   headSymbol,
   parseSexp,
   type Sexp,
-} from "../../base/sexpr.ts";
-import { quotaBytesOf } from "../../machine/quota.ts";
-import { isNearLimit, type LimitUse } from "../../machine/shared-limits.ts";
+} from "../base/sexpr.ts";
+import type { FeedMessage } from "../client/status/cluster-activity.ts";
+import { clusterSpace } from "../client/status/cluster-space.ts";
+import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
+import { quotaBytesOf } from "../machine/quota.ts";
+import { isNearLimit, type LimitUse } from "../machine/shared-limits.ts";
 import {
   type Durations,
   durationBucketsMs,
   type LinkReport,
   type NodeActivity,
-} from "../../protocol/activity.ts";
-import type { FeedMessage } from "./cluster-activity.ts";
-import { clusterSpace } from "./cluster-space.ts";
+} from "../protocol/activity.ts";
 import { findBootstrappingMembers } from "./diagnosis.ts";
-import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = { readonly labels?: Labels; readonly value: number };

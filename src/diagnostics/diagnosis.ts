@@ -3,23 +3,27 @@
  * leader, or which node needs attention. Shown by `cluster doctor` and the web UI.
  */
 
-import { formatAddress } from "../../base/address.ts";
-import { noStore } from "../../base/ids.ts";
-import { formatSlowdown } from "../../machine/slowdown.ts";
-import type { LinkReport } from "../../protocol/activity.ts";
-import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
-import { explainRestore } from "../restore-mark.ts";
-import { formatConflict } from "../stores/store-conflict.ts";
-import { findSplit, findStores } from "../stores/store-facts.ts";
-import { findDispute, judgeStores, type Verdict } from "../stores/store-verdict.ts";
-import { type FeedMessage, statusOf } from "./cluster-activity.ts";
-import { explainSkews } from "./cluster-clocks.ts";
-import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
-import { combineStatuses, type NodeStatusReport, unreachedLeader } from "./cluster-status.ts";
-import { formatNodes } from "./format-nodes.ts";
+import { formatAddress } from "../base/address.ts";
+import { noStore } from "../base/ids.ts";
+import { explainRestore } from "../client/restore-mark.ts";
+import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+import { explainSkews } from "../client/status/cluster-clocks.ts";
+import { type ClusterSpace, clusterSpace, formatUsage } from "../client/status/cluster-space.ts";
+import {
+  combineStatuses,
+  type NodeStatusReport,
+  unreachedLeader,
+} from "../client/status/cluster-status.ts";
+import { formatNodes } from "../client/status/format-nodes.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
+import { formatConflict } from "../client/stores/store-conflict.ts";
+import { findSplit, findStores } from "../client/stores/store-facts.ts";
+import { findDispute, judgeStores, type Verdict } from "../client/stores/store-verdict.ts";
+import { formatSlowdown } from "../machine/slowdown.ts";
+import type { LinkReport } from "../protocol/activity.ts";
+import { combineLostCommits, explainLostCommits } from "../protocol/lost-commits.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
-import type { NodeStatus } from "./node-status.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
 import { findSlowLeader, formatSlowLeader, meanMs } from "./slow-leader.ts";
 

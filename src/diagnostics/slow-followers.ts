@@ -1,7 +1,7 @@
 /** Reads the followers that cannot catch up from the leader's status (replica/describe.ts). */
-import { getField, parseSexp, type Sexp } from "../../base/sexpr.ts";
-import type { SlowFollower } from "../../machine/slowdown.ts";
-import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+import { getField, parseSexp, type Sexp } from "../base/sexpr.ts";
+import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+import type { SlowFollower } from "../machine/slowdown.ts";
 
 export const findSlowFollowers = (messages: readonly FeedMessage[]): readonly SlowFollower[] =>
   messages.flatMap((message) => {

@@ -3,7 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
 import { resolve } from "node:path";
-import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
+import { readJournalCluster } from "../../../src/platform/journal-cluster.ts";
 import { Folder } from "../cli/inspect-support.ts";
 
 const fixture = `${import.meta.dir}/../../support/fixtures/format-2-log`;

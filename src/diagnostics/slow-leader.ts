@@ -2,8 +2,9 @@
  * Finds a leader whose commits are slow. Such a leader may still serve every call, so this is only
  * advice, and does not change the state of the diagnosis.
  */
-import type { Durations, NodeActivity } from "../../protocol/activity.ts";
-import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+
+import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+import type { Durations, NodeActivity } from "../protocol/activity.ts";
 
 const limits = {
   commitMsMin: 250,

@@ -2,14 +2,10 @@
  * Collects the usage of a cluster's shared limits from the statuses of its nodes. `status`,
  * `doctor` and the web UI warn when a limit is almost reached.
  */
-import {
-  formatLimitUse,
-  isNearLimit,
-  type LimitUse,
-  limitKind,
-} from "../../machine/shared-limits.ts";
-import { mostUpToDate } from "./cluster-status.ts";
-import type { NodeStatus } from "./node-status.ts";
+
+import { mostUpToDate } from "../client/status/cluster-status.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
+import { formatLimitUse, isNearLimit, type LimitUse, limitKind } from "../machine/shared-limits.ts";
 
 /** The usage of one limit, along with the ID of the node that reported it. */
 export type ClusterLimit = LimitUse & { readonly node: number };

@@ -1,7 +1,8 @@
 /** Finds the nodes and clients that only support the legacy handshake. Shown by `doctor`. */
-import { noiseLevel } from "../../machine/feature-level.ts";
-import { formatNodes } from "./format-nodes.ts";
-import type { NodeStatus } from "./node-status.ts";
+
+import { formatNodes } from "../client/status/format-nodes.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
+import { noiseLevel } from "../machine/feature-level.ts";
 
 export type LegacyHandshakeUse = {
   /** The nodes that run an older release. */

@@ -3,8 +3,8 @@
  * their disk is full. Such voters look healthy, but they reduce the number of failures that the
  * cluster can tolerate.
  */
-import { formatAdvice, joinOptions } from "../../base/command-line.ts";
-import type { NodeStatus } from "./node-status.ts";
+import { formatAdvice, joinOptions } from "../base/command-line.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
 
 export type QuorumProblem = { readonly node: number; readonly reason: string };
 

@@ -5,8 +5,8 @@
  * requests. Restarting a node does not help a cluster without a leader, so `/livez` does not check
  * for a leader.
  */
-import { type FeedMessage, statusOf } from "./cluster-activity.ts";
-import type { NodeStatus } from "./node-status.ts";
+import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
 
 const removedProblem = "it was removed from the cluster";
 

@@ -3,14 +3,14 @@
  * `doctor`, `upgrade` and the web UI.
  */
 
-import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
-import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";
-import { cachesPrefix } from "../../operations/cache-keys.ts";
-import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
-import type { ClusterSpace } from "./cluster-space.ts";
-import { mostUpToDate } from "./cluster-status.ts";
-import { formatNodes } from "./format-nodes.ts";
-import type { NodeStatus } from "./node-status.ts";
+import { type FeatureLevel, featureLevel } from "../base/ids.ts";
+import type { ClusterSpace } from "../client/status/cluster-space.ts";
+import { mostUpToDate } from "../client/status/cluster-status.ts";
+import { formatNodes } from "../client/status/format-nodes.ts";
+import type { NodeStatus } from "../client/status/node-status.ts";
+import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
+import { cachesPrefix } from "../operations/cache-keys.ts";
+import { queueRulesAt } from "../operations/queues/queue-rules.ts";
 
 export type ClusterLevel = {
   readonly level: FeatureLevel;

@@ -1,7 +1,7 @@
 /** Reads the clients that were recently held back from the nodes' statuses. */
-import { parseSexp } from "../../base/sexpr.ts";
-import { type HeldBackClient, heldBackOfStatus } from "../../machine/held-back.ts";
-import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+import { parseSexp } from "../base/sexpr.ts";
+import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+import { type HeldBackClient, heldBackOfStatus } from "../machine/held-back.ts";
 
 export const findHeldBackClients = (messages: readonly FeedMessage[]): readonly HeldBackClient[] =>
   messages.flatMap((message) => {

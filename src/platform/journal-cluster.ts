@@ -5,8 +5,8 @@
 import { closeSync, openSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { errorCode } from "../base/error.ts";
-import { readFully } from "../platform/file-io.ts";
 import { frameBytes, payloadBytesAt, readSegmentHeader } from "../storage/record.ts";
+import { readFully } from "./file-io.ts";
 
 /**
  * Number of bytes to read from the start of a segment. This is enough for a header that contains
