@@ -108,13 +108,15 @@ export function headSymbol(value: Sexp): string | null {
  * Finds the first item of the form `(name …)` in a list, and returns the values that follow the
  * name. Returns null if there is no such item.
  */
-export function getField(value: Sexp, name: string): readonly Sexp[] | null {
-  if (value.kind !== "list") return null;
-  for (const item of value.items) {
+export function findField(items: readonly Sexp[], name: string): readonly Sexp[] | null {
+  for (const item of items) {
     if (item.kind === "list" && headSymbol(item) === name) return item.items.slice(1);
   }
   return null;
 }
+
+export const getField = (value: Sexp, name: string): readonly Sexp[] | null =>
+  value.kind === "list" ? findField(value.items, name) : null;
 
 /**
  * Like `getField`, but wraps the values in a list so that nested fields can be read from it.

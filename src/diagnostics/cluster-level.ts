@@ -53,7 +53,7 @@ export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | nu
   const newest = mostUpToDate(members);
   const lacksSpace = newest?.space?.fillsUpAt === supportedByAll;
   const hasReservedKeys =
-    newest?.hasReservedKeys === true && level < cacheLevel && supportedByAll >= cacheLevel;
+    newest?.reservedKeys !== undefined && level < cacheLevel && supportedByAll >= cacheLevel;
   const safe = hasReservedKeys ? featureLevel(cacheLevel - 1) : supportedByAll;
   const possible = lacksSpace ? level : safe;
   const older = members.filter(({ supportedLevel }) => supportedLevel < latest);

@@ -235,8 +235,11 @@ function findForeignFolder(
     return store !== noStore && store !== leader.identity?.id && isCut(cut, id, leader.id);
   });
   if (foreign === undefined) return null;
-  const hasDropped = ({ id, message }: ObservedNode): boolean =>
-    id === leader.id && /\(dropped-wrong-incarnation [1-9]/.test(message.activity?.status ?? "");
+  const hasDropped = ({ id, status }: ObservedNode): boolean =>
+    id === leader.id &&
+    status?.counters.some(
+      ({ name, count }) => name === "dropped-wrong-incarnation" && count > 0,
+    ) === true;
   return members.some(hasDropped)
     ? `node ${foreign.id} is ignored, because its data folder holds another store: start it on the folder that it last had in this cluster, or replace the node`
     : null;
@@ -287,7 +290,7 @@ function findProblem(
     ({ status }) => status !== null && status.id !== leader.id && status.leader !== leader.id,
   );
   if (separated !== undefined) return `node ${separated.id} is not following it`;
-  if (leader.slowdown !== undefined) return formatSlowdown(leader.slowdown);
+  if (leader.slowdown !== null) return formatSlowdown(leader.slowdown);
   const [failed] = failedChecks(members.map(({ message }) => message));
   if (failed !== undefined) return formatFailedCheck(failed);
   const [uncounted] = findQuorumProblems(statuses, leader);

@@ -15,7 +15,7 @@ export type LegacyHandshakeUse = {
 
 export function legacyHandshakeUse(statuses: readonly NodeStatus[]): LegacyHandshakeUse {
   const merge = (field: "legacyClients" | "refusedLegacyClients"): readonly string[] =>
-    [...new Set(statuses.flatMap((status) => status[field] ?? []))].sort();
+    [...new Set(statuses.flatMap((status) => status[field]))].sort();
   return {
     nodes: statuses.filter(({ supportedLevel }) => supportedLevel < noiseLevel).map(({ id }) => id),
     clients: merge("legacyClients"),

@@ -7,14 +7,6 @@
  * docs/reference/etcd-api.md).
  */
 import { escapeTerminalControls } from "../base/safe-message.ts";
-import {
-  getField,
-  getIntegerField,
-  getListField,
-  headSymbol,
-  parseSexp,
-  type Sexp,
-} from "../base/sexpr.ts";
 import type { FeedMessage } from "../client/status/cluster-activity.ts";
 import { clusterSpace } from "../client/status/cluster-space.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
@@ -34,11 +26,6 @@ type Sample = { readonly labels?: Labels; readonly value: number };
 type NodeValues = {
   readonly activity: NodeActivity;
   readonly status: NodeStatus;
-  /**
-   * Looks up a number in the node's status, such as `keys` in the `store` group. Returns 0 if it is
-   * missing.
-   */
-  readonly number: (group: string, name: string) => number;
   readonly counters: ReadonlyMap<string, number>;
 };
 
@@ -64,9 +51,9 @@ type Metric = {
  * time would suggest an empty store, so the function returns no sample instead.
  */
 const storeNumber =
-  (name: string) =>
-  ({ status, number }: NodeValues): number | readonly Sample[] =>
-    status.revision === null ? [] : number("store", name);
+  (name: "keys" | "leases" | "sessions") =>
+  ({ status }: NodeValues): number | readonly Sample[] =>
+    status.store?.[name] ?? [];
 
 const limitSamples =
   (numberOf: (use: LimitUse) => number) =>
@@ -129,7 +116,7 @@ export const metrics: readonly Metric[] = [
     names: ["rusty_boat_pending_writes", "etcd_server_proposals_pending"],
     type: "gauge",
     help: "Uncommitted writes that the node accepted as the leader.",
-    samples: ({ number }) => number("waiting", "writes"),
+    samples: ({ status }) => status.waiting?.writes ?? 0,
   },
   {
     names: ["rusty_boat_failed_writes_total", "etcd_server_proposals_failed_total"],
@@ -334,13 +321,13 @@ export const metrics: readonly Metric[] = [
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],
     type: "gauge",
     help: "Number of watch subscriptions on the node.",
-    samples: ({ number }) => number("watches", "watchers"),
+    samples: ({ status }) => status.watches?.watchers ?? 0,
   },
   {
     names: ["rusty_boat_snapshot_bytes"],
     type: "gauge",
     help: "Size of the last snapshot.",
-    samples: ({ number }) => number("snapshot", "bytes"),
+    samples: ({ status }) => status.snapshotBytes,
   },
   {
     names: ["rusty_boat_events_total"],
@@ -464,22 +451,6 @@ export const formatBackupMetrics = (values: BackupValues): string =>
 function valuesOf(activity: NodeActivity): NodeValues | null {
   const status = parseNodeStatus(activity.status);
   if (status === null) return null;
-  const description = parseSexp(activity.status);
-  return {
-    activity,
-    status,
-    counters: countersIn(description),
-    number: (group, name) => getIntegerField(getListField(description, group), name) ?? 0,
-  };
-}
-
-function countersIn(description: Sexp): ReadonlyMap<string, number> {
-  const counters = getField(description, "counters") ?? [];
-  return new Map(
-    counters.flatMap((counter): readonly (readonly [string, number])[] => {
-      const name = headSymbol(counter);
-      const count = counter.kind === "list" ? counter.items[1] : undefined;
-      return name === null || count?.kind !== "integer" ? [] : [[name, count.value]];
-    }),
-  );
+  const counters = new Map(status.counters.map(({ name, count }) => [name, count]));
+  return { activity, status, counters };
 }

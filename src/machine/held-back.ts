@@ -1,17 +1,7 @@
 /** Describes the clients that a node has held back, for its log, its status and `doctor`. */
-import { getField, getTextField, type Sexp, tagged } from "../base/sexpr.ts";
 
 /** `client` is a label such as `key "billing"` or `host 10.0.0.7`. */
 export type HeldBackClient = { readonly node: number; readonly client: string };
 
 export const formatHeldBack = ({ node, client }: HeldBackClient): string =>
   `node ${node} has held back requests from ${client} for several seconds, because they arrived faster than the cluster completed them; if that client's calls time out, let it make fewer at once`;
-
-/** Returns the status field `(held-back (client (name TEXT)) …)`, or nothing without clients. */
-export const heldBackToSexps = (clients: readonly string[]): readonly Sexp[] =>
-  clients.length === 0
-    ? []
-    : [tagged("held-back", ...clients.map((name) => tagged("client", tagged("name", name))))];
-
-export const heldBackOfStatus = (status: Sexp): readonly string[] =>
-  (getField(status, "held-back") ?? []).flatMap((client) => getTextField(client, "name") ?? []);

@@ -3,13 +3,11 @@
  * the monitor finds that limit's largest consumer (the *top user*) and logs a single warning.
  */
 import { addMs, distantPast, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
-import { type Sexp, tagged } from "../base/sexpr.ts";
 import {
   formatLimitUse,
   isNearLimit,
   type LimitUse,
   limitKind,
-  limitUseToSexp,
   type MeasuredUse,
   type SharedLimit,
   type TopUser,
@@ -73,10 +71,9 @@ export class LimitMonitor {
    * Returns the `limits` field of the node's status. The largest consumers are included only if
    * `showsUsers` is set, because their names can reveal keys in the store.
    */
-  describe(now: Millis, { showsUsers }: { readonly showsUsers: boolean }): readonly Sexp[] {
+  describe(now: Millis, { showsUsers }: { readonly showsUsers: boolean }): readonly LimitUse[] {
     this.#measureIfOlder(now, timing.describeMs);
-    const uses = this.#uses.map((use) => limitUseToSexp(showsUsers ? use : { ...use, top: null }));
-    return uses.length === 0 ? [] : [tagged("limits", ...uses)];
+    return this.#uses.map((use) => (showsUsers ? use : { ...use, top: null }));
   }
 
   #measureIfOlder(now: Millis, ageMs: number): void {

@@ -5,8 +5,10 @@
 
 import { encodeUtf8 } from "../base/bytes.ts";
 import { formatStoreId, noRevision, noStore, type Revision, type StoreId } from "../base/ids.ts";
-import { getIntegerField, getTextField, type Sexp, type SexpInput, tagged } from "../base/sexpr.ts";
+import { type Sexp, tagged } from "../base/sexpr.ts";
+import { formatItems } from "../base/sexpr-syntax.ts";
 import { integer, nullable, revision, struct, text, uint } from "../protocol/schema.ts";
+import { identitySyntax } from "../protocol/status.ts";
 
 export type StoreIdentity = {
   /**
@@ -133,32 +135,9 @@ export const identitySchema = struct({
   restoreMark: nullable(markSchema),
 });
 
-/**
- * Formats an identity as an s-expression, for example `(identity (id "5f0c…") (parent "1b7e…")
- * (unnamed-until 0) (restore "…"))`.
- */
-export function identityToSexp({ id, parent, unnamedUntil, restoreMark }: StoreIdentity): Sexp {
-  const fields: readonly SexpInput[] = [
-    tagged("id", formatStoreId(id)),
-    ...(parent === noStore ? [] : [tagged("parent", formatStoreId(parent))]),
-    tagged("unnamed-until", unnamedUntil),
-    ...(restoreMark === null ? [] : [tagged("restore", restoreMark)]),
-  ];
-  return tagged("identity", ...fields);
-}
-
-/** Parses the output of `identityToSexp`. Returns null if the list contains no ID. */
-export function identityOfSexp(list: Sexp): StoreIdentity | null {
-  const idOf = (name: string): StoreId =>
-    Number.parseInt(getTextField(list, name) ?? "", 16) || noStore;
-  if (idOf("id") === noStore) return null;
-  return {
-    id: idOf("id"),
-    parent: idOf("parent"),
-    unnamedUntil: (getIntegerField(list, "unnamed-until") ?? noRevision) as Revision,
-    restoreMark: getTextField(list, "restore"),
-  };
-}
+/** Formats an identity as in a node's status. */
+export const identityToSexp = (identity: StoreIdentity): Sexp =>
+  tagged("identity", ...formatItems(identitySyntax, identity));
 
 /** Returns the identity fields for `--json` output. */
 export const identityJson = ({ id, parent, restoreMark }: StoreIdentity) => ({

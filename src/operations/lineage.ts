@@ -3,8 +3,7 @@
  * these facts, so that two stores at the same addresses can be told apart without guessing
  * (client/stores/store-verdict.ts). store/identity.ts keeps the record up to date.
  */
-import { isNodeId, type NodeId } from "../base/ids.ts";
-import { getField, list, type Sexp, symbol, tagged } from "../base/sexpr.ts";
+import type { NodeId } from "../base/ids.ts";
 import { array, node, nullable, oneOf, struct, text, uint } from "../protocol/schema.ts";
 
 const originKinds = { founded: 0, restored: 1, recovered: 2 } as const;
@@ -44,30 +43,3 @@ export const lineageSchema = struct({
   origin: nullable(struct({ kind: oneOf(originKinds), unixMs: uint })),
   members: array(struct({ id: node, address: text }), membersMax),
 });
-
-/**
- * Returns the fields for a node's status, for example `(origin founded 1798600000000)` and
- * `(member-history (1 "10.0.0.1:7101") …)`.
- */
-export const lineageToSexps = ({ origin, members }: Lineage): readonly Sexp[] => [
-  ...(origin === null ? [] : [tagged("origin", symbol(origin.kind), origin.unixMs)]),
-  ...(members.length === 0
-    ? []
-    : [tagged("member-history", ...members.map(({ id, address }) => list(id, address)))]),
-];
-
-/** Reads the fields of `lineageToSexps` from a node's status. */
-export function lineageOfStatus(status: Sexp): Lineage {
-  const [kind, time] = getField(status, "origin") ?? [];
-  const origin =
-    kind?.kind === "symbol" && Object.hasOwn(originKinds, kind.name) && time?.kind === "integer"
-      ? { kind: kind.name as Origin["kind"], unixMs: time.value }
-      : null;
-  const members = (getField(status, "member-history") ?? []).flatMap((member) => {
-    const [id, address] = member.kind === "list" ? member.items : [];
-    return id?.kind === "integer" && isNodeId(id.value) && address?.kind === "string"
-      ? { id: id.value, address: address.text }
-      : [];
-  });
-  return { origin, members };
-}

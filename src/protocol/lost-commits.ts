@@ -1,18 +1,8 @@
 /**
  * Reports of lost commits: entries that a node has committed but that are missing from its leader's
- * log (see replica/lost-commit-check.ts). This file defines the status field shown below, and the
- * wording shared by the node, `cluster status` and `cluster doctor`.
- *
- *    (lost-commits (1 (leader 2) (commit 57)))
+ * log (see replica/lost-commit-check.ts). This file defines the wording that the
+ * node, `cluster status` and `cluster doctor` share.
  */
-import {
-  getField,
-  getIntegerField,
-  list,
-  type Sexp,
-  type SexpList,
-  tagged,
-} from "../base/sexpr.ts";
 
 export type LostCommits = {
   /** The node that still has the committed entries that the leader is missing. */
@@ -22,27 +12,6 @@ export type LostCommits = {
   /** The commit index of `node`. */
   readonly commit: number;
 };
-
-/**
- * Returns the `lost-commits` field for a node's status, or an empty array if there is nothing to
- * report.
- */
-export function lostCommitsToSexp(reports: readonly LostCommits[]): readonly SexpList[] {
-  const rows = reports.map(({ node, leader, commit }) =>
-    list(node, tagged("leader", leader), tagged("commit", commit)),
-  );
-  return rows.length === 0 ? [] : [tagged("lost-commits", ...rows)];
-}
-
-export function lostCommitsOfSexp(status: Sexp): readonly LostCommits[] {
-  return (getField(status, "lost-commits") ?? []).flatMap((row) => {
-    const node = row.kind === "list" ? row.items[0] : undefined;
-    const leader = getIntegerField(row, "leader");
-    const commit = getIntegerField(row, "commit");
-    if (node?.kind !== "integer" || leader === null || commit === null) return [];
-    return [{ node: node.value, leader, commit }];
-  });
-}
 
 /**
  * Merges the lost-commit reports from several node statuses into one report per affected node.

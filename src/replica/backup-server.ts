@@ -14,7 +14,6 @@
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { addMs, distantPast, type LogIndex, type Millis, millis } from "../base/ids.ts";
-import { type Sexp, tagged } from "../base/sexpr.ts";
 import {
   type BackupAnswer,
   type BackupRequest,
@@ -22,6 +21,7 @@ import {
   backupResponseSchema,
   type ChangesQuery,
 } from "../protocol/backup-messages.ts";
+import type { StatusFields } from "../protocol/status.ts";
 import type { SnapshotManager } from "./snapshots/manager.ts";
 import type { SnapshotFile } from "./snapshots/snapshot-file.ts";
 import type { ReplicaTransport } from "./transport.ts";
@@ -99,15 +99,11 @@ export class BackupServer {
     }
   }
 
-  /**
-   * Returns the status field for the last reported backup, such as
-   * `(backup (revision 40) (age-ms 2500))`.
-   */
-  describe(now: Millis): readonly Sexp[] {
-    if (this.#stored === null) return [];
+  /** Returns the last reported backup, for the node's status. */
+  describe(now: Millis): StatusFields["backup"] {
+    if (this.#stored === null) return null;
     const { revision, at } = this.#stored;
-    const ageMs = Math.max(0, Math.round(now - at));
-    return [tagged("backup", tagged("revision", revision), tagged("age-ms", ageMs))];
+    return { revision, ageMs: Math.max(0, Math.round(now - at)) };
   }
 
   /**

@@ -7,8 +7,8 @@
  * the state machine.
  */
 import { addMs, distantPast, type FeatureLevel, type Millis, type NodeId } from "../base/ids.ts";
-import type { Sexp } from "../base/sexpr.ts";
 import type { Announcement } from "../protocol/peer-messages.ts";
+import type { MachineStatus } from "../protocol/status.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Configuration } from "../raft/types.ts";
@@ -69,7 +69,7 @@ export type Fact<Message extends Announcement = Announcement> = {
    */
   command(heard: Heard<Message>, now: Millis): Uint8Array | null;
   /** Returns the fields to add to the node's status. */
-  describe(heard: Heard<Message>): readonly Sexp[];
+  describe(heard: Heard<Message>): MachineStatus;
 };
 
 /**
@@ -228,7 +228,7 @@ export class FactKeeper {
     if (message !== null) this.#options.transport.sendLevelMessage(to, message);
   }
 
-  describe(): readonly Sexp[] {
+  describe(): MachineStatus {
     return this.#fact.describe(this.#heard);
   }
 }

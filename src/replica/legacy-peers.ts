@@ -5,11 +5,11 @@
 
 import { formatAddress } from "../base/address.ts";
 import { distantPast, type FeatureLevel, type Millis } from "../base/ids.ts";
-import { type Sexp, tagged } from "../base/sexpr.ts";
 import { noiseLevel } from "../machine/feature-level.ts";
 import { nameOfClient } from "../machine/shared-limits.ts";
 import type { LegacyPeer } from "../protocol/channel/host.ts";
 import type { Sender } from "../protocol/datagram.ts";
+import type { StatusValues } from "../protocol/status.ts";
 
 const legacyLimits = {
   /** How long the status keeps listing a client that has used the handshake or was refused. */
@@ -68,16 +68,13 @@ export class LegacyPeers {
     refusedAt.set(name, now);
   }
 
-  /** Returns the status fields `(legacy-clients NAME…)` and `(refused-legacy-clients NAME…)`. */
-  describe(now: Millis): readonly Sexp[] {
+  describe(now: Millis): StatusValues<"legacyClients" | "refusedLegacyClients"> {
     const since = (now - legacyLimits.listedMs) as Millis;
     const clients = this.#options.clientsSince(since);
     const names = new Set(clients.map(({ remote, address }) => nameOfClient(remote, address)));
-    const accepted = [...names].slice(-legacyLimits.listedMax);
-    const refused = [...this.#refusedAt].flatMap(([name, at]) => (at >= since ? name : []));
-    return [
-      ...(accepted.length === 0 ? [] : [tagged("legacy-clients", ...accepted)]),
-      ...(refused.length === 0 ? [] : [tagged("refused-legacy-clients", ...refused)]),
-    ];
+    return {
+      legacyClients: [...names].slice(-legacyLimits.listedMax),
+      refusedLegacyClients: [...this.#refusedAt].flatMap(([name, at]) => (at >= since ? name : [])),
+    };
   }
 }

@@ -3,7 +3,6 @@
 import type { Address } from "../base/address.ts";
 import type { FeatureLevel, Millis, NodeId, Term } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
-import type { Sexp } from "../base/sexpr.ts";
 import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
 import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
@@ -13,6 +12,7 @@ import type { PeerFeatures } from "../protocol/peer-features.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import type { Routes } from "../protocol/routes.ts";
+import type { MachineStatus } from "../protocol/status.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { Counters } from "./counters.ts";
 import type { Fact } from "./fact-keeper.ts";
@@ -57,9 +57,9 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    */
   highestSafeLevel?(machine: Machine, unapplied: Iterable<Uint8Array>): FeatureLevel;
   /** Returns the fields to add to the node's status. */
-  describe?(machine: Machine): readonly Sexp[];
+  describe?(machine: Machine): MachineStatus;
   /** Returns further fields, which are left out of the short status that clients poll. */
-  describeInFull?(machine: Machine): readonly Sexp[];
+  describeInFull?(machine: Machine): MachineStatus;
   /**
    * Creates a meter that measures usage of the cluster's shared limits, so that the node can warn
    * when one is nearly reached.
@@ -133,7 +133,7 @@ export type MachineService = {
   readonly ageMsMax: number | null;
   limitUses(): readonly MeasuredUse[];
   /** Returns the fields to add to the node's status. */
-  describe(): readonly Sexp[];
+  describe(): MachineStatus;
 };
 
 export type ServiceHost<Machine> = {

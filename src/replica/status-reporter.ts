@@ -1,20 +1,42 @@
 /** Collects a replica's status and activity report from its components. See also describe.ts. */
+import { formatAddress, isWildcard } from "../base/address.ts";
 import { distantPast, featureLevel, type NodeId } from "../base/ids.ts";
-import type { Sexp } from "../base/sexpr.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
-import { lostCommitsToSexp } from "../protocol/lost-commits.ts";
-import type { ShortStatus } from "../protocol/short-status.ts";
+import {
+  fullStatus,
+  type MachineStatus,
+  type StatusFields,
+  type StatusValues,
+  shortStatus,
+} from "../protocol/status.ts";
 import { streamBudgets } from "../protocol/stream/streams.ts";
 import { recentEntries } from "./activity-recorder.ts";
 import type { ReplicaComponents } from "./components.ts";
 import {
-  describeElectionTimer,
-  describeForClients,
-  describeReplica,
-  describeSlowFollowers,
+  describeAddresses,
+  describeCounters,
+  describeSnapshots,
+  describeStartFlags,
   softwareOf,
 } from "./describe.ts";
+import { describeElectionTimer, describeState } from "./raft-status.ts";
+
+/** The rows that only the short status or the status of a repair has. */
+type OtherRow = "isLevelSettled" | "replyBytesMax" | "missing";
+
+/** The rows that both the short and the full status get from the replica. */
+type SharedRow =
+  | "id"
+  | "addresses"
+  | "unheard"
+  | "release"
+  | "supportedLevel"
+  | "level"
+  | "slowdown";
+
+/** Requires a value for every other row, so that the compiler reports a new row here. */
+type FullValues = StatusValues<Exclude<keyof StatusFields, keyof MachineStatus | OtherRow>>;
 
 /** A member counts as unheard once two of its link probes are overdue. */
 const unheardMs = 2500;
@@ -30,50 +52,56 @@ export class StatusReporter<Machine extends StateMachine> {
    * Returns the node's status as an s-expression, for status requests and SIGUSR1. The same state
    * always produces the same text.
    */
-  describe({ showsUsers }: { showsUsers: boolean }, extra: readonly Sexp[] = []): string {
+  describe(
+    { showsUsers }: { showsUsers: boolean },
+    electionTimer?: StatusFields["electionTimer"],
+  ): string {
     const { now, state, applier, counters, clientService, persister, journal } = this.#components;
     const { snapshots, settings, definition, facts, backupServer, limitMonitor } = this.#components;
     const { legacyPeers, lostCommitCheck, pace, lifeCycle, catchUp, removal } = this.#components;
     const { identityHandshake } = this.#components;
     const { admission, pendingReadCount } = clientService;
-    const waiting = {
-      writes: admission.writeCount,
-      reads: pendingReadCount,
-      messages: persister.durabilityGate.waitingCount,
-    };
-    return describeReplica({
-      short: this.#shortStatus(),
-      state,
-      applier,
-      journal,
-      counters,
-      waiting,
-      logWindow: state.role.kind === "leader" ? admission.describeWindow() : [],
-      snapshots,
-      machine: this.#describeMachine(),
+    const own = settings.addresses.get(settings.me);
+    const isAdvertised = own !== undefined && !isWildcard(own.host) && own.port !== 0;
+    const machine: MachineStatus = Object.assign(
+      {},
+      applier.isLoading ? {} : definition.describeInFull?.(applier.machine),
+      this.#components.service?.describe(),
+      ...facts.map((fact) => fact.describe()),
+    );
+    const values: FullValues = {
+      ...this.#sharedValues(),
+      ...describeState(state),
+      secrets: settings.secretIds?.() ?? [],
       cluster: settings.cluster,
-      advertised: settings.addresses.get(settings.me) ?? null,
-      service: [
-        ...(applier.isLoading ? [] : (definition.describeInFull?.(applier.machine) ?? [])),
-        ...(this.#components.service?.describe() ?? []),
-        ...facts.flatMap((fact) => fact.describe()),
-        ...backupServer.describe(now),
-        ...limitMonitor.describe(now, { showsUsers }),
-        ...(showsUsers ? legacyPeers.describe(now) : []),
-        ...(showsUsers ? admission.heldBack.describe(now) : []),
-        ...lostCommitsToSexp(lostCommitCheck.reports),
-        ...describeSlowFollowers(pace.slowFollowers),
-        ...extra,
-      ],
+      advertised: isAdvertised ? formatAddress(own) : undefined,
+      ...describeStartFlags(settings.startFlags),
+      applied: applier.applied,
+      journal: { position: journal.position, durable: journal.durable },
+      ...describeSnapshots(snapshots),
+      waiting: {
+        writes: admission.writeCount,
+        reads: pendingReadCount,
+        messages: persister.durabilityGate.waitingCount,
+        logWindow: state.role.kind === "leader" ? admission.describeWindow() : undefined,
+      },
+      ...machine,
+      backup: backupServer.describe(now),
+      limits: limitMonitor.describe(now, { showsUsers }),
+      ...(showsUsers ? legacyPeers.describe(now) : { legacyClients: [], refusedLegacyClients: [] }),
+      heldBackClients: showsUsers ? admission.heldBack.describe(now) : [],
+      lostCommits: lostCommitCheck.reports,
+      slowFollowers: pace.slowFollowers,
+      electionTimer,
+      counters: describeCounters(counters),
       disk: lifeCycle.has("disk-full") ? "full" : persister.isStalled(now) ? "stalled" : null,
       isCatchingUp: catchUp.isCatchingUp,
       isRemoved: removal.isRemoved,
-      unconfirmed: identityHandshake.unconfirmed,
-      rejecting: this.#rejectingPeers(),
-      startFlags: settings.startFlags,
-      secrets: settings.secretIds?.() ?? [],
+      unconfirmedBy: identityHandshake.unconfirmed,
+      rejectedBy: this.#rejectingPeers(),
       gatewayProblems: settings.gatewayProblems?.() ?? [],
-    });
+    };
+    return fullStatus.format(values);
   }
 
   /**
@@ -89,12 +117,16 @@ export class StatusReporter<Machine extends StateMachine> {
 
   /** Returns the short status from which a client learns the members. */
   describeForClients(): string {
-    const status = this.#shortStatus();
-    const nextLevel = featureLevel(status.level + 1);
-    const isLevelSettled =
-      nextLevel <= status.supportedLevel &&
-      this.#components.levels.admitsCommand(nextLevel) === "no";
-    return describeForClients({ ...status, isLevelSettled }, this.#describeMachine());
+    const { applier, settings, levels } = this.#components;
+    const nextLevel = featureLevel(applier.level + 1);
+    return shortStatus.format({
+      ...this.#sharedValues(),
+      isLevelSettled:
+        nextLevel <= softwareOf(settings).supportedLevel &&
+        levels.admitsCommand(nextLevel) === "no",
+      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
+      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
+    });
   }
 
   #rejectingPeers(): readonly NodeId[] {
@@ -104,17 +136,11 @@ export class StatusReporter<Machine extends StateMachine> {
     return rejectedBy === null || peers.includes(rejectedBy) ? peers : [...peers, rejectedBy];
   }
 
-  #describeMachine(): readonly Sexp[] {
-    const { applier, definition } = this.#components;
-    const { isLoading, machine } = applier;
-    return isLoading ? [] : (definition.describe?.(machine) ?? []);
-  }
-
-  #shortStatus(): ShortStatus {
-    const { now, settings, transport, applier, snapshots } = this.#components;
+  #sharedValues(): StatusValues<SharedRow> & MachineStatus {
+    const { now, settings, transport, applier, snapshots, definition } = this.#components;
     return {
       id: settings.me,
-      addresses: transport.peers.memberAddresses(),
+      addresses: describeAddresses(transport.peers.memberAddresses()),
       unheard: this.#components.otherMembers().filter((id) => {
         const heardAt = transport.peers.addresses.lastHeardAt(id) ?? distantPast;
         return now - heardAt > unheardMs;
@@ -122,8 +148,7 @@ export class StatusReporter<Machine extends StateMachine> {
       ...softwareOf(settings),
       level: applier.level,
       slowdown: snapshots.backlog.slowdown,
-      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
-      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
+      ...(applier.isLoading ? {} : definition.describe?.(applier.machine)),
     };
   }
 

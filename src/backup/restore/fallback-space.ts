@@ -15,14 +15,18 @@ const timing = { pollMs: 100, attemptsMax: 100 } as const;
  * not responded, because that member's last report keeps limiting the quota.
  */
 export function fallbackSpace(statuses: readonly NodeStatus[]): ClusterSpace | null {
-  if (!statuses.some(({ space }) => space?.fallback !== undefined)) return null;
+  if (!statuses.some(({ space, fallbackCapacity }) => space && fallbackCapacity)) return null;
   const { voters, outgoing, learners } = mostUpToDate(statuses)!.members;
   const responded: readonly number[] = statuses.map(({ id }) => id);
   if (![...voters, ...outgoing, ...learners].every((id) => responded.includes(id))) return null;
   return clusterSpace(
     statuses.map(({ space, ...status }) => ({
       ...status,
-      space: space && { ...space, quota: null, capacity: { ...space.capacity, ...space.fallback } },
+      space: space && {
+        ...space,
+        quota: null,
+        capacity: { ...space.capacity, ...status.fallbackCapacity },
+      },
     })),
   );
 }

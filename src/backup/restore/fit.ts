@@ -2,7 +2,6 @@
  * Predicts the size of the store after a restore, as the quota counts it (store/keys/quota.ts).
  */
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
-import type { SpaceBreakdown } from "../../client/status/node-status.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import { droppableBytesOf } from "../../operations/queues/job-record.ts";
@@ -18,6 +17,7 @@ import {
   savingsOf,
   sizeRulesAt,
 } from "../../operations/sizes/size-rules.ts";
+import type { SpaceBreakdown } from "../../protocol/status.ts";
 import { Batches, batchBytesMax } from "../batches.ts";
 
 export type SizeOptions = {

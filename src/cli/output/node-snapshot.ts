@@ -1,6 +1,6 @@
 /**
  * Formats a human-readable snapshot of a node's state, as printed by `cluster show` and on SIGUSR1.
- * The input is a node's status (see replica/describe.ts). The node may run a different release, so
+ * The input is a node's status (see protocol/status.ts). The node may run a different release, so
  * unknown fields are preserved.
  */
 import {

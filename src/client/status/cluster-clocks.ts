@@ -3,7 +3,6 @@
  * (see store/facts/time-of-day.ts).
  */
 import { formatRoughly } from "../../base/duration.ts";
-import { getField, type Sexp } from "../../base/sexpr.ts";
 import { type ClockStep, describeClockJump } from "../../operations/clock-operations.ts";
 
 /**
@@ -13,17 +12,6 @@ import { type ClockStep, describeClockJump } from "../../operations/clock-operat
 export type ClockSkew = { readonly node: number; readonly skewMs: number };
 
 const skewMsMax = 1000;
-
-/**
- * Extracts the clock skews from a node's status. The list is empty unless the node is a leader at
- * feature level 3 or higher.
- */
-export const clockSkewsOf = (status: Sexp): readonly ClockSkew[] =>
-  (getField(status, "clocks") ?? []).flatMap((item) => {
-    const [node, skew] = item.kind === "list" ? item.items : [];
-    if (node?.kind !== "integer" || skew?.kind !== "integer") return [];
-    return { node: node.value, skewMs: skew.value };
-  });
 
 /**
  * Returns a clause that describes the skewed clocks, or null if all clocks are within tolerance.
@@ -43,17 +31,6 @@ export type ClockJump = ClockStep & { readonly agoMs: number };
 const jumpAgeMsMax = 86_400_000;
 
 /**
- * Reads a node's status and returns the last wall-clock jump that the node observed while it was
- * the leader. Returns null if there was none.
- */
-export function clockJumpOf(status: Sexp): ClockJump | null {
-  const [step, ago, correction] = getField(status, "clock-jump") ?? [];
-  if (step?.kind !== "integer" || ago?.kind !== "integer") return null;
-  const isCorrection = correction?.kind === "integer" && correction.value === 1;
-  return { stepMs: step.value, isCorrection, agoMs: ago.value };
-}
-
-/**
  * Returns the most recent clock jump that any of the nodes reports, or null if there was none in
  * the last day.
  */
@@ -62,7 +39,9 @@ export function latestClockJump(
 ): ClockJump | null {
   const jumps = statuses.flatMap(({ clockJump }) => clockJump ?? []);
   const [latest] = jumps.sort((a, b) => a.agoMs - b.agoMs);
-  return latest !== undefined && latest.agoMs <= jumpAgeMsMax ? latest : null;
+  if (latest === undefined || latest.agoMs > jumpAgeMsMax) return null;
+  // `doctor --json` prints the properties in this order.
+  return { stepMs: latest.stepMs, isCorrection: latest.isCorrection, agoMs: latest.agoMs };
 }
 
 export const explainClockJump = (jump: ClockJump): string =>

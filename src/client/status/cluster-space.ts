@@ -14,9 +14,9 @@ import {
   smallItemsBytesOf,
 } from "../../machine/quota.ts";
 import type { TopUser } from "../../machine/shared-limits.ts";
-import type { CacheUsage } from "../../operations/cache-usage.ts";
+import type { SpaceBreakdown } from "../../protocol/status.ts";
 import { mostUpToDate } from "./cluster-status.ts";
-import type { NodeStatus, SpaceBreakdown } from "./node-status.ts";
+import type { NodeStatus } from "./node-status.ts";
 
 export type ClusterSpace = {
   readonly usedBytes: number;
@@ -44,7 +44,7 @@ export type ClusterSpace = {
   readonly quota: StateCapacity;
   readonly breakdown?: SpaceBreakdown;
   /** Absent below feature level 9. The evictions are those that one node has counted since it started. */
-  readonly caches?: CacheUsage;
+  readonly caches?: NonNullable<NodeStatus["caches"]>;
 };
 
 /**

@@ -8,7 +8,6 @@
  *   for space in the log (log-window.ts), and a read for a turn with time left (turn-budget.ts).
  */
 import type { LogIndex, Millis } from "../../base/ids.ts";
-import type { Sexp } from "../../base/sexpr.ts";
 import type { Proposal, WriteId } from "../../machine/state-machine.ts";
 import type { HeartbeatResponse } from "../../raft/message.ts";
 import type { RaftState } from "../../raft/state.ts";
@@ -17,7 +16,7 @@ import type { Backlog } from "../snapshots/backlog.ts";
 import { HeldBackMonitor } from "./held-back-monitor.ts";
 import { decodingLimits, requestLimits, workLimits } from "./limits.ts";
 import { isPreferred, LogThrottle } from "./log-throttle.ts";
-import { LogWindow } from "./log-window.ts";
+import { LogWindow, type WindowUse } from "./log-window.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RequestMemory } from "./request-memory.ts";
 import type { PendingRead } from "./requests.ts";
@@ -120,7 +119,7 @@ export class Admission {
     this.#applyBudget.lift();
   }
 
-  describeWindow(): readonly Sexp[] {
+  describeWindow(): WindowUse | undefined {
     return this.#window.describe();
   }
 

@@ -1,7 +1,6 @@
 /** Tells the operator which clients have had to wait for their turn for several seconds. */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
-import type { Sexp } from "../../base/sexpr.ts";
-import { formatHeldBack, heldBackToSexps } from "../../machine/held-back.ts";
+import { formatHeldBack } from "../../machine/held-back.ts";
 import { nameOfClient } from "../../machine/shared-limits.ts";
 import { type RaftState, reportEvent } from "../../raft/state.ts";
 import type { Counters } from "../counters.ts";
@@ -48,9 +47,9 @@ export class HeldBackMonitor {
     }
   }
 
-  describe(now: Millis): readonly Sexp[] {
+  describe(now: Millis): readonly string[] {
     this.#forgetOld(now);
-    return heldBackToSexps([...this.#heldAt.keys()]);
+    return [...this.#heldAt.keys()];
   }
 
   #forgetOld(now: Millis): void {

@@ -10,13 +10,14 @@
  */
 import { assert } from "../../base/assert.ts";
 import type { LogIndex, Millis, NodeId, Term } from "../../base/ids.ts";
-import { type Sexp, tagged } from "../../base/sexpr.ts";
 import type { HeartbeatResponse } from "../../raft/message.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { EntryId } from "../../raft/types.ts";
 import { workLimits } from "./limits.ts";
 import { type CommitSample, WindowStretch } from "./window-stretch.ts";
+
+export type WindowUse = { readonly sizeUs: number; readonly usedUs: number };
 
 /** The lowest of this many samples counts, so that a single stall does not widen the window. */
 const samplesMax = 4;
@@ -139,10 +140,10 @@ export class LogWindow {
   }
 
   /** Returns the window's field for the node's status. A lifted window has no size to report. */
-  describe(): readonly Sexp[] {
-    if (this.isLifted) return [];
+  describe(): WindowUse | undefined {
+    if (this.isLifted) return undefined;
     const sizeUs = Math.round(Math.max(this.#sizeUs, this.#stretchedUs));
-    return [tagged("log-window", tagged("size-us", sizeUs), tagged("used-us", this.#usedUs))];
+    return { sizeUs, usedUs: this.#usedUs };
   }
 
   /** Small writes get extra space, so they need not wait for a large write to leave the window. */

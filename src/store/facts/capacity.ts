@@ -9,7 +9,6 @@
  * Otherwise, the disk of one stopped node could keep the whole store from growing.
  */
 import { addMs, type FeatureLevel, featureLevel, type NodeId } from "../../base/ids.ts";
-import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
 import {
   type Capacity,
@@ -20,6 +19,7 @@ import {
 import { encodeCommand } from "../../operations/encoding.ts";
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
+import type { SpaceBreakdown } from "../../protocol/status.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
 import { fillsUpAt } from "../keys/level-room.ts";
@@ -46,15 +46,6 @@ export function capacityFact(
   ownCapacity: (level: FeatureLevel) => Capacity | null,
 ): Fact<Extract<Announcement, { kind: "capacity" }>> {
   const dropLog = new DropLog(host);
-  /** Describes what a restore and `cluster upgrade` need to know about the space at other levels. */
-  function describeOtherLevels(store: SizedKeys, capacity: Capacity): readonly Sexp[] {
-    const earlierBytes = ownCapacity(firstLevel)?.memoryBytes ?? capacity.memoryBytes;
-    const raise = { level: latestLevel, isAlone: host.members().length === 1 };
-    return [
-      ...(earlierBytes < capacity.memoryBytes ? [tagged("earlier-capacity", earlierBytes)] : []),
-      ...(fillsUpAt(store, raise, ownCapacity) ? [tagged("fills-up-at", latestLevel)] : []),
-    ];
-  }
   const capacityFor = (store: Store): Capacity | null => {
     const capacity = ownCapacity(store.level);
     return capacity !== null && store.keys.isNearlyExhausted ? asFull(capacity, store) : capacity;
@@ -103,28 +94,23 @@ export function capacityFact(
       if (current !== null && isSimilar(current, quota)) return null;
       return encodeCommand({ kind: "quota", quota });
     },
-    /**
-     * Describes space usage for the node's status, for example:
-     *
-     * ```
-     * (space (used 100) (quota (memory 900) (disk 900)) (capacity (memory 1200) (disk 1200)))
-     * ```
-     */
     describe() {
       const store = host.machine()?.store;
       const capacity = store === undefined ? null : capacityFor(store);
-      if (capacity === null || store === undefined) return [];
-      const quota = store.quota === null ? [] : [describeCapacity("quota", store.quota)];
-      const used = tagged("used", reportedStoreBytes(store));
-      const { jobs } = store.queues.droppable.dropped;
-      const dropped = jobs === 0 ? [] : [tagged("dropped-job-data", jobs)];
-      const own = describeCapacity("capacity", capacity);
-      const parts = [
-        ...dropped,
-        ...describeBreakdown(store),
-        ...describeOtherLevels(store, capacity),
-      ];
-      return [tagged("space", used, ...quota, own, ...parts)];
+      if (capacity === null || store === undefined) return {};
+      const earlierBytes = ownCapacity(firstLevel)?.memoryBytes ?? capacity.memoryBytes;
+      const raise = { level: latestLevel, isAlone: host.members().length === 1 };
+      const space = {
+        usedBytes: reportedStoreBytes(store),
+        quota: store.quota,
+        capacity,
+        droppedJobs: store.queues.droppable.dropped.jobs || undefined,
+        breakdown: describeBreakdown(store),
+        // A restore and `cluster upgrade` need to know about the space at other levels.
+        earlierCapacityBytes: earlierBytes < capacity.memoryBytes ? earlierBytes : undefined,
+        fillsUpAt: fillsUpAt(store, raise, ownCapacity) ? latestLevel : undefined,
+      };
+      return { space };
     },
   };
 }
@@ -141,21 +127,18 @@ function asFull(capacity: Capacity, store: Store): Capacity {
 
 /** Describes the parts of the store's size, if that size is more than a simple sum. Caches are
  * not among these parts, because a restore or an import can use their space. */
-function describeBreakdown(store: SizedKeys): readonly Sexp[] {
+function describeBreakdown(store: SizedKeys): SpaceBreakdown | undefined {
   const { indexBytes, droppable, droppableIndexBytes } = store.queues;
-  const savings = surcharge(store) === 0 ? [] : [tagged("savings", savedBytes(store))];
+  const hasSurcharge = surcharge(store) !== 0;
   const hasIndex = indexBytes > 0 && sizeRulesAt(store.level).chargesIndex;
-  if (savings.length === 0 && !hasIndex && cacheBytes(store) === 0) return [];
-  return [
-    tagged(
-      "breakdown",
-      tagged("stored", storedBytes(store)),
-      tagged("index", indexBytes),
-      tagged("droppable", droppable.bytes),
-      tagged("droppable-index", droppableIndexBytes),
-      ...savings,
-    ),
-  ];
+  if (!hasSurcharge && !hasIndex && cacheBytes(store) === 0) return undefined;
+  return {
+    storedBytes: storedBytes(store),
+    indexBytes,
+    droppableBytes: droppable.bytes,
+    droppableIndexBytes,
+    savedBytes: hasSurcharge ? savedBytes(store) : undefined,
+  };
 }
 
 const isSimilar = (a: Capacity, b: Capacity): boolean =>
@@ -164,9 +147,3 @@ const isSimilar = (a: Capacity, b: Capacity): boolean =>
   a.historyBytes === b.historyBytes &&
   scarceResource(a) === scarceResource(b) &&
   Math.abs(a.diskBytes - b.diskBytes) <= diskTolerance * a.diskBytes;
-
-function describeCapacity(name: string, capacity: Capacity): Sexp {
-  const { memoryBytes, diskBytes, surchargeBytes } = capacity;
-  const extra = surchargeBytes === undefined ? [] : [tagged("surcharge", surchargeBytes)];
-  return tagged(name, tagged("memory", memoryBytes), tagged("disk", diskBytes), ...extra);
-}

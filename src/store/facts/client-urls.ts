@@ -4,7 +4,6 @@
  * that are unreachable. If no member has client URLs, nothing is sent or written.
  */
 import { featureLevel } from "../../base/ids.ts";
-import { list, tagged } from "../../base/sexpr.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
 import { encodeCommand } from "../../operations/encoding.ts";
 import type { ClientUrls } from "../../protocol/client-urls.ts";
@@ -47,14 +46,7 @@ export function clientUrlsFact(
       if (format(members) === format(replicated())) return null;
       return encodeCommand({ kind: "client-urls", members });
     },
-    /**
-     * Lists each member's URLs for the node's status, for example
-     * `(client-urls (1 "http://10.0.0.1:2379") …)`.
-     */
-    describe(heard) {
-      const members = known(heard).map(({ id, urls }) => list(id, ...urls));
-      return members.length === 0 ? [] : [tagged("client-urls", ...members)];
-    },
+    describe: (heard) => ({ clientUrls: known(heard) }),
   };
 }
 

@@ -6,7 +6,6 @@
  * node falls back to the capacity that it would have without the limit.
  */
 import type { FeatureLevel } from "../../base/ids.ts";
-import { tagged } from "../../base/sexpr.ts";
 import { type Capacity, quotaWarningShare } from "../../machine/quota.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
@@ -58,8 +57,7 @@ export function fallbackCapacityFact(
       const level = host.machine()?.store.level;
       if (level === undefined) return fact.describe(heard);
       const { memoryBytes, diskBytes } = fallback.capacity(level);
-      const sizes = [tagged("memory", memoryBytes), tagged("disk", diskBytes)];
-      return [...fact.describe(heard), tagged("fallback-capacity", ...sizes)];
+      return { ...fact.describe(heard), fallbackCapacity: { memoryBytes, diskBytes } };
     },
   };
 }

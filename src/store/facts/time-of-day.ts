@@ -9,7 +9,6 @@
  * "time" command has compensated for the lost time.
  */
 import type { Millis, Term } from "../../base/ids.ts";
-import { list, type Sexp, tagged } from "../../base/sexpr.ts";
 import { timeLevel } from "../../machine/feature-level.ts";
 import { type ClockStep, describeClockJump } from "../../operations/clock-operations.ts";
 import { encodeCommand } from "../../operations/encoding.ts";
@@ -31,9 +30,6 @@ type LoggedTime = {
 };
 
 type Jump = ClockStep & { readonly at: Millis };
-
-const formatJump = ({ stepMs, at, isCorrection }: Jump, now: Millis): Sexp =>
-  tagged("clock-jump", stepMs, Math.round(now - at), Number(isCorrection));
 
 /**
  * Creates the `Fact` (information that members exchange) that polls the other nodes' clocks and
@@ -113,22 +109,18 @@ export function timeOfDayFact(
           clockLimits.lostMsMax,
     },
     command: nextCommand,
-    /**
-     * Describes the clocks for the node's status. In `(clock-jump -3600000 5000 0)`, the numbers
-     * are the size of the last jump, the time since that jump, and a flag that is 1 if the jump was
-     * a correction. The leader also reports how many milliseconds each node's clock is ahead of the
-     * store's time: `(clocks (1 0) (2 -3500))`.
-     */
     describe(heard) {
       const { own } = poll;
-      const jumps = jump === null ? [] : [formatJump(jump, host.now())];
-      if (own === null || logged === null || logged.term !== host.leadership()?.term) return jumps;
+      const clockJump = jump && { ...jump, agoMs: Math.round(host.now() - jump.at) };
+      if (own === null || logged === null || logged.term !== host.leadership()?.term)
+        return { clockJump };
       const ownAheadMs = own.offset - logged.unixOffset;
       const skews = [...poll.skewsOf(heard, host.now())].sort(([a], [b]) => a - b);
-      const items = skews.map(([id, { min, max }]) =>
-        list(id, Math.round(Math.min(Math.max(0, ownAheadMs + min), ownAheadMs + max)) || 0),
-      );
-      return [tagged("clocks", ...items), ...jumps];
+      const clocks = skews.map(([node, { min, max }]) => ({
+        node,
+        skewMs: Math.round(Math.min(Math.max(0, ownAheadMs + min), ownAheadMs + max)),
+      }));
+      return { clocks, clockJump };
     },
   };
 }

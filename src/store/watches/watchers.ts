@@ -19,7 +19,6 @@ import {
   previousRevision,
   type Revision,
 } from "../../base/ids.ts";
-import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
 import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
 import type { KeyVersion } from "../../operations/command.ts";
@@ -39,6 +38,7 @@ import {
   watchRequestSchema,
 } from "../../operations/watch-messages.ts";
 import type { TransferMessage } from "../../protocol/reliable-transfer.ts";
+import type { StatusValues } from "../../protocol/status.ts";
 import type { Route } from "../../protocol/stream/status.ts";
 import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
 import type { StoreAccess } from "../access/store-access.ts";
@@ -131,16 +131,15 @@ export class WatcherGroup implements MachineService {
     ];
   }
 
-  describe(): readonly Sexp[] {
-    return [
-      tagged(
-        "watches",
-        tagged("watchers", this.#watchers.size),
-        tagged("first", this.#table.firstKnownRevision),
-        tagged("filters", this.#scans?.filterCount ?? 0),
-        tagged("kept-bytes", this.#scans?.keptBytes ?? 0),
-      ),
-    ];
+  describe(): StatusValues<"watches"> {
+    return {
+      watches: {
+        watchers: this.#watchers.size,
+        firstRevision: this.#table.firstKnownRevision,
+        filters: this.#scans?.filterCount ?? 0,
+        keptBytes: this.#scans?.keptBytes ?? 0,
+      },
+    };
   }
 
   onMessage(

@@ -1,8 +1,8 @@
 /** Tests how long a node keeps snapshots for backups, and how it limits the reads from them. */
 import { expect, mock, test } from "bun:test";
 import { logIndex, millis, revision } from "../../../src/base/ids.ts";
-import { formatSexp } from "../../../src/base/sexpr.ts";
 import { type BackupQuery, backupResponseSchema } from "../../../src/protocol/backup-messages.ts";
+import { fullStatus } from "../../../src/protocol/status.ts";
 import { BackupServer, backupServerLimits } from "../../../src/replica/backup-server.ts";
 import { ChunkReader, type SnapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
 
@@ -88,9 +88,9 @@ test("if the next snapshot would not fit on the disk, only the current one is ke
 
 test("the status shows the backup report with the most recent data, and its age increases over time", () => {
   const { server, ask } = createServer();
-  const status = (now: number) => server.describe(millis(now)).map((field) => formatSexp(field));
-  expect(status(0)).toEqual([]);
+  const status = (now: number) => fullStatus.format({ backup: server.describe(millis(now)) });
+  expect(status(0)).toBe("(node)");
   expect(ask(1000, { kind: "stored", revision: revision(9), ageMs: 300 })).toBe("noted");
   ask(2000, { kind: "stored", revision: revision(4), ageMs: 5000 });
-  expect(status(3000)).toEqual(["(backup (revision 9) (age-ms 2300))"]);
+  expect(status(3000)).toBe("(node (backup (revision 9) (age-ms 2300)))");
 });

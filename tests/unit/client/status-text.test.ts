@@ -4,7 +4,6 @@
  */
 
 import { expect, test } from "bun:test";
-import { parseSexp } from "../../../src/base/sexpr.ts";
 import {
   combineStatuses,
   mostUpToDate,
@@ -12,19 +11,14 @@ import {
   unaskedMembers,
 } from "../../../src/client/status/cluster-status.ts";
 import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
-import { parseShortStatus } from "../../../src/protocol/short-status.ts";
-import { describeForClients } from "../../../src/replica/describe.ts";
+import { shortStatus } from "../../../src/protocol/status.ts";
 import recorded from "../../support/fixtures/statuses.json";
 
 const needed = ["(role leader)", "(term 3)", "(commit 40)", "(log (last 42))"];
 const textWith = (...fields: string[]) => `(node 2 ${[...needed, ...fields].join(" ")})`;
 const noMembers = { voters: [], outgoing: [], learners: [], isChanging: false };
+const unreported = { unheard: [], isLevelSettled: false, awaitsRestore: false, identity: null };
 const at = (id: number | null, port: number) => ({ id, address: { host: "db", port } });
-
-function shortPartOf(text: string) {
-  const { slowdown, ...fields } = parseStoreStatus(text)!;
-  return slowdown === null ? fields : { ...fields, slowdown };
-}
 
 test.each([
   ["f6f3598a", "0.1.0", 1, null],
@@ -42,12 +36,20 @@ test.each([
     revision: 2,
     identity,
   };
-  expect(parseStoreStatus(short)).toEqual({ ...expected, slowdown: null });
+  expect(parseStoreStatus(short)).toEqual({
+    ...unreported,
+    ...expected,
+    slowdown: null,
+    // The first releases answer the poll with their full status.
+    role: level < 3 ? "leader" : undefined,
+    isReplaying: false,
+    store: expect.objectContaining({ revision: 2, keys: 1 }),
+  });
   expect(parseNodeStatus(full)).toMatchObject({ ...expected, role: "leader" });
 });
 
 test("the short status survives a round trip through formatting and parsing", () => {
-  const addresses = new Map([[3, "db:3"]]);
+  const addresses = [{ id: 3, address: "db:3" }];
   for (const slowdown of [null, { cause: "lag", node: 3 }, { cause: "snapshot", node: 2 }]) {
     for (const release of [null, "1.2.3"]) {
       const status = {
@@ -59,7 +61,7 @@ test("the short status survives a round trip through formatting and parsing", ()
         slowdown,
         ...(release !== null && { replyBytesMax: 1 << 21 }),
       };
-      expect(parseShortStatus(parseSexp(describeForClients(status, [])))).toEqual(status);
+      expect(shortStatus.parse(shortStatus.format(status))).toEqual({ ...unreported, ...status });
     }
   }
 });
@@ -85,18 +87,36 @@ test("a status with only the required fields is attributed to release 0.1.0", ()
   });
 });
 
+const firstSnapshot = { last: { index: 1, term: 1 }, bytes: 0 };
 const room = { memoryBytes: 8, diskBytes: 7 };
 const capacity = "(capacity (memory 8) (disk 7))";
 test.each([
   ["(applied 39)", { applied: 39 }],
   ["(leader 5)", { leader: 5 }],
-  ['(store (revision 9) (hash "0f"))', { revision: 9, contentHash: "0f" }],
-  ["(snapshot (last 30 2) (bytes 99))", { snapshot: 30, snapshotBytes: 99 }],
+  [
+    '(store (revision 9) (hash "0f"))',
+    {
+      revision: 9,
+      contentHash: "0f",
+      store: { revision: 9, hash: "0f", keys: 0, sessions: 0, leases: 0 },
+    },
+  ],
+  [
+    "(snapshot (last 30 2) (bytes 99))",
+    {
+      snapshot: 30,
+      snapshotBytes: 99,
+      currentSnapshot: { last: { index: 30, term: 2 }, bytes: 99 },
+    },
+  ],
   [
     "(members (voters 1 x 2) (outgoing 3) (learners 4))",
-    { members: { voters: [1, 2], outgoing: [3], learners: [4], isChanging: false } },
+    {
+      members: { voters: [1, 2], outgoing: [3], learners: [4], isChanging: false },
+      configuration: { voters: [1, 2], outgoing: [3], learners: [4], former: [] },
+    },
   ],
-  ["(changing)", { members: { ...noMembers, isChanging: true } }],
+  ["(changing)", { members: { ...noMembers, isChanging: true }, changing: { index: 0 } }],
   [
     '(addresses (1 "db:1") (0 "db:2") (x "db:3") (4 "?") (5 db) (6) () (12 "db:7"))',
     { addresses: [at(1, 1), at(12, 7)] },
@@ -112,15 +132,24 @@ test.each([
     },
   ],
   ['(secrets "a" 1 "b")', { secrets: ["a", "b"] }],
-  ["(followers (1 (match 7)) (3) (x (match 1)) () 4)", { matches: new Map([[1, 7]]) }],
-  ["(disk stalled)", { isDiskStalled: true }],
+  [
+    "(followers (1 (match 7)) (3) (x (match 1)) () 4)",
+    { matches: new Map([[1, 7]]), followers: [{ id: 1, match: 7 }] },
+  ],
+  ["(disk stalled)", { isDiskStalled: true, disk: "stalled" }],
   ["(disk fine)", {}],
   ["(slows-writes lag 3)", { slowdown: { cause: "lag", node: 3 } }],
   ["(slows-writes weather 3)", {}],
   ["(slows-writes lag x)", {}],
   ['(gateway-problems "(level 9)")', { gatewayProblems: ["(level 9)"] }],
-  ["(loading-snapshot (last 1 1))", { isLoading: true }],
-  ["(receiving-snapshot (last 1 1))", { isCatchingUp: true }],
+  [
+    "(loading-snapshot (last 1 1))",
+    { isLoading: true, loadingSnapshot: { ...firstSnapshot, loadedBytes: 0 } },
+  ],
+  [
+    "(receiving-snapshot (last 1 1))",
+    { isCatchingUp: true, receivingSnapshot: { ...firstSnapshot, receivedBytes: 0 } },
+  ],
   ["(catching-up)", { isCatchingUp: true }],
   ["(unconfirmed-by 1 3)", { unconfirmedBy: [1, 3] }],
   [
@@ -150,7 +179,7 @@ test.each([
     const text = textWith(field);
     const expected = { ...parseNodeStatus(textWith()), ...changed };
     expect(parseNodeStatus(text)).toEqual(expected);
-    expect(expected).toMatchObject(shortPartOf(text));
+    expect(expected).toMatchObject(parseStoreStatus(text));
   },
 );
 

@@ -2,8 +2,9 @@
 import { expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
-import { describeConfiguration, describeState } from "../../../src/raft/describe.ts";
+import { fullStatus } from "../../../src/protocol/status.ts";
 import type { Message } from "../../../src/raft/message.ts";
+import { describeConfiguration, describeState } from "../../../src/replica/raft-status.ts";
 import {
   appendAccepted,
   appendRejected,
@@ -18,7 +19,8 @@ import {
 } from "../../support/harness/solo.ts";
 import { describeMessage } from "../../support/simulator/describe-message.ts";
 
-const text = (solo: Solo): string => describeState(solo.state).map(formatSexp).join(" ");
+const text = (solo: Solo): string =>
+  fullStatus.format(describeState(solo.state)).slice("(node ".length, -1);
 
 test("a follower shows its term, vote, leader, log and members", () => {
   const solo = new Solo({ log: [1, 2], term: 3, votedFor: 2 });

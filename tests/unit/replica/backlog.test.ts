@@ -124,7 +124,7 @@ class Trio {
       const running = [...cluster.servers.values()].filter(({ replica }) => replica !== null);
       seen.peakBytes = Math.max(seen.peakBytes, ...running.map(backlogOf));
       const slowdown = parseNodeStatus(replicaOf(this.leader).describe())?.slowdown;
-      if (slowdown !== undefined) seen.causes.add(`${slowdown.cause} ${slowdown.node}`);
+      if (slowdown != null) seen.causes.add(`${slowdown.cause} ${slowdown.node}`);
     }
     expect(replicaOf(this.leader).state).toMatchObject({ term, role: { kind: "leader" } });
     return seen;

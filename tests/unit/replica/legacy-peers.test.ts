@@ -1,7 +1,6 @@
 /** Tests who may use the legacy handshake in a simulated cluster, and what the operator is told. */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { formatSexp } from "../../../src/base/sexpr.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import {
   formatLegacyHandshakeUse,
@@ -9,6 +8,7 @@ import {
 } from "../../../src/diagnostics/legacy-handshake.ts";
 import { latestLevel, noiseLevel } from "../../../src/machine/feature-level.ts";
 import { putOperation } from "../../../src/operations/command.ts";
+import { fullStatus } from "../../../src/protocol/status.ts";
 import { LegacyPeers } from "../../../src/replica/legacy-peers.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 
@@ -117,7 +117,7 @@ test("many refused clients cause one warning a minute and a short list, which ex
     expect.stringMatching(/a client at 10.0.0.0:5000.*turned off; upgrade that client/),
     expect.stringContaining("10.0.0.60:5000"),
   ]);
-  const listedAt = (now: number) => peers.describe(now).map(formatSexp).join().match(/host/g);
+  const listedAt = (now: number) => fullStatus.format(peers.describe(now)).match(/host/g);
   expect(listedAt(100_000)).toHaveLength(8);
   expect(listedAt(99_000 + hourMs)).toHaveLength(1);
   expect(listedAt(100_000 + hourMs)).toBeNull();

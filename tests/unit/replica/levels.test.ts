@@ -382,7 +382,7 @@ describe("a key under the caches' prefix", () => {
 
   test("does not hold back the lower levels", () => {
     const status = parseNodeStatus(leaderAtEighthLevel().lone.replica.describe());
-    const statuses = [1, 2, 3].map((id) => ({ ...status, id, level: 6, hasReservedKeys: true }));
+    const statuses = [1, 2, 3].map((id) => ({ ...status, id, level: 6, reservedKeys: 1 }));
     expect(clusterLevel(statuses).possible).toBe(8);
   });
 });

@@ -6,7 +6,6 @@
 import { describe, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { formatSexp } from "../../../src/base/sexpr.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { childSchema } from "../../../src/operations/access-commands.ts";
 import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
@@ -14,6 +13,7 @@ import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { covers, keyInterval, prefixGrants } from "../../../src/operations/rights.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
+import { fullStatus } from "../../../src/protocol/status.ts";
 import { actorOfAuthor } from "../../../src/store/access/actors.ts";
 import { capacityFact } from "../../../src/store/facts/capacity.ts";
 import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
@@ -416,16 +416,16 @@ test("a recovery does not turn existing keys into entries", () => {
 });
 
 describe("what operators see", () => {
-  const status = (bench) => storeDefinition().describeInFull(bench.machine).map(formatSexp);
+  const status = (bench) => fullStatus.format(storeDefinition().describeInFull(bench.machine));
 
   test("the status has the caches' size and evictions, or the keys that block level 9", () => {
     const [current, old] = [new Bench().setQuota(4000), new Bench(8)];
-    expect(status(old)).toEqual([]);
+    expect(status(old)).toBe("(node)");
     for (const bench of [current, old])
       for (const name of "abc") bench.write(put(entry(name), 1000));
     const bytes = 2 * (160 + 2 * entry("a").length + 1000);
-    expect(status(current)).toEqual([`(caches (bytes ${bytes}) (entries 2) (evictions 1))`]);
-    expect(status(old)).toEqual(["(reserved-keys 3)"]);
+    expect(status(current)).toBe(`(node (caches (bytes ${bytes}) (entries 2) (evictions 1)))`);
+    expect(status(old)).toBe("(node (reserved-keys 3))");
     const { pacing } = current.machine;
     expect([pacing.memoryBytes(), pacing.evictableBytes()]).toEqual([bytes, bytes]);
   });
@@ -433,11 +433,11 @@ describe("what operators see", () => {
   test("the breakdown of the space, which a restore relies on, leaves the caches out", () => {
     const bench = new Bench().setQuota(100_000);
     const space = () =>
-      formatSexp(
+      fullStatus.format(
         capacityFact(
           { machine: () => bench.machine, members: () => [1] },
           () => bench.store.quota,
-        ).describe()[0],
+        ).describe(),
       );
     bench.write(put("a", 27));
     expect(space()).not.toContain("breakdown");

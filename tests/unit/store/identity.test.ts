@@ -3,11 +3,12 @@ import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { featureLevel, logIndex, millis, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { formatSexp } from "../../../src/base/sexpr.ts";
 import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
-import { identityOfSexp, identityToSexp } from "../../../src/operations/identity.ts";
+import { identityToSexp } from "../../../src/operations/identity.ts";
 import { chooseStoreId, chooseSuccessor } from "../../../src/operations/revision-jump.ts";
 import { validateOperation } from "../../../src/operations/validation.ts";
+import { fullStatus } from "../../../src/protocol/status.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 import { put } from "./session-store.ts";
@@ -171,7 +172,9 @@ test("the store's identity survives a snapshot and a round trip through the stat
   store.restart();
   expect(store.identity).toEqual(identity);
   expect(store.register()).toBe(identity.id + store.log.length);
-  expect(identityOfSexp(parseSexp(formatSexp(identityToSexp(identity))))).toEqual(identity);
+  expect(fullStatus.parse(`(node 1 ${formatSexp(identityToSexp(identity))})`).identity).toEqual(
+    identity,
+  );
 });
 
 describe("a restore", () => {

@@ -12,8 +12,8 @@
 import { formatClusterId } from "../../../base/ids.ts";
 import { headSymbol, type Sexp, symbol, tagged } from "../../../base/sexpr.ts";
 import { replyToSexp } from "../../../operations/sexpr.ts";
-import { describeConfiguration } from "../../../raft/describe.ts";
 import type { Entry, HardState } from "../../../raft/types.ts";
+import { describeConfiguration } from "../../../replica/raft-status.ts";
 import type { SegmentHeader } from "../../../storage/record.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Colors, noColors, type Output } from "../../output/output.ts";

@@ -8,7 +8,7 @@ import { exitCodes } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
 import { formatSexp, tagged } from "../../../base/sexpr.ts";
 import { identityJson } from "../../../operations/identity.ts";
-import { describeConfiguration } from "../../../raft/describe.ts";
+import { describeConfiguration } from "../../../replica/raft-status.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
 import { SnapshotDecoder, type SnapshotPart } from "../../../storage/snapshot.ts";
 import { sectionName } from "../../../store/snapshot-sections.ts";

@@ -12,7 +12,7 @@ import {
   noIdentity,
   type StoreIdentity,
 } from "../../../operations/identity.ts";
-import { describeConfiguration } from "../../../raft/describe.ts";
+import { describeConfiguration } from "../../../replica/raft-status.ts";
 import type { SegmentHeader } from "../../../storage/record.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";
 import type { Store } from "../../../store/store.ts";
