@@ -152,7 +152,8 @@ export const freedBytesMin = 16 << 10;
 /**
  * Immediately frees a large buffer, so that the next allocation can reuse the memory. If buffers
  * were left to the garbage collector, every new buffer would need fresh pages from the operating
- * system.
+ * system, which causes page faults, and the garbage could push a node over its memory limit. Large
+ * socket buffers, large cipher buffers and the slabs of large values are freed in this way.
  *
  * A freed buffer must never be read again, and `bytes` is empty afterwards. Nothing is freed if
  * `bytes` covers only part of its buffer.

@@ -6,6 +6,9 @@
  * handshake, encryption or acknowledgements. In-process clients have operator rights, since the
  * node's secret would give them those rights anyway.
  *
+ * Both threads sleep between calls. Busy-waiting for the next call would take CPU time away from the
+ * application, and the only significant speedup would be for `get` calls on Node.js.
+ *
  * A batch consists of a marker byte followed by the messages of one `send` call. Each message is:
  * client number (u32), kind (u8), length (u32), body. Each side keeps a counter of received bytes
  * in shared memory, so the sender knows how many bytes are in flight.

@@ -1,6 +1,8 @@
 /**
  * Collects the garbage that an embedded node's backup leaves on the application's thread. The backup
  * copies each byte several times, and the runtime would let those copies grow to about 100 MiB.
+ * With these collections, it needs memory only for its code and a few pages in flight, and for S3
+ * also for the runtime's `fetch` and one part of an upload.
  *
  * The heap belongs to the application, which must not be paused for long. We therefore collect the
  * young generation, whose cost does not depend on the heap's size, and the whole heap only while it

@@ -27,8 +27,8 @@ export const garbageLimits = {
    * Relaxes the collection thresholds when plenty of memory is free. The thresholds
    * `growthBytesMin`, `uncheckedBytesMax` and `uncheckedWorkBytesMax` are tuned for a process near
    * its memory limit. Each is multiplied by `clamp(unused memory / unitBytes, 1, factorMax)`.
-   * Without this factor, a busy node would always spend the maximum allowed time (`timeShareMax`)
-   * on collections.
+   * Far below the limit, a full collection thus needs 32 MiB of growth instead of 8 MiB. Without
+   * this factor, a busy node would always spend a tenth of its time (`timeShareMax`) on collections.
    */
   slack: { unitBytes: 128 << 20, factorMax: 4 },
   /**

@@ -2,7 +2,11 @@
  * Tunes the JIT compilation thresholds for a node's process. A single put request runs about 800
  * functions, and calls each of them only a few times. The lower JIT tiers therefore pay off early,
  * while the top tier pays off only under sustained load (see docs/reference/performance.md). Bun
- * reads the JIT options only at startup, and only from environment variables.
+ * reads the JIT options only at startup, and only from environment variables, so on Linux a
+ * standalone node re-executes itself.
+ *
+ * Bun's `--compile-jit-policy` option is not enough, because it can only make the optimization tiers
+ * start later. If the middle tier starts later, the first puts after startup are slower.
  */
 import { readFileSync, statSync } from "node:fs";
 import { type Ffi, loadFfi } from "./bun-modules.ts";

@@ -3,6 +3,10 @@
  * writing a snapshot. As a result, restart time depends on the size of the state rather than on the
  * number of operations processed. The log size limits in `SnapshotSettings` still apply as well.
  *
+ * While a large store is being filled, a node writes a snapshot each time the store doubles in size.
+ * Skipping these snapshots would save a tenth of the CPU time if the values are large, but every
+ * later startup would take 45% longer.
+ *
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
  */
