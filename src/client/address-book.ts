@@ -74,6 +74,21 @@ export class AddressBook<Entry extends AddressEntry> {
     return entry;
   }
 
+  /** Adds an address that the application or its gateway has supplied at the start. */
+  addInitial({ id, address }: NodeAddress, origin: "configuration" | "gateway"): void {
+    const entry = this.getOrAdd(address);
+    entry.id = id;
+    entry.origin = origin;
+  }
+
+  /** Adds addresses to try. Like former ones, they are forgotten unless a member turns up there. */
+  addUnconfirmed(addresses: readonly Address[]): void {
+    const unknown = addresses.filter((address) => this.find(address) === null);
+    // They count as listed until all have been added, so that they do not replace each other.
+    const added = unknown.map((address) => this.addMember({ id: null, address }));
+    for (const entry of added) if (entry !== null) entry.isListed = false;
+  }
+
   /**
    * Adds an address as listed. If the book is full, the address replaces one that is not listed.
    * Returns null if there is no such address.
