@@ -266,40 +266,30 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   /**
    * Proposes the turn's requests and checks the timers. This runs after all inputs have been
    * handled, so a message from the leader can still reset the election timer before it is checked.
+   *
+   * The comments on the steps state the order that they need. A new step that appends no entry
+   * usually belongs in `#runUpkeep`.
    */
   #propose({ isFlooded }: Turn): void {
-    const { now, state, lifeCycle, leaderMonitor, plannedStop, clientService } = this.#components;
-    const { levels, identityHandshake, snapshots, backupServer, catchUp, pace } = this.#components;
-    const { saturation, facts, timerProposer, idle, step, transport, removal } = this.#components;
-    if (lifeCycle.isRunning) leaderMonitor.advance(now);
-    plannedStop.advance(now);
-    this.#handleRequests();
-    if (isFlooded) clientService.admission.onFlooded();
+    const { now, levels, identityHandshake } = this.#components;
+    this.#advanceFailover();
+    this.#handleRequests(isFlooded);
     this.#tickRaft(isFlooded);
     // The tick elects a single server, whose first write must already contain its level.
     levels.advanceFounding(now, identityHandshake.unconfirmed.length > 0);
-    snapshots.activateCompleted(now);
-    backupServer.protectDisk();
-    // To serve watches, the service needs an upper bound on how stale the local state is. A recent
-    // read index provides that bound.
-    const ageMsMax = this.#components.service?.ageMsMax ?? null;
-    if (ageMsMax !== null) clientService.requestReadIndexIfOlder(now, ageMsMax);
-    catchUp.advance(now);
-    pace.advance();
-    saturation.advance();
-    // Propose per-member information (fact-keeper.ts) before timer commands such as lease
-    // expirations. The information cannot be proposed while a timer command is in flight. In the
-    // opposite order, a steady stream of expirations could delay it indefinitely.
-    for (const fact of facts) fact.advance(now);
-    timerProposer.propose(now);
-    clientService.startReads(now);
-    const { mayIdle } = idle;
-    step(state, now, { kind: "flush", routeTo: transport.routeTo, mayIdle });
-    this.#components.applyConfiguration();
-    removal.advance();
+    this.#runUpkeep();
+    this.#proposeOwnCommands();
+    this.#flushRaft();
   }
 
-  #handleRequests(): void {
+  /** Finds out whether a new leader is expected. If so, `#handleRequests` holds the requests. */
+  #advanceFailover(): void {
+    const { now, lifeCycle, leaderMonitor, plannedStop } = this.#components;
+    if (lifeCycle.isRunning) leaderMonitor.advance(now);
+    plannedStop.advance(now);
+  }
+
+  #handleRequests(isFlooded: boolean): void {
     const { now, preconditions, idle, facts, clientService } = this.#components;
     let isPrepared = true;
     for (const fact of preconditions) isPrepared = fact.prepareRequests(now) && isPrepared;
@@ -309,6 +299,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (idle.hasWoken) for (const fact of facts) fact.advance(now);
     if (isPrepared) clientService.handleRequests(now);
     else clientService.holdRequests();
+    // This discards the idle time that `handleRequests` has just started to measure.
+    if (isFlooded) clientService.admission.onFlooded();
   }
 
   #tickRaft(isFlooded: boolean): void {
@@ -318,6 +310,51 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (isFlooded && state.role.kind === "leader") return;
     const isStalled = persister.isStalled(now) && !persister.waitsOutStalls;
     step(state, now, { kind: isStalled ? "disk-stalled" : "tick" });
+  }
+
+  /**
+   * Runs the steps that need no order among themselves. They follow the tick, which updates Raft's
+   * clock and role. They precede the flush, because they can ask for a read index or step down.
+   */
+  #runUpkeep(): void {
+    const { now, snapshots, backupServer, clientService, catchUp, pace } = this.#components;
+    const { saturation } = this.#components;
+    snapshots.activateCompleted(now);
+    backupServer.protectDisk();
+    // To serve watches, the service needs an upper bound on how stale the local state is. A recent
+    // read index provides that bound.
+    const ageMsMax = this.#components.service?.ageMsMax ?? null;
+    if (ageMsMax !== null) clientService.requestReadIndexIfOlder(now, ageMsMax);
+    catchUp.advance(now);
+    pace.advance();
+    saturation.advance();
+  }
+
+  /**
+   * Proposes the commands that no client has asked for. This follows the tick, so a leader that has
+   * lost its quorum or its disk steps down before it can expire a lease.
+   */
+  #proposeOwnCommands(): void {
+    const { now, facts, timerProposer } = this.#components;
+    // Propose per-member information (fact-keeper.ts) before timer commands such as lease
+    // expirations. The information cannot be proposed while a timer command is in flight. In the
+    // opposite order, a steady stream of expirations could delay it indefinitely.
+    for (const fact of facts) fact.advance(now);
+    timerProposer.propose(now);
+  }
+
+  /**
+   * Lets Raft create the messages for the turn's entries and reads. This comes last, because a later
+   * entry or read would not be sent until the next turn.
+   */
+  #flushRaft(): void {
+    const { now, state, clientService, idle, step, transport, removal } = this.#components;
+    clientService.startReads(now);
+    const { mayIdle } = idle;
+    step(state, now, { kind: "flush", routeTo: transport.routeTo, mayIdle });
+    // The flush can continue a membership change, so these two steps follow it.
+    this.#components.applyConfiguration();
+    removal.advance();
   }
 
   /**
@@ -452,6 +489,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return pacing.canReclaim();
   }
 
+  /**
+   * Returns the earliest deadline of Raft and the components. Heartbeats would usually hide a
+   * missing one, so tests/unit/replica/deadlines.test.ts checks that every component's method whose
+   * name ends in "Deadline" counts here.
+   */
   #wakeAt(canReclaim: boolean): Millis {
     const { now, state, applier, idle, preconditions, lifeCycle, persister } = this.#components;
     const { settings, leaderMonitor, plannedStop, transport, identityHandshake } = this.#components;
