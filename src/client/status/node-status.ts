@@ -19,7 +19,7 @@ import type { NodeAddress } from "../nodes.ts";
 type Extended<Fields, Derived> = Omit<Fields, keyof Derived> & Derived;
 
 /** The fields that a client reads from every status, whether short or full. */
-export type StoreStatus = Extended<ShortStatusFields, DerivedFromShort>;
+export type StoreStatus = Extended<Omit<ShortStatusFields, "role">, DerivedFromShort>;
 
 type DerivedFromShort = {
   readonly addresses: readonly NodeAddress[];
@@ -88,7 +88,7 @@ export function parseStoreStatus(text: string): StoreStatus | null {
 }
 
 /** Returns null if a feature level is malformed. */
-function storeStatusOf(fields: ShortStatusFields): StoreStatus | null {
+function storeStatusOf({ role, ...fields }: ShortStatusFields): StoreStatus | null {
   // Release 0.1.0 reports neither level, and a node that is repairing its journal omits `level`.
   const { level = firstLevel, supportedLevel = firstLevel } = fields;
   if (level === null || supportedLevel === null) return null;
@@ -102,7 +102,7 @@ function storeStatusOf(fields: ShortStatusFields): StoreStatus | null {
     level,
     supportedLevel,
     revision: fields.store?.revision ?? null,
-    isReplaying: fields.role === replayingRole,
+    isReplaying: role === replayingRole,
   };
 }
 

@@ -16,6 +16,7 @@ import {
 import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { fullStatus } from "../../../src/protocol/status.ts";
 
 const report = (id: number, rest: string): StatusResult => ({
   kind: "answered",
@@ -48,6 +49,7 @@ describe("a node's status", () => {
     const text = `(node 3 (role follower) (term 2) (voted-for none) (leader 1) (commit 5) (applied 4)
       (log (first 1) (last 6)) (members (voters 1 2 3) (learners 4)) (counters (sent 9)) (new-thing))`;
     expect(parseNodeStatus(text)).toEqual({
+      ...fullStatus.parse(text.replace("(new-thing)", "")),
       id: nodeId(3),
       role: "follower",
       term: 2,

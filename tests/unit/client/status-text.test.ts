@@ -40,8 +40,6 @@ test.each([
     ...unreported,
     ...expected,
     slowdown: null,
-    // The first releases answer the poll with their full status.
-    role: level < 3 ? "leader" : undefined,
     isReplaying: false,
     store: expect.objectContaining({ revision: 2, keys: 1 }),
   });
