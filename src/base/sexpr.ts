@@ -110,7 +110,9 @@ export function headSymbol(value: Sexp): string | null {
  */
 export function findField(items: readonly Sexp[], name: string): readonly Sexp[] | null {
   for (const item of items) {
-    if (item.kind === "list" && headSymbol(item) === name) return item.items.slice(1);
+    if (item.kind !== "list") continue;
+    const head = item.items[0];
+    if (head?.kind === "symbol" && head.name === name) return item.items.slice(1);
   }
   return null;
 }

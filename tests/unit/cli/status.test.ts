@@ -76,6 +76,7 @@ describe("a node's status", () => {
       isDiskStalled: false,
       isDiskFull: false,
       isLoading: false,
+      isReplaying: false,
       isCatchingUp: false,
       gatewayProblems: [],
       unconfirmedBy: [],
