@@ -5,8 +5,8 @@
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
-import { clusterLevel, formatLevelNote } from "../../../src/client/status/cluster-level.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { clusterLevel, formatLevelNote } from "../../../src/diagnostics/cluster-level.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { cachesPrefix } from "../../../src/operations/cache-keys.ts";
 import { putOperation } from "../../../src/operations/command.ts";
@@ -382,7 +382,7 @@ describe("a key under the caches' prefix", () => {
 
   test("does not hold back the lower levels", () => {
     const status = parseNodeStatus(leaderAtEighthLevel().lone.replica.describe());
-    const statuses = [1, 2, 3].map((id) => ({ ...status, id, level: 6, hasReservedKeys: true }));
+    const statuses = [1, 2, 3].map((id) => ({ ...status, id, level: 6, reservedKeys: 1 }));
     expect(clusterLevel(statuses).possible).toBe(8);
   });
 });

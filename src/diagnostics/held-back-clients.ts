@@ -1,0 +1,9 @@
+/** Reads the clients that were recently held back from the nodes' statuses. */
+import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+import type { HeldBackClient } from "../machine/held-back.ts";
+
+export const findHeldBackClients = (messages: readonly FeedMessage[]): readonly HeldBackClient[] =>
+  messages.flatMap((message) => {
+    const status = statusOf(message);
+    return status?.heldBackClients.map((client) => ({ node: status.id, client })) ?? [];
+  });
