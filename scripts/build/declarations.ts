@@ -17,6 +17,7 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./keyv": "adapters/keyv",
   "./node-cron": "adapters/node-cron",
   "./opentelemetry": "adapters/opentelemetry",
+  "./socket.io": "adapters/socket.io",
   "./unstorage": "adapters/unstorage",
 };
 

@@ -53,6 +53,8 @@ const adapted: Readonly<Record<string, string>> = {
   "express-session": ">=1.0.2",
   keyv: ">=5",
   "node-cron": ">=4.4.1",
+  // A range would keep applications with an older Socket.IO from installing this package.
+  "socket.io-adapter": "*",
   unstorage: ">=1.10",
 };
 

@@ -33,6 +33,7 @@ export type WarningCode =
   | "result-failing"
   | "schedule-overlap"
   | "session-store"
+  | "socket-io-error"
   | "store-replaced"
   | "subscription-error"
   | "transact-conflicts"
@@ -77,7 +78,7 @@ const burst = { warnings: 10, ms: 60_000 };
  * `elsewhere` tells the user where the suppressed ones can still be seen.
  */
 export function limitedWarnings(
-  clock: Clock,
+  clock: Pick<Clock, "now">,
   elsewhere: string = "`onError` receives all of them",
 ): typeof warn {
   const bursts = new Map<string, { readonly since: number; count: number }>();
