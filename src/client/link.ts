@@ -6,34 +6,8 @@
  * A link that has closed still stands for its own predecessors. If a write is rejected or canceled,
  * its successors therefore keep following the writes before it.
  */
-import { assert } from "../base/assert.ts";
-
-export type Link = {
-  /** A "barrier" belongs to no call. It holds back later writes, or only joins other links. */
-  readonly kind: "write" | "read" | "barrier";
-  /**
-   * An "abandoned" write may still take effect, although no caller waits for it. A link is "closed"
-   * once later writes need not wait for it.
-   */
-  state: "awaited" | "abandoned" | "closed";
-  after: readonly Link[];
-  /** The serial number of an application's write (window/open-writes.ts). */
-  serial: number;
-  /** True if the call is a large write, or has to follow one. */
-  isLarge: boolean;
-  /** Set for a write that changes nothing, and only finds a revision for reads (window/marker.ts). */
-  isMarker: boolean;
-  /** True for a write that has skipped the window, such as a job's completion. */
-  isUrgent: boolean;
-  /** True once a later write follows this write directly. */
-  hasSuccessor: boolean;
-  /** The write's call (call.ts), from its arrival in the core until the link closes. */
-  request: object | null;
-  /** The read's call (call.ts), while a later write may pass it (window/marker.ts). */
-  reader: object | null;
-  /** Each of these is called once, when `state` changes or the write is sent. */
-  listeners: Set<() => void> | null;
-};
+import { assert, must } from "../base/assert.ts";
+import type { Call, Link } from "./call.ts";
 
 export const noLinks: readonly Link[] = [];
 
@@ -50,6 +24,11 @@ export const createLink = (kind: Link["kind"]): Link => ({
   reader: null,
   listeners: null,
 });
+
+export const requestOf = ({ request }: Link): Call =>
+  must(request, "a predecessor is submitted first");
+
+export const readerOf = ({ reader }: Link): Call => must(reader, "the read may be passed");
 
 const isOpen = ({ state }: Link): boolean => state !== "closed";
 

@@ -24,7 +24,6 @@ import {
   noAttempts,
   type RequestSpec,
 } from "./call.ts";
-import type { Link } from "./link.ts";
 import type { RequestResult } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
@@ -69,7 +68,7 @@ export class PendingRequests {
     pending.position = pending.handle;
     pending.submittedAt = now;
     if (link?.kind === "write") {
-      if (link.request !== null) this.#replace(pending, requestOf(link));
+      if (link.request !== null) this.#replace(pending, link.request);
       link.request = pending;
     }
     this.#active.append(pending);
@@ -98,7 +97,8 @@ export class PendingRequests {
     pending.state = "queued";
     this.queue.push(pending);
     // A read has a lane if it must stay ahead of its marker (window/marker-read.ts).
-    if (pending.link?.kind === "write" || pending.lane !== undefined) this.isQueueUnsorted = true;
+    if (pending.link?.kind === "write" || pending.writeLane !== undefined)
+      this.isQueueUnsorted = true;
   }
 
   /** Schedules the request to be sent again at `until`, unless a response arrives first. */
@@ -194,9 +194,6 @@ export class PendingRequests {
     if (result !== null) this.completed.push(pending as CompletedCall);
   }
 }
-
-export const requestOf = ({ request }: Link): Call =>
-  must(request, "a predecessor is submitted first") as Call;
 
 function* stillInCore(calls: readonly Call[]): Generator<Call, void> {
   for (const call of calls) if (isInCore(call)) yield call;

@@ -50,30 +50,30 @@ export class SendBatch {
    * Returns whether the stream to the node can take a command that does not fit in one datagram. If
    * both lanes are waiting for space, they take turns.
    */
-  hasSpace(node: Node, { lane }: Call): boolean {
+  hasSpace(node: Node, { writeLane }: Call): boolean {
     const { routes } = this.#transport;
     const usedBytes = routes.pendingBytesTo(node) + this.#admittedBytes;
     const isFull = usedBytes >= routes.routeTo(node).windowBytes;
-    if (isFull && lane === "small" && this.#lastAdmitted === "large") this.isSmallNext = true;
-    return !isFull && !(lane === "large" && this.#wasSmallNext);
+    if (isFull && writeLane === "small" && this.#lastAdmitted === "large") this.isSmallNext = true;
+    return !isFull && !(writeLane === "large" && this.#wasSmallNext);
   }
 
   /** Counts a command for which `hasSpace` was true, and which is about to be sent. */
   admit(pending: Call): void {
     this.#admittedBytes += commandBytes(pending);
-    this.#lastAdmitted = pending.lane;
+    this.#lastAdmitted = pending.writeLane;
   }
 
   /** Returns true if a new write would pass a blocked write that it must not pass. */
-  holdsBack({ lane, attemptCount, requestId }: Call): boolean {
-    if (lane === undefined || attemptCount > 0 || requestId !== null) return false;
-    return this.#hasBlockedSmall || (lane === "large" && this.#hasBlockedLarge);
+  holdsBack({ writeLane, attemptCount, requestId }: Call): boolean {
+    if (writeLane === undefined || attemptCount > 0 || requestId !== null) return false;
+    return this.#hasBlockedSmall || (writeLane === "large" && this.#hasBlockedLarge);
   }
 
-  onBlocked({ lane, state }: Call): void {
+  onBlocked({ writeLane, state }: Call): void {
     if (state !== "queued") return;
-    this.#hasBlockedSmall ||= lane === "small";
-    this.#hasBlockedLarge ||= lane === "large";
+    this.#hasBlockedSmall ||= writeLane === "small";
+    this.#hasBlockedLarge ||= writeLane === "large";
   }
 
   /** `isLarge` is true if the request does not fit in one datagram. */
@@ -84,9 +84,9 @@ export class SendBatch {
     while (at < groups.length && groups[at]!.node !== node) at++;
     groups[at] ??= { node, requests: [], small: [], large: [], needsStream: false };
     const group = groups[at]!;
-    if (pending.lane === "large") return void group.large.push(request);
+    if (pending.writeLane === "large") return void group.large.push(request);
     group.requests.push(request);
-    if (pending.lane === undefined) return;
+    if (pending.writeLane === undefined) return;
     group.small.push(attempt);
     group.needsStream ||= isLarge || attempt.hasPredecessors;
   }

@@ -5,20 +5,12 @@
 
 import type { Operation } from "../../operations/command.ts";
 import { smallBatchBytes } from "../../protocol/stream/status.ts";
-import type { Call } from "../call.ts";
-import {
-  closeLink,
-  createLink,
-  isLargeAndNeeded,
-  joinLinks,
-  type Link,
-  predecessorsOf,
-} from "../link.ts";
+import type { Call, Link } from "../call.ts";
+import { closeLink, createLink, isLargeAndNeeded, joinLinks, predecessorsOf } from "../link.ts";
 import { payloadBytes } from "./cost.ts";
 import { footprintOf, footprintOfRead, footprintOfUrgent, roleOf } from "./footprint.ts";
 import { KeyOrder } from "./key-order.ts";
 import { OpenWrites } from "./open-writes.ts";
-import { isPlace } from "./place.ts";
 
 export class CallOrder {
   /** The application's writes, without the urgent requests of locks and workers. */
@@ -29,10 +21,10 @@ export class CallOrder {
   /** While this link is open, new writes follow it. */
   #hold: Link | null = null;
 
-  /** Sets a call's role, size and link. */
+  /** Sets a call's role, size and link. A place has its role already, and needs nothing else. */
   add(call: Call): void {
+    if (call.role === "place") return;
     call.role = roleOf(call);
-    if (isPlace(call)) return;
     call.bytes = payloadBytes(call.operation);
     if (call.role === "keyed-read" || call.role === "first-read") this.#addRead(call);
     else if (call.kind === "write") this.#addWrite(call);

@@ -138,7 +138,7 @@ export class Flight {
   send(call: Call, lane: Lane, now: Millis, onCompleted: OnCompleted): void {
     const { kind } = call;
     const load = this.#loads[lane];
-    call.space = lane;
+    call.flightLane = lane;
     call.workUs = estimateWorkUs(call.operation);
     call.admittedAt = activeTime(this.#host, now);
     load.calls += 1;
@@ -154,10 +154,10 @@ export class Flight {
   /** Frees the space of a call that has its result. */
   remove(call: Call, result: RequestResult): void {
     const { kind, workUs, admittedAt } = call;
-    const lane = must(call.space, "a call leaves the window once");
+    const lane = must(call.flightLane, "a call leaves the window once");
     const load = this.#loads[lane];
     const now = activeTime(this.#host, this.#host.now);
-    call.space = null;
+    call.flightLane = null;
     load.calls -= 1;
     load.workUs -= workUs;
     this.#usedUs -= workUs;

@@ -38,7 +38,7 @@ export class Lanes {
     "old-groups": new LinkedList(),
   };
   /** The groups of this turn of the event loop, by signal, and then by kind and timeout. */
-  readonly #groupsOfTurn = new Map<object | undefined, Map<string, Group>>();
+  readonly #groupsOfTurn = new Map<AbortSignal | undefined, Map<string, Group>>();
 
   /** Returns true if a new call would be next in the lane. */
   isClear(lane: Lane): boolean {

@@ -43,7 +43,7 @@ export function createMarkerRead(
   const call = createCall(operation, marker.deadline, { consistency: "logged" });
   call.link = createLink("read");
   call.link.after = must(marker.link, "a marker has a link").after;
-  call.lane = marker.lane;
+  call.writeLane = marker.writeLane;
   call.line = marker.line;
   call.extendDeadline = marker.extendDeadline;
   return { call, reads, replyBytes };

@@ -10,9 +10,8 @@
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
 import { type GetOperation, type Operation, ownExpiryOf } from "../../operations/command.ts";
-import { type Call, createCall, isUnsent } from "../call.ts";
-import { createLink, findLinks, type Link, replaceLink } from "../link.ts";
-import { requestOf } from "../pending-requests.ts";
+import { type Call, createCall, isUnsent, type Link } from "../call.ts";
+import { createLink, findLinks, replaceLink, requestOf } from "../link.ts";
 import type { Rejection, RequestResult } from "../request.ts";
 import { backlogLimits } from "./backlog.ts";
 
@@ -77,8 +76,8 @@ export function createMarker(reads: readonly Call[], now: Millis): Call {
   const { defaultTimeoutMs } = backlogLimits;
   const marker = createCall(markerOperation, addMs(now, defaultTimeoutMs));
   marker.link = link;
-  marker.lane = link.isLarge ? "large" : "small";
-  marker.line = marker.lane;
+  marker.writeLane = link.isLarge ? "large" : "small";
+  marker.line = marker.writeLane;
   marker.extendDeadline = (later) => addMs(later, reads.some(isUnsent) ? defaultTimeoutMs : 0);
   return marker;
 }

@@ -2,7 +2,8 @@
  * Lets the end of a piece of work wait for the application's writes that were made during it. Like
  * `KeyOrder`, this list drops the closed links in sweeps.
  */
-import { type Link, onChangeOf } from "../link.ts";
+import type { Link } from "../call.ts";
+import { onChangeOf } from "../link.ts";
 
 /** The writes with a serial number >= `from` and < `before` that pass the test. */
 export type Selection = {

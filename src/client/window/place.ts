@@ -1,9 +1,8 @@
 /**
  * A *place* waits among the small writes on behalf of requests that must not be built in advance,
- * because they start a clock. It is a call without an operation, and never reaches the core.
+ * because they start a clock. It is a call with the role "place", and never reaches the core.
  */
 import type { Millis } from "../../base/ids.ts";
-import { type Call, noOperation } from "../call.ts";
 import type { RequestResult } from "../request.ts";
 import type { Wait } from "./backlog.ts";
 
@@ -15,5 +14,3 @@ export type Place = {
   /** Called instead of `onSend` if the place is not reached. */
   readonly onResult: (result: RequestResult, wait: Wait | null) => void;
 };
-
-export const isPlace = ({ operation }: Call): boolean => operation === noOperation;

@@ -10,7 +10,7 @@
 import { type Operation, type Reply, storeLimits } from "../../operations/command.ts";
 import { streamLimits } from "../../protocol/stream/packets.ts";
 import type { Call } from "../call.ts";
-import { requestOf } from "../pending-requests.ts";
+import { requestOf } from "../link.ts";
 import { isPassable, keysOf, writesBefore } from "./marker.ts";
 
 export type BudgetHost = {

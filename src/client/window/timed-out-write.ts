@@ -4,8 +4,8 @@
  * reply. Otherwise, the no-op uses up the ID, which cancels the write.
  */
 import { addMs } from "../../base/ids.ts";
-import { type Call, createCall, type Settlement } from "../call.ts";
-import { abandonLink, closeLink, type Link } from "../link.ts";
+import { type Call, createCall, type Link, type Settlement } from "../call.ts";
+import { abandonLink, closeLink } from "../link.ts";
 import type { RequestId } from "../request.ts";
 import { clientTiming } from "../timing.ts";
 import type { FlightHost } from "./flight.ts";
@@ -13,12 +13,12 @@ import type { FlightHost } from "./flight.ts";
 /** Sends the no-op, which keeps trying for as long as the session is certain to last. */
 export function settleTimedOut(
   host: FlightHost,
-  { pin, lane }: Call,
+  { pin, writeLane }: Call,
   { link, retryOf }: { readonly link: Link; readonly retryOf: RequestId },
 ): Settlement {
   const deadline = addMs(host.now, clientTiming.sessionIdleMsMax);
   const noop = createCall({ kind: "noop" }, deadline, { retryOf, pin });
-  noop.lane = lane;
+  noop.writeLane = writeLane;
   noop.link = link;
   const settlement: Settlement = {};
   host.send(noop, (result) => {

@@ -10,7 +10,6 @@ import { backlogLimits } from "./backlog.ts";
 import { estimateHeapBytes } from "./cost.ts";
 import { activeTime, type FlightHost } from "./flight.ts";
 import { type Guard, Guards } from "./guards.ts";
-import { isPlace } from "./place.ts";
 import type { Progress } from "./progress.ts";
 
 export type TimeoutsHost = FlightHost & {
@@ -93,7 +92,7 @@ export class Timeouts {
     this.#bytes += call.bytes;
     this.#heapBytes += call.heapBytes;
     if (call.timeout === "fixed") return this.#fixDeadline(call, "fixed");
-    call.bytesMax = isPlace(call) ? undefined : this.#exceededLimit(activeAt);
+    call.bytesMax = call.role === "place" ? undefined : this.#exceededLimit(activeAt);
     if (call.bytesMax === undefined) this.#patient[call.line].add(call);
     else this.#fixDeadline(call, "too-much-memory");
   }
@@ -208,6 +207,6 @@ export class Timeouts {
     this.#unguardedBefore = this.#nextSerial();
     for (const line of lines)
       for (const call of this.#patient[line])
-        if (call.kind === "write" && !isPlace(call)) this.#fixDeadline(call, "guard-lost");
+        if (call.kind === "write" && call.role !== "place") this.#fixDeadline(call, "guard-lost");
   }
 }

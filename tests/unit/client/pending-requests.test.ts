@@ -36,7 +36,7 @@ test("a response resets the request's backoff", () => {
 
 test.each([
   ["a write without a lane", { link: createLink("write") }, true],
-  ["a marker read", { link: createLink("read"), lane: "small" }, true],
+  ["a marker read", { link: createLink("read"), writeLane: "small" }, true],
   ["another read", { link: createLink("read") }, false],
 ])("%s returns to its position for a retry only if it has an order", (_, fields, isSorted) => {
   const requests = new PendingRequests(seededRandom(1));

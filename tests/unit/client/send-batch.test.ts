@@ -7,7 +7,7 @@ const body = { kind: "write", command: new Uint8Array(5000) };
 
 test("small writes take turns with the large writes that were queued before them", () => {
   const queue = new Set(
-    ["large", "large", "large", "small", "small"].map((lane) => ({ lane, body })),
+    ["large", "large", "large", "small", "small"].map((writeLane) => ({ writeLane, body })),
   );
   const sent = [];
   let isSmallNext = false;
@@ -17,7 +17,7 @@ test("small writes take turns with the large writes that were queued before them
       if (!batch.hasSpace({}, write)) continue;
       batch.admit(write);
       queue.delete(write);
-      sent.push(write.lane);
+      sent.push(write.writeLane);
     }
     isSmallNext = batch.isSmallNext;
   }

@@ -68,10 +68,7 @@ test("a marker travels in the lane of its reads, and a write in its own", () => 
   const { call, sent } = start();
   const before = sent.length;
   for (const operation of [putOf("k"), getOperation("k"), putOf("k", 20_000)]) call(operation);
-  expect(sent.slice(before).map(({ operation, lane }) => `${operation.kind} ${lane}`)).toEqual([
-    "put small",
-    "list small",
-    "delete-range small",
-    "put large",
-  ]);
+  expect(
+    sent.slice(before).map(({ operation, writeLane }) => `${operation.kind} ${writeLane}`),
+  ).toEqual(["put small", "list small", "delete-range small", "put large"]);
 });
