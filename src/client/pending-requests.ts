@@ -20,11 +20,13 @@ import {
   type Attempt,
   type Call,
   type CompletedCall,
+  createCall,
   isInCore,
   noAttempts,
+  noOperation,
   type RequestSpec,
 } from "./call.ts";
-import type { RequestResult } from "./request.ts";
+import type { Rejection, RequestResult } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 /**
@@ -76,6 +78,13 @@ export class PendingRequests {
     pending.state = "queued";
     this.queue.push(pending);
     return pending;
+  }
+
+  /** Queues a request that carries no caller's operation. */
+  addOwn(spec: RequestSpec, deadline: Millis, now: Millis): Call {
+    const call = createCall(noOperation, deadline);
+    call.spec = spec;
+    return this.add(call, now);
   }
 
   /**
@@ -205,6 +214,22 @@ const timeoutOf = ({ deadline, state, retryAt }: Call): Millis =>
 /** Returns whether any attempt of the request may have been applied, or still could be. */
 export const hasUnknownOutcome = (pending: Call): boolean =>
   pending.mayHaveApplied || pending.openAttempts.length > 0;
+
+/** If the no-op uses up the write's request ID, the write is rejected with `refusal`. */
+export function replaceWithNoop(write: Call, refusal: Rejection): void {
+  if (write.spec.kind !== "command" || write.spec.operation.kind === "noop") return;
+  write.spec = { kind: "command", operation: { kind: "noop" } };
+  write.body = null;
+  write.refusal = refusal;
+}
+
+/**
+ * Tells the session that no further attempt will use this request ID. The cluster may then delete
+ * the cached reply, and must ignore late duplicates.
+ */
+export function acknowledgeSequence({ session, requestId }: Call): void {
+  if (session !== null && requestId !== null) session.acknowledge(requestId.sequence);
+}
 
 export const requiresLeader = (spec: RequestSpec): boolean =>
   spec.kind !== "node-query" && !(spec.kind === "read" && spec.consistency !== "linearizable");

@@ -1,8 +1,8 @@
 /** Tests that a client does not flood a leader that is rejecting its large writes as busy. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
-import { BusyLeader } from "../../../src/client/busy-leader.ts";
 import type { Call } from "../../../src/client/call.ts";
+import { BusyLeader } from "../../../src/client/core/busy-leader.ts";
 
 const command = new Uint8Array(1 << 20);
 const write = (bytes = command.length) =>

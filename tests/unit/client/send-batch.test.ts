@@ -1,6 +1,6 @@
 /** Checks how the two lanes of writes share a stream that has space for one write at a time. */
 import { expect, test } from "bun:test";
-import { SendBatch } from "../../../src/client/send-batch.ts";
+import { SendBatch } from "../../../src/client/core/send-batch.ts";
 
 const transport = { routes: { pendingBytesTo: () => 0, routeTo: () => ({ windowBytes: 5000 }) } };
 const body = { kind: "write", command: new Uint8Array(5000) };

@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
+import { checkLargeCommand, unreadableStatus } from "../../../src/client/core/older-levels.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
-import { checkLargeCommand, unreadableStatus } from "../../../src/client/older-levels.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { get } from "./support.ts";
 

@@ -3,17 +3,17 @@
  * messages that it cannot decode, so the client first checks each request against the node's
  * status.
  */
-import type { Millis } from "../base/ids.ts";
-import { firstLevel, latestLevel } from "../machine/feature-level.ts";
-import type { Operation } from "../operations/command.ts";
-import { levelOfOperation } from "../operations/levels.ts";
-import { isEtcdCaller } from "../operations/rights.ts";
-import type { RequestRefusalReason } from "../protocol/requests.ts";
-import type { Call, RequestSpec } from "./call.ts";
-import type { Node } from "./nodes.ts";
-import { hasUnknownOutcome } from "./pending-requests.ts";
-import type { Rejection } from "./request.ts";
-import { clientTiming } from "./timing.ts";
+import type { Millis } from "../../base/ids.ts";
+import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
+import type { Operation } from "../../operations/command.ts";
+import { levelOfOperation } from "../../operations/levels.ts";
+import { isEtcdCaller } from "../../operations/rights.ts";
+import type { RequestRefusalReason } from "../../protocol/requests.ts";
+import type { Call, RequestSpec } from "../call.ts";
+import type { Node } from "../nodes.ts";
+import { hasUnknownOutcome } from "../pending-requests.ts";
+import type { Rejection } from "../request.ts";
+import { clientTiming } from "../timing.ts";
 
 /**
  * Whether to send a request, reject it, or hold it back until the node's next status arrives

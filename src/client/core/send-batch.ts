@@ -4,11 +4,11 @@
  * A datagram is the quickest way to a node, because it passes whatever waits on the stream. Small
  * writes use one unless they could then pass each other. Large writes follow on the stream.
  */
-import type { OutgoingRequest } from "../operations/messages.ts";
-import { type Attempt, type Call, isInCore, type WriteLane } from "./call.ts";
-import type { Node } from "./nodes.ts";
-import { commandBytes } from "./pending-requests.ts";
-import { type ClientTransport, requestHeaderBytes } from "./transport.ts";
+import type { OutgoingRequest } from "../../operations/messages.ts";
+import { type Attempt, type Call, isInCore, type WriteLane } from "../call.ts";
+import type { Node } from "../nodes.ts";
+import { commandBytes } from "../pending-requests.ts";
+import { type ClientTransport, requestHeaderBytes } from "../transport.ts";
 
 type Group = {
   readonly node: Node;

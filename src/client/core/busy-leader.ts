@@ -5,11 +5,11 @@
  * to process accepted writes and to help lagging followers catch up. Without pacing, retries would
  * use up most of the bandwidth and memory.
  */
-import { addMs, distantPast, type Millis } from "../base/ids.ts";
-import { slowedWrites } from "../machine/slowdown.ts";
-import type { Call } from "./call.ts";
-import { commandBytes } from "./pending-requests.ts";
-import { clientTiming } from "./timing.ts";
+import { addMs, distantPast, type Millis } from "../../base/ids.ts";
+import { slowedWrites } from "../../machine/slowdown.ts";
+import type { Call } from "../call.ts";
+import { commandBytes } from "../pending-requests.ts";
+import { clientTiming } from "../timing.ts";
 
 /**
  * Maximum total size of the large writes in flight while the leader is busy. Even a node with the

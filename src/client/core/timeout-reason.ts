@@ -3,10 +3,10 @@
  * actually observed. For example, a missing response alone does not prove that the cluster has no
  * leader.
  */
-import { distantPast, type Millis } from "../base/ids.ts";
-import type { Node } from "./nodes.ts";
-import type { Rejection, RequestStage } from "./request.ts";
-import { clientTiming } from "./timing.ts";
+import { distantPast, type Millis } from "../../base/ids.ts";
+import type { Node } from "../nodes.ts";
+import type { Rejection, RequestStage } from "../request.ts";
+import { clientTiming } from "../timing.ts";
 
 type Observations = {
   /** The nodes that could have answered the request. */

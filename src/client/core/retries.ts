@@ -1,0 +1,227 @@
+/**
+ * Decides when a request that has been sent is queued again: after its response timeout, after a
+ * backoff, or once its node appears to be down. It never completes a request.
+ */
+import { exponentialBackoff } from "../../base/duration.ts";
+import { addMs, type Millis, millis } from "../../base/ids.ts";
+import type { Random } from "../../base/random.ts";
+import type { RoundTrip } from "../../protocol/round-trip.ts";
+import { smallBatchBytes } from "../../protocol/stream/status.ts";
+import type { Attempt, Call } from "../call.ts";
+import { isSuspect, type LeaderFinder, type Node, type Nodes, type ReadTarget } from "../nodes.ts";
+import {
+  acknowledgeSequence,
+  commandBytes,
+  isWrite,
+  type PendingRequests,
+  requiresLeader,
+} from "../pending-requests.ts";
+import { clientLimits, clientTiming, responseTimeoutBounds } from "../timing.ts";
+import type { ClientTransport } from "../transport.ts";
+
+type RetriesOptions = {
+  readonly clock: { readonly now: Millis };
+  readonly nodes: Nodes;
+  readonly leaderFinder: LeaderFinder;
+  readonly readTarget: ReadTarget;
+  readonly transport: ClientTransport;
+  readonly requests: PendingRequests;
+  readonly rtt: RoundTrip;
+  readonly random: Random;
+};
+
+export class Retries {
+  readonly #options: RetriesOptions;
+  #hasCanceledWrites = false;
+
+  constructor(options: RetriesOptions) {
+    this.#options = options;
+  }
+
+  /** Returns how long to wait for the response to a request's next attempt. */
+  responseTimeoutMs({ timeouts }: Call): number {
+    const min = this.#options.rtt.timeoutMs(responseTimeoutBounds);
+    return timeouts === 0
+      ? min
+      : exponentialBackoff({ min, max: clientTiming.retryMsMax }, timeouts);
+  }
+
+  /** Retries a request whose response timed out or whose backoff has ended. */
+  retry(pending: Call): void {
+    const { requests, clock, leaderFinder, readTarget } = this.#options;
+    const { lastAttempt } = pending;
+    if (lastAttempt === null || !pending.openAttempts.includes(lastAttempt))
+      return requests.enqueue(pending);
+    const mayWait = !this.#hasCanceledWrites || pending.writeLane !== undefined;
+    if (mayWait && this.isInTransfer(lastAttempt)) {
+      const retryAt = addMs(clock.now, clientTiming.timeoutMsMin);
+      return requests.scheduleRetry(pending, retryAt);
+    }
+    requests.enqueue(pending);
+    const { node, sentAt } = lastAttempt;
+    if (node.lastResponseAt < sentAt) return this.#onSilence(lastAttempt);
+    // The node is responding to other requests, but not to this one.
+    pending.timeouts++;
+    if (pending.timeouts % clientLimits.attemptsPerNode !== 0) return;
+    if (requiresLeader(pending.spec)) leaderFinder.onTimeout(node, clock.now);
+    else readTarget.leave(node, clock.now);
+  }
+
+  /**
+   * Checks whether a node has gone silent, after a request to it has reached its deadline.
+   *
+   * The client normally detects a dead node when retrying a request. However, a request is never
+   * retried if its deadline is shorter than the response timeout. Without this check, a client that
+   * always uses such short deadlines would never detect a dead node.
+   */
+  onTimedOut(lastAttempt: Attempt): void {
+    const { clock, rtt } = this.#options;
+    const since = lastAttempt.node.waitingSince;
+    if (since !== null && clock.now - since >= rtt.timeoutMs(responseTimeoutBounds))
+      this.#onSilence(lastAttempt);
+  }
+
+  /**
+   * Handles a node that has sent nothing since the given attempt. The client probes the node's
+   * port. If the node appears to be down, the client moves on to other nodes.
+   */
+  #onSilence({ node, sentAt }: Attempt): void {
+    const { transport, clock, nodes } = this.#options;
+    transport.probePort(node, clock.now);
+    if (!nodes.onTimeout(node, sentAt, clock.now)) return;
+    // A node of a different cluster may now be running at this address. Such a node would ignore
+    // our regular requests, but would still answer the status request that `requestMembers` sends.
+    transport.requestMembers(node);
+    this.abandonNode(node);
+  }
+
+  /**
+   * Returns true if the request or its response may still be in transit and the transfer is making
+   * progress. A retry would then only add traffic.
+   */
+  isInTransfer({ id, node, sentAt, pending }: Attempt): boolean {
+    const { clock, transport, rtt } = this.#options;
+    const isRecent = (at: Millis, ms: number): boolean => at >= sentAt && clock.now - at < ms;
+    const isTooLong = clock.now - sentAt >= clientTiming.chunksMsMax;
+    if (!isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin)) return true;
+    const route = transport.routes.routeTo(node);
+    // Allow for a lost packet, which stalls the stream for two round trips.
+    const pauseMs = 2 * Math.max(route.timeoutMs, rtt.timeoutMs(responseTimeoutBounds));
+    if (route.pendingSince <= sentAt && isRecent(route.acknowledgedAt, pauseMs))
+      pending.inTransferAt = clock.now;
+    // Once the request has arrived, allow the node some time to respond.
+    if (isRecent(pending.inTransferAt, pauseMs + clientTiming.timeoutMsMin)) return true;
+    const isLarge = route.receivingBytes > smallBatchBytes;
+    const answeredUpTo = isLarge ? node.lastLargeAttempt : node.lastStreamedAttempt;
+    const mayBeQueued = id > answeredUpTo && route.mayBeReceiving("response-batch");
+    return mayBeQueued && isRecent(route.receivedAt, pauseMs);
+  }
+
+  /** The client is about to close, so it now retries a lost datagram even during an upload. */
+  onWritesCanceled(): void {
+    this.#hasCanceledWrites = true;
+  }
+
+  /**
+   * Retries the request after a random backoff, so that clients that were rejected together do not
+   * retry together.
+   */
+  retryLater(pending: Call): void {
+    const { random, requests, clock } = this.#options;
+    const range = { min: clientTiming.busyMsMin, max: clientTiming.busyMsMax };
+    const delayMs = exponentialBackoff(range, pending.pauses);
+    pending.pauses++;
+    const randomMs = delayMs / 2 + random.below(Math.ceil(delayMs));
+    requests.scheduleRetry(pending, addMs(clock.now, randomMs));
+  }
+
+  /**
+   * Retries a read on another node after a delay. The client calls this method when `node` cannot
+   * serve the read because the node has no leader or is overloaded.
+   */
+  tryAnotherNode(node: Node, pending: Call): void {
+    const { readTarget, clock } = this.#options;
+    readTarget.leave(node, clock.now);
+    this.retryLater(pending);
+  }
+
+  /**
+   * Cancels a write's retry if its response might miss the deadline. The write then fails as not
+   * applied, with the restore as the reason, instead of ending with an unknown outcome.
+   */
+  skipLateRetry(pending: Call): void {
+    const { rtt, requests } = this.#options;
+    const responseAt = addMs(pending.retryAt, rtt.timeoutMs(responseTimeoutBounds));
+    if (isWrite(pending.spec) && responseAt > pending.deadline)
+      requests.scheduleRetry(pending, pending.deadline);
+  }
+
+  /**
+   * Starts the request over with a new request ID. The caller must be sure that no earlier attempt
+   * has been applied or could still be applied.
+   */
+  restart(pending: Call): void {
+    acknowledgeSequence(pending);
+    pending.session = null;
+    pending.requestId = null;
+    pending.body = null;
+    if (pending.state === "sent") this.#options.requests.enqueue(pending);
+  }
+
+  /**
+   * Stops using a node that appears to be down. Requests that are waiting for the node's response
+   * are requeued, so that the client can send them to other nodes.
+   */
+  abandonNode(node: Node): void {
+    const { transport, leaderFinder, clock, readTarget, requests } = this.#options;
+    transport.routes.cancel(node);
+    leaderFinder.onTimeout(node, clock.now);
+    readTarget.leave(node, clock.now);
+    for (const pending of requests.active) {
+      if (pending.state !== "sent" || pending.spec.kind === "node-query") continue;
+      const { lastAttempt } = pending;
+      if (lastAttempt?.node !== node || lastAttempt.sentAt <= node.lastResponseAt) continue;
+      if (pending.openAttempts.includes(lastAttempt)) requests.enqueue(pending);
+    }
+  }
+
+  /**
+   * Requeues the requests that were sent to `node`. Call this method when the node is not going to
+   * answer. The attempts already sent may have taken effect, so they remain in `openAttempts`.
+   */
+  resendTo(node: Node): void {
+    const { requests, clock } = this.#options;
+    for (const pending of requests.active) {
+      const { state, lastAttempt, openAttempts } = pending;
+      if (state !== "sent" || lastAttempt?.node !== node) continue;
+      // Do not requeue a query addressed to this specific node while the node appears to be down.
+      // No other node can answer the query, and an immediate retry would only be refused again.
+      if (pending.spec.kind === "node-query" && isSuspect(node, clock.now)) continue;
+      if (openAttempts.includes(lastAttempt)) requests.enqueue(pending);
+    }
+  }
+
+  /** Shortens the response timeout of the requests to a node that may be down. */
+  retrySoon(node: Node): void {
+    const { clock, requests } = this.#options;
+    const retryAt = millis(clock.now + clientTiming.icmpRetryMs);
+    for (const pending of requests.active) {
+      if (pending.state !== "sent" || pending.lastAttempt?.node !== node) continue;
+      if (pending.retryAt > retryAt) requests.scheduleRetry(pending, retryAt);
+    }
+  }
+
+  /**
+   * Cancels the large transfers to a node that turned out not to be the leader, and requeues their
+   * requests.
+   */
+  requeueLarge(node: Node): void {
+    const { transport, requests } = this.#options;
+    if (transport.routes.pendingBytesTo(node) === 0) return;
+    transport.routes.cancel(node);
+    for (const pending of requests.active) {
+      if (pending.state !== "sent" || pending.lastAttempt?.node !== node) continue;
+      if (transport.isLarge(commandBytes(pending))) requests.enqueue(pending);
+    }
+  }
+}
