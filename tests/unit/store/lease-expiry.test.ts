@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { addMs, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Operation, StoreCommand } from "../../../src/operations/command.ts";
 import { decodeCommand } from "../../../src/operations/encoding.ts";
 import type { ClientRequest } from "../../../src/operations/messages.ts";
@@ -104,6 +104,13 @@ describe("a leader", () => {
     );
   });
 
+  test("sends an expiry entry in the turn that appends it", () => {
+    const replica = leaderWithLease();
+    pass(replica, 490);
+    const sent = replica.wait(10).messages.flatMap((one) => ("entries" in one ? one.entries : []));
+    expect(sent.map(({ index }) => index)).toContain(logIndex(4));
+  });
+
   test("has at most one expiry entry in flight", () => {
     const replica = leaderWithLease();
     pass(replica, 800);
@@ -129,6 +136,17 @@ describe("a leader", () => {
     replica.wait(60_000);
     expect(replica.replica.state.role.kind).toBe("follower");
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
+  });
+
+  test("that was suspended steps down before it expires a lease that falls due in the same turn", () => {
+    const replica = leaderWithLease();
+    pass(replica, 490);
+    const { state } = replica.replica;
+    // Proposing the write advances the cluster time past the lease's deadline.
+    const write = replica.fromClient(request(2, { kind: "noop" }));
+    replica.replica.handle(addMs(state.now, 60_000), [write]);
+    expect(state.role.kind).toBe("follower");
+    expect(commandAt(replica, state.log.lastIndex)?.kind).toBe("request");
   });
 
   test("whose clock jumps forward does not shorten leases by the size of the jump", () => {
