@@ -2,18 +2,20 @@
  * The requests that the core makes for itself: "register" creates a session, and "probe" is a read
  * that confirms which node is the leader. At most one of each kind is pending.
  */
+
 import type { Millis } from "../../base/ids.ts";
 import type { Call } from "../call.ts";
 import type { PendingRequests } from "../pending-requests.ts";
+import type { CoreClock } from "./core-clock.ts";
 
 export type InternalKind = "register" | "probe";
 
 export class InternalRequests {
   readonly #requests: PendingRequests;
-  readonly #clock: { readonly now: Millis };
+  readonly #clock: Readonly<CoreClock>;
   readonly #pending: Record<InternalKind, Call | null> = { register: null, probe: null };
 
-  constructor(requests: PendingRequests, clock: { readonly now: Millis }) {
+  constructor(requests: PendingRequests, clock: Readonly<CoreClock>) {
     this.#requests = requests;
     this.#clock = clock;
   }

@@ -3,6 +3,7 @@
  * the request is completed (results.ts) or sent again (retries.ts). Other messages are passed on to
  * the watches and to the checks of the store's identity (stores/).
  */
+
 import { unreachable } from "../../base/assert.ts";
 import { distantPast, type Millis } from "../../base/ids.ts";
 import type { Denial } from "../../operations/denial.ts";
@@ -27,6 +28,7 @@ import { clientTiming } from "../timing.ts";
 import { type ClientTransport, type ServerMessage, storeTagIn } from "../transport.ts";
 import type { Watches } from "../watches/watches.ts";
 import type { BusyLeader } from "./busy-leader.ts";
+import type { CoreClock } from "./core-clock.ts";
 import type { InternalRequests } from "./internal-requests.ts";
 import { fallbackOf, rejectionOf, unreadableStatus } from "./older-levels.ts";
 import type { Replied, Results } from "./results.ts";
@@ -35,7 +37,7 @@ import type { Sessions } from "./sessions.ts";
 import type { StatusWaits } from "./status-waits.ts";
 
 type ResponsesOptions = {
-  readonly clock: { readonly now: Millis };
+  readonly clock: Readonly<CoreClock>;
   readonly nodes: Nodes;
   readonly leaderFinder: LeaderFinder;
   readonly transport: Pick<ClientTransport, "receive" | "requestMembers">;

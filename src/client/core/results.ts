@@ -2,6 +2,7 @@
  * Completes requests as committed, rejected or unknown, and explains their timeouts. A write is
  * rejected only if none of its attempts can take effect any more.
  */
+
 import type { Millis } from "../../base/ids.ts";
 import type { Denial } from "../../operations/denial.ts";
 import type { RequestOutcome } from "../../operations/messages.ts";
@@ -21,6 +22,7 @@ import type { Stalls } from "../stalls.ts";
 import type { SplitCheck } from "../stores/split-check.ts";
 import type { ClientTransport } from "../transport.ts";
 import type { BusyLeader } from "./busy-leader.ts";
+import type { CoreClock } from "./core-clock.ts";
 import type { InternalRequests } from "./internal-requests.ts";
 import type { Retries } from "./retries.ts";
 import type { Sessions } from "./sessions.ts";
@@ -30,7 +32,7 @@ import { timeoutReason } from "./timeout-reason.ts";
 export type Replied = Extract<RequestOutcome, { kind: "replied" | "stale-read" }>;
 
 type ResultsOptions = {
-  readonly clock: { readonly now: Millis };
+  readonly clock: Readonly<CoreClock>;
   readonly nodes: Nodes;
   readonly leaderFinder: LeaderFinder;
   readonly transport: ClientTransport;

@@ -2,6 +2,7 @@
  * Decides when a request that has been sent is queued again: after its response timeout, after a
  * backoff, or once its node appears to be down. It never completes a request.
  */
+
 import { exponentialBackoff } from "../../base/duration.ts";
 import { addMs, type Millis, millis } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
@@ -18,9 +19,10 @@ import {
 } from "../pending-requests.ts";
 import { clientLimits, clientTiming, responseTimeoutBounds } from "../timing.ts";
 import type { ClientTransport } from "../transport.ts";
+import type { CoreClock } from "./core-clock.ts";
 
 type RetriesOptions = {
-  readonly clock: { readonly now: Millis };
+  readonly clock: Readonly<CoreClock>;
   readonly nodes: Nodes;
   readonly leaderFinder: LeaderFinder;
   readonly readTarget: ReadTarget;

@@ -3,6 +3,7 @@
  * for which node. A request may have to wait for a confirmed leader, a session, the node's feature
  * level or space on the stream. A write with predecessors (link.ts) is only sent right behind them.
  */
+
 import { must } from "../../base/assert.ts";
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
@@ -21,6 +22,7 @@ import type { StoreChanges } from "../stores/store-changes.ts";
 import { clientTiming } from "../timing.ts";
 import type { ClientTransport } from "../transport.ts";
 import type { BusyLeader } from "./busy-leader.ts";
+import type { CoreClock } from "./core-clock.ts";
 import type { InternalKind, InternalRequests } from "./internal-requests.ts";
 import { checkLargeCommand, checkLevelMin, checkRequest, fallbackOf } from "./older-levels.ts";
 import type { Results } from "./results.ts";
@@ -30,7 +32,7 @@ import type { Sessions } from "./sessions.ts";
 import type { StatusWaits } from "./status-waits.ts";
 
 type SenderOptions = {
-  readonly clock: { readonly now: Millis };
+  readonly clock: Readonly<CoreClock>;
   readonly nodes: Nodes;
   readonly leaderFinder: LeaderFinder;
   readonly readTarget: ReadTarget;
