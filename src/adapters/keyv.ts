@@ -1,8 +1,13 @@
 /**
  * Storage adapter for Keyv. Keyv itself serializes values and checks whether they have expired. The
  * cluster deletes expired keys.
+ *
+ * This is the interface of Keyv 5, which Keyv 6 wraps in its `KeyvBridgeAdapter`. Do not add all of
+ * `has`, `hasMany`, `setMany` and `deleteMany`. The bridge would then stop adding the namespace to
+ * the keys, so existing values would be lost and namespaces would overwrite each other.
  */
 import type { Boat } from "../library/boat.ts";
+import { storeLimits } from "../operations/limits.ts";
 import { type KeyStorage, keyStorageOf } from "./key-storage.ts";
 
 /** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
@@ -13,7 +18,7 @@ export class KeyvBoat {
    * `url` to keep those versions from throwing.
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
-  /** The Keyv namespace. Keyv sets this field and also prefixes every key with it. */
+  /** The namespace with which Keyv 5 prefixes every key. Keyv 6 does not set this field. */
   namespace?: string | undefined;
   readonly #storage: KeyStorage;
   readonly #prefix: string;
@@ -50,7 +55,7 @@ export class KeyvBoat {
     return await this.#storage.put(
       this.#prefix + key,
       value,
-      ttlMs === undefined ? {} : { ttlMs: Math.ceil(ttlMs) },
+      ttlMs === undefined ? {} : { ttlMs: storedTtlMs(ttlMs) },
     );
   }
 
@@ -59,7 +64,7 @@ export class KeyvBoat {
     return await this.#storage.delete(this.#prefix + key);
   }
 
-  /** Deletes all keys in the namespace. */
+  /** Deletes all keys in `namespace`, or all keys under the prefix if it is not set. */
   async clear(): Promise<void> {
     await this.#storage.clearPrefix(this.#prefixOf(this.namespace));
   }
@@ -75,3 +80,10 @@ export class KeyvBoat {
     return namespace === undefined ? this.#prefix : `${this.#prefix}${namespace}:`;
   }
 }
+
+/**
+ * Raises a short TTL to the store's minimum. Keyv 6 passes the time that remains, so even a TTL of
+ * 100 ms can arrive as 99. Keyv still hides the value once its own TTL has passed.
+ */
+const storedTtlMs = (ttlMs: number): number =>
+  ttlMs > 0 ? Math.max(Math.ceil(ttlMs), storeLimits.leaseMsMin) : ttlMs;

@@ -2,12 +2,14 @@
  * Tests the adapters against real nodes and the third-party packages that they plug into, which are
  * installed into an empty folder.
  *
- * Keyv publishes a test suite for stores, and it runs here. unstorage does not publish its tests,
- * so the tests here check the same behavior.
+ * Keyv 5 publishes a test suite for stores, and it runs here. unstorage does not publish its tests,
+ * so the tests here check the same behavior. Neither package is among the test tools, because the
+ * suite needs Vitest, and unstorage's peer range conflicts with ioredis 6.
  */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { schedule } from "node-cron";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
@@ -26,7 +28,7 @@ import {
 } from "../../support/harness/real-cluster.ts";
 import { lacks } from "../../support/harness/skip.ts";
 
-const packages = ["keyv@5.6.0", "@keyv/test-suite@2.1.2", "node-cron@4.6.0", "unstorage@1.17.6"];
+const packages = ["keyv@5.6.0", "@keyv/test-suite@2.1.2", "unstorage@1.17.6"];
 const folder = temporaryFolder();
 writeFileSync(join(folder, "package.json"), "{}");
 const { success: isInstalled } = Bun.spawnSync(
@@ -69,9 +71,8 @@ describe.skipIf(isSkipped).each(keyvOptions)("Keyv's own test suite, with %j", a
   }
 });
 
-describe.skipIf(isSkipped)("node-cron", () => {
+describe("node-cron", () => {
   test("only one of two instances executes each scheduled run", async () => {
-    const { schedule } = await load("node-cron");
     const other = await connect({
       nodes: `127.0.0.1:${basePort + 1}`,
       secretFile: cluster.secretFile,
@@ -178,6 +179,7 @@ test.skipIf(isSkipped)("the manual's examples of the adapters run", async () => 
     "@types/express-session",
     "fastify",
     "@fastify",
+    "node-cron",
   ]) {
     const link = join(folder, "node_modules", name);
     mkdirSync(dirname(link), { recursive: true });
@@ -202,6 +204,14 @@ test.skipIf(isSkipped)("the manual's examples of the adapters run", async () => 
   const [, , , storage, keyv] = await Promise.all(files.map((file) => run(file)));
   expect(storage).toContain("blue");
   expect(keyv).toContain('user: "Ada"');
+
+  // This folder has Keyv 5. The nested folder has Keyv 6 instead.
+  mkdirSync(join(folder, "newest", "node_modules"), { recursive: true });
+  symlinkSync(join(root, "node_modules", "keyv"), join(folder, "newest", "node_modules", "keyv"));
+  const keyvFile = files[examples.findIndex((code) => code.includes("KeyvBoat"))];
+  cpSync(join(folder, keyvFile), join(folder, "newest", "keyv.ts"));
+  await run(join(root, "node_modules", ".bin", "tsc"), ...types, ...modules, "newest/keyv.ts");
+  expect(await run("newest/keyv.ts")).toContain('user: "Ada"');
 });
 
 test.skipIf(isSkipped)(
