@@ -42,6 +42,42 @@ const server = `// server.ts
   app.enableShutdownHooks();
   console.log("started");`;
 
+/**
+ * A rolling deployment. The guide's application is the old release, and receives jobs with a name
+ * that only the new release knows. The new worker starts after a minute.
+ */
+const rolling = `// rolling.ts
+  import { Test } from "@nestjs/testing";
+  import { testCluster } from "rusty-boat/testing";
+  import { BOAT } from "./jobs.module.js";
+  import { Mailer, MailModule } from "./mail.module.js";
+  const cluster = await testCluster({ nodes: 1 });
+  const sent: string[] = [];
+  const warnings = new Set<string>();
+  console.warn = (text) => warnings.add(text);
+  const old = await Test.createTestingModule({ imports: [MailModule] })
+    .overrideProvider(BOAT).useValue(await cluster.connect())
+    .overrideProvider(Mailer).useValue({ send: async (to: string) => void sent.push(to) })
+    .compile();
+  await old.init();
+  const mail = (await cluster.connect()).queue<{ to: string }>("mail");
+  await mail.addMany(Array.from({ length: 60 }, (_, at) => ({ name: "invoice", data: { to: "user " + at } })));
+  await mail.add({ to: "ann" }, { name: "welcome" });
+  await cluster.advance("1m");
+  const sentByOld = [...sent];
+  const attempts = new Set<number>();
+  await mail.work(({ data, attempt }) => {
+    sent.push(data.to);
+    attempts.add(attempt);
+  });
+  await cluster.advance("30s");
+  await old.close();
+  await cluster.advance("11s");
+  const { failed } = await mail.counts();
+  const counts = { sent: sent.length, recipients: new Set(sent).size, failed };
+  console.log(JSON.stringify({ sentByOld, ...counts, attempts: [...attempts], warnings: [...warnings] }));
+  cluster.close();`;
+
 const compilerOptions = {
   module: "nodenext",
   target: "es2023",
@@ -68,7 +104,7 @@ describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => 
     symlinkSync(join(root, "dist/library"), join(folder, "node_modules/rusty-boat"));
     for (const scope of ["@nestjs", "@types"])
       symlinkSync(join(root, "node_modules", scope), join(folder, "node_modules", scope));
-    for (const code of [...(await examplesIn("guides/nestjs.md")), main, server])
+    for (const code of [...(await examplesIn("guides/nestjs.md")), main, server, rolling])
       writeFileSync(join(folder, /^\/\/ (\S+)/.exec(code)[1]), code);
     writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
     writeFileSync(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions }));
@@ -81,6 +117,17 @@ describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => 
   test("its test passes", async () => {
     const passed = { status: 0, output: expect.stringContaining("pass 1") };
     expect(await run(["node", "--test", "mail.test.js"])).toEqual(passed);
+  });
+
+  test("in a rolling deployment, jobs with a new name wait for a new worker", async () => {
+    expect(JSON.parse((await run(["node", "rolling.js"])).output)).toEqual({
+      sentByOld: ["ann"],
+      sent: 61,
+      recipients: 61,
+      failed: 0,
+      attempts: [1],
+      warnings: ["unknown job name: invoice"],
+    });
   });
 
   test("on SIGTERM, a running job finishes before the client closes", async () => {
