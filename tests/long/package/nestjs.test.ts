@@ -120,7 +120,7 @@ describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => 
   });
 
   test("in a rolling deployment, jobs with a new name wait for a new worker", async () => {
-    expect(JSON.parse((await run(["node", "rolling.js"])).output)).toEqual({
+    const report = JSON.stringify({
       sentByOld: ["ann"],
       sent: 61,
       recipients: 61,
@@ -128,6 +128,7 @@ describe.skipIf(lacksProgram("node") || lacksPosix())("the NestJS guide", () => 
       attempts: [1],
       warnings: ["unknown job name: invoice"],
     });
+    expect(await run(["node", "rolling.js"])).toEqual({ status: 0, output: `${report}\n` });
   });
 
   test("on SIGTERM, a running job finishes before the client closes", async () => {
