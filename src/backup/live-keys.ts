@@ -30,6 +30,7 @@ import {
   type TxnOperation,
   type TxnOperationReply,
 } from "../operations/command.ts";
+import { isCounterKey } from "../operations/counter-keys.ts";
 import { splitLeaseId } from "../operations/lease-tags.ts";
 import { parseQueueKey, queueKeysOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
 import type { Destination } from "./destination.ts";
@@ -301,12 +302,12 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
 }
 
 /**
- * Returns whether the key holds the state of a rate limit. See
- * operations/rate-window.ts for the value format.
+ * Returns whether the key holds the state of a rate limit or a counter. See
+ * operations/rate-window.ts for the value format of a rate limit.
  */
 const isRateLimit = ({ key, value }: KeyChange): boolean =>
   key.startsWith(ratePrefix) &&
-  (value === null || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));
+  (value === null || isCounterKey(key) || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));
 
 function lockNameOf(key: string): string | null {
   const [, kind, name] = lockPattern.exec(key) ?? [];

@@ -88,6 +88,7 @@ import { measurePrefixes } from "./keys/prefix-sizes.ts";
 import {
   changeCharges,
   changeQuota,
+  isCounter,
   refuseAuthor,
   type StoreFull,
   shortageOfGrowth,
@@ -400,6 +401,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         const { reason } = result;
         return { kind: "not-incremented", reason, revision: stored?.revision ?? noRevision };
       }
+      if (isCounter(store.level, key)) return applyAsStep(store, context, operation);
       const value = encodeInteger(result.value);
       const expiry = ownExpiryOf(operation);
       // A lease that was converted from file format 1 may already exceed the lease limits.
@@ -489,7 +491,7 @@ const needsIndexUpdate = (store: Store, key: string): boolean =>
 function applyAsStep(
   store: Store,
   context: EntryContext,
-  step: Extract<Operation, { kind: "delete" | "delete-range" }>,
+  step: Extract<Operation, { kind: "delete" | "delete-range" | "incr" }>,
 ): Reply {
   const reply = applyTransaction(store, context, {
     kind: "txn",

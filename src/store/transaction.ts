@@ -59,7 +59,13 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import { growthOfWrites, refuseAdmissions, shortageOfWrites, usedBytes } from "./keys/quota.ts";
+import {
+  growthOfWrites,
+  isCounter,
+  refuseAdmissions,
+  shortageOfWrites,
+  usedBytes,
+} from "./keys/quota.ts";
 import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
@@ -130,7 +136,7 @@ export function applyTransaction(
   const full = view.hasPut ? refuseAdmissions(store, view.admissions) : null;
   const origins = {
     restartedJobs: view.coalescer?.restartedJobs,
-    isRateLimit: view.admissions.size === view.writes.size,
+    isRateLimit: storesOnlyAdmissions(view),
   };
   const drops =
     full ?? planDrops(store, view.hasPut ? shortageOfWrites(store, otherWrites, origins) : null);
@@ -147,6 +153,13 @@ export function applyTransaction(
   commit(store, view, revision);
   dropData(store, drops.keys, revision);
   return reply;
+}
+
+function storesOnlyAdmissions({ writes, admissions }: TransactionView): boolean {
+  // The value must be the admitted one, because a later step can overwrite it with any other.
+  for (const [key, write] of writes)
+    if (write !== null && write.value !== admissions.get(key)?.value) return false;
+  return true;
 }
 
 /** Returns true if the transaction attaches a cache entry to a lease. A TTL is allowed. */
@@ -182,7 +195,10 @@ class TransactionView implements QueueView {
   readonly writes = new Map<string, StoredValue | null>();
   /** For each channel's key that `writes` deletes, the value that the transaction had put there. */
   messages: Map<string, Uint8Array> | null = null;
-  /** The writes made by "admit" steps, which count toward the rate limits' share of the quota. */
+  /**
+   * The writes made by "admit" steps and by increments of counters, which count toward the rate
+   * limits' share of the quota.
+   */
   readonly admissions = new Map<string, KeyWrite>();
   /**
    * Written keys that do not exist in the store yet. They are sorted only when a range is first
@@ -435,7 +451,10 @@ function runOperation(
       const expiry = ownExpiryOf(operation);
       const lease =
         stored?.lease ?? (expiry === null ? noLease : leases.newId(operation.key, expiry));
-      put(operation.key, encodeInteger(result.value), lease);
+      const value = encodeInteger(result.value);
+      put(operation.key, value, lease);
+      if (isCounter(view.level, operation.key))
+        view.admissions.set(operation.key, { value, lease: noLease });
       return { kind: "incremented", revision, value: result.value };
     }
     case "sweep":

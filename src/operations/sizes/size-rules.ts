@@ -46,6 +46,8 @@ export type SizeRules = {
   readonly hasCaches: boolean;
   /** Whether rate limits and a schedule's waiting run may use the reserve. */
   readonly hasRoutineReserve: boolean;
+  /** Whether an increment of a counter's key is limited like a rate limit (counter-keys.ts). */
+  readonly hasCounters: boolean;
 };
 
 const firstLevelRules: SizeRules = {
@@ -63,6 +65,7 @@ const firstLevelRules: SizeRules = {
   hasLargerQuota: false,
   hasCaches: false,
   hasRoutineReserve: false,
+  hasCounters: false,
 };
 
 const thirdLevelRules: SizeRules = { ...firstLevelRules, hasReserve: true };
@@ -97,6 +100,7 @@ const ninthLevelRules: SizeRules = {
   ...seventhLevelRules,
   hasCaches: true,
   hasRoutineReserve: true,
+  hasCounters: true,
 };
 
 /** The rules of each level, starting with level 1. */

@@ -18,6 +18,11 @@ import { itemBytes } from "../../operations/sizes/size-rules.ts";
 
 export const reserveShares = {
   /**
+   * Share of the reserve for creating counters (operations/counter-keys.ts). It is smaller than
+   * `routine`, so that a flood of new names leaves space for the existing counters to grow.
+   */
+  "new-counter": 1 / 10,
+  /**
    * Share of the reserve for rate limits, and for a schedule's one waiting run
    * (queues/scheduled-runs.ts), at feature level 9 and above.
    */

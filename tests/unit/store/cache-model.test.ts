@@ -58,7 +58,10 @@ class Run {
 
   constructor(seed: number) {
     this.#random = seededRandom(seed);
-    this.#requests = new CacheRequests(this.model, this.#random);
+    this.#requests = new CacheRequests(this.model, {
+      caches: this.#random,
+      counters: this.#random,
+    });
     this.#raise(8);
     this.#apply({ kind: "register", nonce: 1 });
     // The named key is older than the level, so that the raise has to extend its rights.

@@ -226,7 +226,9 @@ export class StoreModel {
   }
 
   #belongsToSender(key: string): boolean {
-    const name = this.isEntry(key) ? key.slice(cachesPrefix.length) : key;
+    const name = this.isEntry(key)
+      ? key.slice(cachesPrefix.length)
+      : key.replace(/^rate-limit\//, "");
     return this.#sender?.prefixes.some((prefix) => name.startsWith(prefix)) ?? false;
   }
 
@@ -348,9 +350,16 @@ export class StoreModel {
 
   /**
    * Returns a `store-full` reply if the writes would grow the store beyond its quota and any
-   * reserve that they may use. Otherwise returns null.
+   * reserve that they may use. Otherwise returns null. `sums` are the results of the increments.
    */
-  #refusal(writes: ReadonlyMap<string, ModelWrite | null>, grantedLeases = 0): Reply | null {
+  #refusal(
+    writes: ReadonlyMap<string, ModelWrite | null>,
+    grantedLeases = 0,
+    sums: Sums = new Map(),
+  ): Reply | null {
+    const counts = new Map([...sums].filter(([key]) => this.level >= 9 && isCounter(key)));
+    const beyondShare = this.#refusalOfCounts(counts);
+    if (beyondShare !== null) return beyondShare;
     if (this.#sender !== undefined) {
       const sizeMax = Math.max(this.#sender.quotaBytes, this.#senderSizeWith(new Map()));
       if (this.#senderSizeWith(writes) > sizeMax) return this.#fullForSender();
@@ -362,7 +371,7 @@ export class StoreModel {
     if (size <= quotaBytes) return null;
     const resource = diskBytes < memoryBytes ? "disk" : "memory";
     const isGrowing = size > this.size;
-    const share = isGrowing && this.level >= 3 ? this.#reserveShare(writes) : 0;
+    const share = isGrowing && this.level >= 3 ? this.#reserveShare(writes, counts) : 0;
     if (share > 0) {
       this.#reserveBase = Math.max(quotaBytes, Math.min(this.#reserveBase, this.size));
       this.#coverage.add("reserve-used");
@@ -372,11 +381,32 @@ export class StoreModel {
     return isGrowing ? { kind: "store-full", resource, quotaBytes } : null;
   }
 
+  /** Returns a `store-full` reply if the counters would outgrow the rate limits' share. */
+  #refusalOfCounts(counts: Sums): Reply | null {
+    if (counts.size === 0) return null;
+    const sizeWith = (values: Sums): number =>
+      sum(
+        [...new Set([...this.keys, ...values.keys()])].map((key) => {
+          const value = values.get(key) ?? this.#valueAt(key, Number.POSITIVE_INFINITY)?.value;
+          const isCounted = value !== undefined && key.startsWith("rate-limit/");
+          return isCounted ? this.#itemSize(key, { value, lease: 0 }) : 0;
+        }),
+      );
+    const quotaBytes = Math.floor(this.#quotaBytes * (this.#hasNewKey(counts) ? 0.2 : 0.25));
+    if (sizeWith(counts) <= Math.max(quotaBytes, sizeWith(new Map()))) return null;
+    this.#coverage.add("counters-refused");
+    return { kind: "store-full", resource: "rate-limits", quotaBytes };
+  }
+
+  #hasNewKey(counts: Sums): boolean {
+    return [...counts.keys()].some((key) => this.#valueAt(key, Number.POSITIVE_INFINITY) === null);
+  }
+
   /**
    * Returns the fraction of the reserve that `writes` may use. An empty map stands for a lease
    * grant. Queue jobs are not modeled here, because they have their own tests.
    */
-  #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>): number {
+  #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>, counts: Sums): number {
     const puts = [...writes].flatMap(([key, write]) =>
       write === null || this.isEntry(key)
         ? []
@@ -390,7 +420,11 @@ export class StoreModel {
     const endWithSession = puts.every(
       ({ lease, bytes }) => this.leases.findOpen(lease)?.origin === "grant" && bytes <= 1024,
     );
-    return endWithSession ? 0.75 : 0;
+    if (endWithSession) return 0.75;
+    if ([...writes].some(([key, write]) => write !== null && write.value !== counts.get(key)))
+      return 0;
+    this.#coverage.add("counters-in-reserve");
+    return this.#hasNewKey(counts) ? 0.1 : 0.125;
   }
 
   raiseLevel(at: LogIndex, level: number, limits: StoreLimits): void {
@@ -862,7 +896,8 @@ export class StoreModel {
           ? this.leases.expiryOf(lease, index)
           : this.leases.expiryOfNew(created, index);
       const write = { value, lease: created === null ? lease : unopenedLease, ...expiry };
-      if (!this.isEntry(key)) return this.#refusal(new Map([[key, write]]));
+      const sums: Sums = new Map(operation.kind === "incr" ? [[key, value]] : []);
+      if (!this.isEntry(key)) return this.#refusal(new Map([[key, write]]), 0, sums);
       if (isAttached(write)) return noLeaseForEntry;
       const full = this.#unfitEntries(new Map([[key, write]])).get(key) ?? null;
       if (full !== null && held !== null) this.#change(index, key, null);
@@ -1033,7 +1068,7 @@ export class StoreModel {
     )
       return noLeaseForEntry;
     for (const key of this.#unfitEntries(writes).keys()) writes.set(key, null);
-    const full = this.#refusal(writes);
+    const full = this.#refusal(writes, 0, transaction.sums);
     if (full !== null) return full;
     if (writes.size > 0) this.#newRevision(index);
     for (const { id, created } of transaction.newLeases) {
@@ -1132,6 +1167,11 @@ type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId } & Expi
  */
 type NewLease = { readonly ttlMs: number; readonly deadline?: number; readonly isMoment?: boolean };
 
+/** The value that the last increment of each key wrote. */
+type Sums = ReadonlyMap<string, Uint8Array>;
+
+const isCounter = (key: string): boolean => /^rate-limit\/.*~boat-count$/s.test(key);
+
 const isLockEntry = (key: string): boolean =>
   /^(lock|elect|semaphore)\/(.*\/)?[0-9a-f]{12}$/s.test(key);
 
@@ -1171,6 +1211,7 @@ type TransactionStart = View & {
 class TransactionModel {
   /** The transaction's writes so far, by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, ModelWrite | null>();
+  readonly sums = new Map<string, Uint8Array>();
   /** The leases that the transaction creates. Writes with the same TTL share one lease. */
   readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
   readonly #store: TransactionStart;
@@ -1289,7 +1330,8 @@ class TransactionModel {
         if (typeof result === "string") return result;
         const expiry = expiryOfIncrement(operation);
         const lease = held?.lease ?? (expiry === null ? 0 : this.#leaseFor(key, expiry));
-        this.#put(key, encodeUtf8(`${result}`), lease);
+        this.sums.set(key, encodeUtf8(`${result}`));
+        this.#put(key, this.sums.get(key)!, lease);
         return { kind: "incremented", revision, value: Number(result) };
       }
       case "delete":

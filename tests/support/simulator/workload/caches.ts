@@ -1,6 +1,7 @@
 /**
  * Generates requests for cache entries, alone and mixed with other keys. Some are sent on behalf of
- * a named key, whose quota changes during the run.
+ * a named key, whose quota changes during the run. These runs have small quotas, so they also get
+ * the writes to counters.
  */
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../../src/base/ids.ts";
@@ -17,6 +18,7 @@ import {
 import { prefixGrants } from "../../../../src/operations/rights.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 import type { StoreModel } from "../checkers/store-model.ts";
+import { drawCounterWrite } from "./counters.ts";
 
 export type CacheRequest = { readonly operation: Operation; readonly onBehalfOf?: string };
 
@@ -31,11 +33,13 @@ const oversizedBytes = 3000;
 export class CacheRequests {
   readonly #model: StoreModel;
   readonly #random: Random;
+  readonly #counterRandom: Random;
   #valueCount = 0;
 
-  constructor(model: StoreModel, random: Random) {
+  constructor(model: StoreModel, streams: Readonly<Record<"caches" | "counters", Random>>) {
     this.#model = model;
-    this.#random = random;
+    this.#random = streams.caches;
+    this.#counterRandom = streams.counters;
   }
 
   draw(): CacheRequest {
@@ -44,6 +48,10 @@ export class CacheRequests {
     if (random.below(hasKey ? 30 : 4) === 0) return { operation: this.#changeNamedKey(hasKey) };
     if (random.below(4) === 0) return { operation: this.#read() };
     const isNamed = hasKey && this.#model.hasCaches && random.below(2) === 0;
+    if (this.#counterRandom.below(5) === 0) {
+      const operation = drawCounterWrite(this.#counterRandom, tenantPrefix);
+      return isNamed ? { operation, onBehalfOf: keyName } : { operation };
+    }
     return isNamed
       ? { operation: this.#write([tenantCache], true), onBehalfOf: keyName }
       : { operation: this.#write(["a", "a/b", tenantCache], false) };

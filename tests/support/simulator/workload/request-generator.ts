@@ -90,7 +90,10 @@ export class RequestGenerator {
     this.#etcdRandom = world.randomStream("etcd");
     this.#importRandom = world.randomStream("imports");
     this.#cacheRandom = world.randomStream("caches");
-    this.#caches = new CacheRequests(world.storeModel, this.#cacheRandom);
+    this.#caches = new CacheRequests(world.storeModel, {
+      caches: this.#cacheRandom,
+      counters: world.randomStream("counters"),
+    });
   }
 
   learn(client: ClientKnowledge, { operation, consistency, reply }: RequestRecord): void {
