@@ -71,6 +71,7 @@ const packages: Record<string, readonly string[]> = {
   croner: ["library"],
   "@opentelemetry": ["adapters"],
   "express-session": ["adapters"],
+  "rate-limiter-flexible": ["adapters"],
 };
 /**
  * Files below the platform layer that may import a runtime module, because they use only its pure

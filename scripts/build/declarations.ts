@@ -13,10 +13,13 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./embedded": "embedded",
   "./testing": "testing",
   "./bullmq": "adapters/bullmq",
+  "./express-rate-limit": "adapters/express-rate-limit",
   "./express-session": "adapters/express-session",
   "./keyv": "adapters/keyv",
+  "./nestjs-throttler": "adapters/nestjs-throttler",
   "./node-cron": "adapters/node-cron",
   "./opentelemetry": "adapters/opentelemetry",
+  "./rate-limiter-flexible": "adapters/rate-limiter-flexible",
   "./unstorage": "adapters/unstorage",
 };
 

@@ -165,4 +165,13 @@ export const topics: readonly Topic[] = [
       "moveQueue BoatStore KeyvBoat runCoordinator instrument boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis RunCoordinator DriverOptions BoatDriver BoatStoreOptions StoredSession StoreCallback",
     ),
   },
+  {
+    file: "limiters",
+    title: "Adapters for rate limiters",
+    introduction:
+      "The exports of `rusty-boat/express-rate-limit`, `rusty-boat/rate-limiter-flexible` and `rusty-boat/nestjs-throttler`. [Adapters](../adapters.md#rate-limiters) has examples.",
+    names: words(
+      "RateLimitStore RateLimiterBoat BoatThrottlerStorage LimiterStoreOptions RateLimitHits RateLimiterBoatOptions ThrottlerRecord",
+    ),
+  },
 ];

@@ -348,6 +348,11 @@ export class Boat {
     return queues.removalRequests(this.#requests, options);
   }
 
+  /** @internal Returns the client outside all namespaces, and the prefix of this namespace. */
+  scope(): { readonly root: Boat; readonly prefix: string } {
+    return { root: this.#root, prefix: this.#host.prefix };
+  }
+
   /**
    * Returns the current time of a clock key, in milliseconds. A clock key is a key that is passed
    * as `clock` to the `schedule` and `take` transaction steps.

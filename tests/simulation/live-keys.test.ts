@@ -3,6 +3,7 @@
  * applications.
  */
 import { afterEach, expect, test } from "bun:test";
+import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
 import { Backup } from "../../src/backup/backup.ts";
 import { BatchWriter } from "../../src/backup/batch-writer.ts";
 import { Destination } from "../../src/backup/destination.ts";
@@ -118,6 +119,19 @@ test("an import or a prefix restore into the same store leaves its locks, queues
     false,
     false,
   ]);
+});
+
+test("a restore does not rewind a limiter's counter, but another store receives it", async () => {
+  const { boat, options, save, backUp } = await start();
+  const hit = async (client: Boat) => (await new RateLimitStore(client).increment("a")).totalHits;
+  await hit(boat);
+  const [saved, target] = [await save(), await backUp()];
+  await hit(boat);
+  await restoreBackup({ ...options, target, prefix: "rate-limit/" });
+  expect(await hit(boat)).toBe(3);
+  const other = await start();
+  await other.load(saved, { isOwn: false });
+  expect(await hit(other.boat)).toBe(2);
 });
 
 test("a queue is imported completely into another store, and rerunning the import does not bring back completed jobs", async () => {

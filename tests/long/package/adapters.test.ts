@@ -178,6 +178,9 @@ test.skipIf(isSkipped)("the manual's examples of the adapters run", async () => 
     "@types/express-session",
     "fastify",
     "@fastify",
+    "express-rate-limit",
+    "rate-limiter-flexible",
+    "@nestjs",
   ]) {
     const link = join(folder, "node_modules", name);
     mkdirSync(dirname(link), { recursive: true });
@@ -199,7 +202,9 @@ test.skipIf(isSkipped)("the manual's examples of the adapters run", async () => 
     ...files,
     "interfaces.ts",
   );
-  const [, , , storage, keyv] = await Promise.all(files.map((file) => run(file)));
+  const outputs = await Promise.all(files.map((file) => run(file)));
+  const [, , , storage, keyv] = outputs;
+  expect(outputs).toContain("remaining: 4\n");
   expect(storage).toContain("blue");
   expect(keyv).toContain('user: "Ada"');
 });
@@ -210,8 +215,11 @@ test.skipIf(isSkipped)(
     await buildLibrary();
     const library = join(import.meta.dir, "../../../dist/library");
     const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
+    const lowestOfAny = { "rate-limiter-flexible": "2.4" };
     const lowest = Object.entries(peerDependencies).map(([name, range]) => {
-      const [major, minor = 0, patch = 0] = range.match(/\d+/g);
+      const [major, minor = 0, patch = 0] = (range === "*" ? lowestOfAny[name] : range).match(
+        /\d+/g,
+      );
       return `${name}@${major}.${minor}.${patch}`;
     });
     const user = new UserFolder(temporaryFolder(), {
@@ -243,6 +251,10 @@ test.skipIf(isSkipped)(
       await new Promise((resolve) => store.set("id", { cookie: {}, user: "Ada" }, resolve));
       console.log(await new Promise((resolve) => store.load("id", (_, { user }) => resolve(user))));`;
     expect(await run(storedSession)).toContain("Ada");
+    const limited = (await examplesIn("reference/adapters.md")).find((code) =>
+      code.includes("RateLimiterBoat"),
+    );
+    expect(await run(limited)).toContain("remaining:");
     const tracedJob = `const boat = await (await import("rusty-boat")).connect();
       await boat.put("traced", "call");
       const queue = boat.queue("lowest");

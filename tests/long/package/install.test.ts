@@ -55,9 +55,10 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-// Two entry points need their optional peer dependencies, so adapters.test.ts loads them instead.
+// These entry points need their optional peer dependencies, so adapters.test.ts loads them instead.
+const needsPeer = ["./opentelemetry", "./express-session", "./rate-limiter-flexible"];
 const specifiers = Object.keys(entryPoints)
-  .filter((entry) => entry !== "./opentelemetry" && entry !== "./express-session")
+  .filter((entry) => !needsPeer.includes(entry))
   .map((entry) => `rusty-boat${entry.slice(1)}`);
 const loadAll = `for (const name of ${JSON.stringify(specifiers)}) { require(name); import(name); }`;
 

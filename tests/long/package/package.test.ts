@@ -78,8 +78,8 @@ beforeAll(async () => {
   // Add the optional peer dependencies. A link lets express-session find its own dependencies.
   const peer = join("node_modules", "@opentelemetry", "api");
   cpSync(join(root, peer), join(folder, peer), { recursive: true });
-  const linkedPeer = join("node_modules", "express-session");
-  symlinkSync(join(root, linkedPeer), join(folder, linkedPeer), "junction");
+  for (const name of ["express-session", "rate-limiter-flexible"])
+    symlinkSync(join(root, "node_modules", name), join(folder, "node_modules", name), "junction");
   await writeProgram("library.js", await libraryProgram());
 });
 

@@ -1,0 +1,183 @@
+/**
+ * The fixed-window counters behind the adapters for rate limiting libraries. Each call is one
+ * transaction that writes, so the calls on a hot key keep their order and share their round trips.
+ * operations/counter-keys.ts defines the keys.
+ */
+import { createHash } from "node:crypto";
+import { idLimits } from "../base/ids.ts";
+import type { Boat } from "../library/boat.ts";
+import type { Entry } from "../library/entry.ts";
+import { BoatError, TimeoutError } from "../library/errors.ts";
+import type { Transaction, TxnResult, TxnStep, VersionCondition } from "../library/transaction.ts";
+import { clockKeyOf, counterKeyOf } from "../operations/counter-keys.ts";
+import { storeLimits } from "../operations/limits.ts";
+
+/** A counter's value, and the time until it expires, which may be infinite. */
+export type Count = { readonly value: number; readonly resetMs: number };
+
+type Settings = { readonly prefix: string; readonly timeoutMs?: number | undefined };
+
+/** A counter that is created once the counter of hits has passed `limit`. */
+export type Block = { readonly name: string; readonly limit: number; readonly ttlMs: number };
+
+const { leaseMsMin, leaseMsMax } = storeLimits;
+
+/** Names often come from requests. Longer ones are hashed, so that each takes little space. */
+const nameLengthMax = 200;
+
+/** How long a call waits in an outage, unless it is the one call that waits for the recovery. */
+const outageTimeoutMs = 250;
+
+type Outage = { isProbing: boolean };
+
+/** The clients whose last call timed out. An application often has many limiters on one client. */
+const outages = new WeakMap<Boat, Outage>();
+
+export class Counters {
+  readonly #root: Boat;
+  readonly #prefix: string;
+  readonly #timeoutMs: number | undefined;
+
+  /** `adapter` is the class that error messages name. */
+  constructor(adapter: string, boat: Boat, { prefix, timeoutMs }: Settings) {
+    const check = (isValid: boolean, rule: string): void => {
+      if (!isValid) throw invalidArgument(`${adapter}: ${rule}`);
+    };
+    check(typeof boat?.scope === "function", "expected a client, as returned by `await connect()`");
+    check(typeof prefix === "string", "`prefix` must be a string");
+    check(
+      timeoutMs === undefined || (typeof timeoutMs === "number" && timeoutMs > 0),
+      "`timeoutMs` must be a positive number",
+    );
+    const scope = boat.scope();
+    this.#root = scope.root;
+    this.#prefix = scope.prefix + prefix;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Adds to a counter. `ttlMs` applies only if the counter does not have a TTL yet. */
+  async add(name: string, by: number, ttlMs: number): Promise<Count> {
+    const key = this.#keyOf(name);
+    const steps = [increment(key, by, ttlMs), { get: key }, ...readClock(key)];
+    const { results } = await this.#send({ do: steps });
+    const count = (await this.#countOf(results[1], results))!;
+    if (count.resetMs < Infinity || ttlMs === Infinity) return count;
+    // Without a TTL, a limit that was once configured to last forever would never be reset.
+    const expiry = { ttlMs: clampTtl(ttlMs) };
+    await this.#call((options) => this.#root.expire(key, { ...options, ...expiry }));
+    return { value: count.value, resetMs: expiry.ttlMs };
+  }
+
+  /**
+   * Adds 1 to a counter, and starts the block if the counter then exceeds the limit. Returns the
+   * counter and the block, if there is one. The counter must not be changed in any other way.
+   */
+  async addOrBlock(name: string, ttlMs: number, block: Block): Promise<[Count, Count | null]> {
+    const key = this.#keyOf(name);
+    const blockKey = this.#keyOf(block.name);
+    const count = [increment(key, 1, ttlMs), { get: key }];
+    const read = [{ get: blockKey }, ...readClock(key)];
+    // Values are compared as bytes, not as numbers. The key's version also counts the hits.
+    const minVersion = Math.min(Math.max(0, Math.floor(block.limit)), idLimits.uint48Max);
+    const isUsedUp: VersionCondition = { key, minVersion };
+    const { results } = await this.#send({
+      if: [isUsedUp as never, { key: blockKey, exists: false }],
+      do: [...count, increment(blockKey, 1, block.ttlMs), ...read],
+      else: [...count, ...read],
+    });
+    const hits = (await this.#countOf(results[1], results))!;
+    return [hits, await this.#countOf(results.at(-read.length), results)];
+  }
+
+  /** Subtracts 1, unless the counter has expired. */
+  async takeBack(name: string): Promise<void> {
+    const key = this.#keyOf(name);
+    await this.#send({ if: [{ key, exists: true }], do: [{ increment: key, by: -1 }] });
+  }
+
+  /** Replaces a counter and its TTL. */
+  async set(name: string, value: number, ttlMs: number): Promise<Count> {
+    const key = this.#keyOf(name);
+    // A put would neither be limited to the rate limits' share, nor be accepted by a full store.
+    await this.#send({ do: [{ delete: key }, increment(key, value, ttlMs)] });
+    return { value, resetMs: ttlMs };
+  }
+
+  async get(name: string): Promise<Count | null> {
+    const key = this.#keyOf(name);
+    const { results } = await this.#send({ do: [{ get: key }, ...readClock(key)] });
+    return await this.#countOf(results[0], results);
+  }
+
+  /** Returns whether the counter existed. */
+  async delete(name: string): Promise<boolean> {
+    const key = this.#keyOf(name);
+    return (await this.#call((options) => this.#root.delete(key, options))) > 0;
+  }
+
+  #keyOf(name: string): string {
+    // A shortened name is longer than `nameLengthMax`, so it cannot equal a name that is kept.
+    const short =
+      name.length <= nameLengthMax
+        ? name
+        : name.slice(0, nameLengthMax) + createHash("sha256").update(name).digest("base64url");
+    return counterKeyOf(this.#prefix + short.toWellFormed());
+  }
+
+  /** Converts the result of a `get` step. `results` must end with those of `readClock`. */
+  async #countOf(result: unknown, results: TxnResult["results"]): Promise<Count | null> {
+    if (result === null) return null;
+    const entry = result as Entry;
+    const clock = results.at(-2) as Entry;
+    // Below feature level 3, entries do not tell when they expire.
+    const resetMs =
+      clock.expiresAt === undefined
+        ? ((await this.#call((options) => this.#root.ttl(entry.key, options))) ?? 0)
+        : (entry.expiresAt ?? Infinity) - (clock.expiresAt - leaseMsMin);
+    return { value: Number(entry.text()), resetMs: Math.max(1, resetMs) };
+  }
+
+  #send(transaction: Transaction): Promise<TxnResult> {
+    return this.#call((options) => this.#root.txn(transaction, options));
+  }
+
+  /**
+   * Makes a call with the timeout that applies. A limiter runs before every request, so in an outage
+   * each of them would wait for the whole timeout before the library's fallback takes over. One call
+   * at a time still does, because a cluster that has only become slow would never answer the others.
+   */
+  async #call<Result>(call: (options: { timeoutMs?: number }) => Promise<Result>): Promise<Result> {
+    const outage = outages.get(this.#root);
+    const isHurried = outage?.isProbing === true;
+    if (outage !== undefined) outage.isProbing = true;
+    const timeoutMs = isHurried
+      ? Math.min(this.#timeoutMs ?? Infinity, outageTimeoutMs)
+      : this.#timeoutMs;
+    try {
+      const result = await call(timeoutMs === undefined ? {} : { timeoutMs });
+      outages.delete(this.#root);
+      return result;
+    } catch (error) {
+      if (!(error instanceof TimeoutError)) outages.delete(this.#root);
+      else if (!isHurried) outages.set(this.#root, { isProbing: false });
+      throw error;
+    }
+  }
+}
+
+export const invalidArgument = (message: string): BoatError =>
+  new BoatError(message, { code: "invalid-argument", applied: "no" });
+
+const clampTtl = (ttlMs: number): number => Math.min(Math.max(ttlMs, leaseMsMin), leaseMsMax);
+
+const increment = (key: string, by: number, ttlMs: number): TxnStep =>
+  ttlMs === Infinity ? { increment: key, by } : { increment: key, by, ttlMs: clampTtl(ttlMs) };
+
+/**
+ * Returns steps that read the store's clock and leave nothing behind. A reply tells when a key
+ * expires but not what time it is, and the application's clock may be wrong.
+ */
+function readClock(counterKey: string): TxnStep[] {
+  const key = clockKeyOf(counterKey);
+  return [{ put: key, value: "", ttlMs: leaseMsMin }, { get: key }, { delete: key }];
+}

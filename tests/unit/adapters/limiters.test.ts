@@ -1,0 +1,389 @@
+/** Tests the adapters for rate limiting libraries, with the real libraries, on a simulated cluster. */
+import "reflect-metadata";
+import { describe, expect, setSystemTime, test } from "bun:test";
+import { Reflector } from "@nestjs/core";
+import { ThrottlerGuard } from "@nestjs/throttler";
+import rateLimit from "express-rate-limit";
+import rateLimit6 from "express-rate-limit-6";
+import * as flexible from "rate-limiter-flexible";
+import * as flexible2 from "rate-limiter-flexible-2";
+import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
+import { BoatThrottlerStorage } from "../../../src/adapters/nestjs-throttler.ts";
+import { RateLimiterBoat } from "../../../src/adapters/rate-limiter-flexible.ts";
+import { atLevel, useWarnings } from "../library/jobs/support.ts";
+import { errorOf, requestsOf, times, useBench } from "../library/recipe-support.ts";
+import { fillStore, restartWithQuota } from "../patterns/support.ts";
+import { loadWithPackage, serve } from "./limiter-support.ts";
+
+const t = useBench();
+const warnings = useWarnings();
+const keys = async () => (await t.boat.list()).map(({ key }) => key);
+const secondsOf = (ms) => Math.round(ms / 1000);
+
+/** Returns the simulated time that a call takes. */
+async function durationOf(call) {
+  const start = t.cluster.now;
+  await call.catch(() => undefined);
+  return t.cluster.now - start;
+}
+
+describe.each([
+  [6, rateLimit6],
+  [8, rateLimit],
+])("express-rate-limit %d", (version, create) => {
+  const limiterOf = (boat, options = {}) =>
+    create({
+      ...{ windowMs: 60_000, max: 2, standardHeaders: true, validate: false },
+      ...{ keyGenerator: () => "ann", store: new RateLimitStore(boat), ...options },
+    });
+
+  test("two instances share a fixed window", async () => {
+    const [first, second] = [limiterOf(t.boat), limiterOf(t.other)];
+    expect((await serve(first)).headers["RateLimit-Reset"]).toBe("60");
+    await t.cluster.skip("20s");
+    expect(await serve(second)).toMatchObject({
+      status: 200,
+      headers: { "RateLimit-Reset": "40" },
+    });
+    expect(await serve(first)).toMatchObject({ status: 429, headers: { "Retry-After": "40" } });
+    await t.cluster.skip("40s");
+    expect((await serve(second)).headers["RateLimit-Remaining"]).toBe("1");
+  });
+
+  test("`resetKey` forgets the hits, and skipped requests are taken back", async () => {
+    const limiter = limiterOf(t.boat, { max: 1, skipFailedRequests: true });
+    const statuses = [(await serve(limiter, 500)).status];
+    for (let at = 0; at < 2; at++) statuses.push((await serve(limiter)).status);
+    await limiter.resetKey("ann");
+    expect([...statuses, (await serve(limiter)).status]).toEqual([500, 200, 429, 200]);
+  });
+
+  test("in an outage, a request fails unless `passOnStoreError` is set", async () => {
+    t.cluster.kill(1);
+    expect((await errorOf(serve(limiterOf(t.boat)))).name).toBe("TimeoutError");
+    if (version < 8) return;
+    const logger = { error: () => undefined, warn: () => undefined };
+    expect((await serve(limiterOf(t.boat, { passOnStoreError: true, logger }))).status).toBe(200);
+  });
+});
+
+describe("the store for express-rate-limit", () => {
+  const storeOf = (boat = t.boat, options = {}, windowMs = 60_000) => {
+    const store = new RateLimitStore(boat, options);
+    store.init({ windowMs });
+    return store;
+  };
+
+  test("`get` and `decrement` do not start a window", async () => {
+    const store = storeOf();
+    await store.decrement("a");
+    expect([await store.get("a"), await keys()]).toEqual([undefined, []]);
+    await store.increment("a");
+    expect((await store.get("a")).totalHits).toBe(1);
+  });
+
+  test("a failed `decrement` is a warning, because the library does not catch it", async () => {
+    t.cluster.kill(1);
+    await storeOf().decrement("a");
+    expect(warnings).toMatchObject([{ text: expect.stringContaining("taken back a hit") }]);
+  });
+
+  test("the time until the reset does not depend on the application's clock", async () => {
+    const store = storeOf();
+    await store.increment("a");
+    await t.cluster.skip("20s");
+    setSystemTime(0);
+    const hits = await Promise.all([store.increment("a"), store.get("a")]).finally(setSystemTime);
+    expect(hits.map(({ resetTime }) => secondsOf(resetTime.getTime()))).toEqual([40, 40]);
+  });
+
+  test("the counter's name includes the namespace and the prefix", async () => {
+    const store = storeOf(t.boat.namespace("app/"), { prefix: "login:" });
+    await Promise.all([store.increment("a"), storeOf().increment(7)]);
+    expect(await keys()).toEqual([
+      "rate-limit/app/login:a~boat-count",
+      "rate-limit/rl:7~boat-count",
+    ]);
+    expect(store.prefix).toBe("app/login:");
+  });
+
+  test("long and odd keys get small counters of their own", async () => {
+    const long = "x".repeat(200);
+    const odd = ["", "\ud800", "é\0/", "a", "a~boat-count", "a~boat-count/now"];
+    const names = [...odd, long, `${long}a`, `${long}b`, long.repeat(1e4), `a${"😀".repeat(200)}`];
+    const store = storeOf();
+    for (const round of [1, 2])
+      for (const name of names) expect((await store.increment(name)).totalHits).toBe(round);
+    expect(await keys()).toContain(`rate-limit/rl:${long}~boat-count`);
+    expect(Math.max(...(await keys()).map((key) => key.length))).toBeLessThan(300);
+  });
+
+  test.each([
+    [1, 100],
+    ["5000", 5000],
+    [1e15, 9e12],
+  ])("a window of %p ms lasts %d ms", async (windowMs, ms) => {
+    const { resetTime } = await storeOf(t.boat, {}, windowMs).increment("a");
+    expect(resetTime - Date.now()).toBeWithin(ms - 90, ms + 1);
+  });
+
+  test.each([2, 8])("it works at feature level %d", async (level) => {
+    await t.restart(atLevel(level));
+    const store = storeOf();
+    await store.increment("a");
+    await t.cluster.advance("2s");
+    const { totalHits, resetTime } = await store.increment("a");
+    expect([totalHits, secondsOf(resetTime - Date.now())]).toEqual([2, 58]);
+  });
+
+  test("after a timeout, only one call at a time waits for the cluster, until it answers", async () => {
+    const hit = () => storeOf().increment("a");
+    const waits = async () =>
+      (await Promise.all(times(3, () => durationOf(hit())))).map((ms) => Math.round(ms / 250) / 4);
+    await hit();
+    t.cluster.partition([t.boat], [1]);
+    expect(await waits()).toEqual([5, 5, 5]);
+    for (let round = 0; round < 2; round++) expect(await waits()).toEqual([5, 0.25, 0.25]);
+    const probe = hit();
+    for (let round = 0; round < 2; round++) expect(await durationOf(hit())).toBeWithin(250, 300);
+    t.cluster.heal();
+    await probe;
+    t.cluster.partition([t.boat], [1]);
+    expect(await waits()).toEqual([5, 5, 5]);
+  });
+
+  test("`timeoutMs` limits the wait", async () => {
+    const store = storeOf(t.boat, { timeoutMs: 100 });
+    t.cluster.kill(1);
+    for (let round = 0; round < 2; round++)
+      for (const ms of await Promise.all(times(2, () => durationOf(store.increment("a")))))
+        expect(ms).toBeWithin(100, 150);
+  });
+});
+
+describe.each([
+  [2, flexible2, () => loadWithPackage("rate-limiter-flexible", "rate-limiter-flexible-2")],
+  [11, flexible, async () => ({ RateLimiterBoat })],
+])("rate-limiter-flexible %d", async (_, library, load) => {
+  const { RateLimiterBoat: Limiter } = await load();
+  const limiterOf = (options = {}) =>
+    new Limiter({ storeClient: t.boat, points: 3, duration: 60, ...options });
+  /** Returns whether the call was allowed, the used and remaining points, and the seconds left. */
+  const outcomeOf = async (call) => {
+    const [isAllowed, result] = await call.then(
+      (value) => [true, value],
+      (value) => [false, value],
+    );
+    expect(result).toBeInstanceOf(library.RateLimiterRes);
+    const { consumedPoints, remainingPoints, msBeforeNext } = result;
+    return [
+      isAllowed,
+      consumedPoints,
+      remainingPoints,
+      msBeforeNext < 0 ? msBeforeNext : secondsOf(msBeforeNext),
+    ];
+  };
+
+  test("`consume`, `penalty` and `reward` share a fixed window across instances", async () => {
+    const [first, second] = [limiterOf(), limiterOf({ storeClient: t.other })];
+    expect(await first.get("a")).toBeNull();
+    expect((await first.consume("a", 2)).isFirstInDuration).toBe(true);
+    await t.cluster.skip("20s");
+    expect((await second.consume("a")).isFirstInDuration).toBe(false);
+    expect(await outcomeOf(first.penalty("a", "2"))).toEqual([true, 5, 0, 40]);
+    expect(await outcomeOf(second.consume("a"))).toEqual([false, 6, 0, 40]);
+    expect(await outcomeOf(first.reward("a", 4))).toEqual([true, 2, 1, 40]);
+    expect(await outcomeOf(first.reward("a", 0))).toEqual([true, 2, 1, 40]);
+    expect(await outcomeOf(second.get("a"))).toEqual([true, 2, 1, 40]);
+    expect([await first.delete("a"), await first.delete("a")]).toEqual([true, false]);
+  });
+
+  test("`block` and `blockDuration` replace the window", async () => {
+    const limiter = limiterOf({ blockDuration: 300 });
+    await limiter.consume("a", 3);
+    expect(await outcomeOf(limiter.consume("a"))).toEqual([false, 4, 0, 300]);
+    await t.cluster.skip("100s");
+    expect(await outcomeOf(limiter.consume("a"))).toEqual([false, 5, 0, 200]);
+    await limiter.block("a", 10);
+    expect(await outcomeOf(limiter.get("a"))).toEqual([true, 4, 0, 10]);
+  });
+
+  test("a duration of 0 lasts forever, until a limiter with a duration counts", async () => {
+    const limiter = limiterOf({ duration: 0, keyPrefix: "" });
+    await limiter.consume(7);
+    await t.cluster.skip("50w");
+    expect(await outcomeOf(limiter.consume(7))).toEqual([true, 2, 1, -1]);
+    expect(await outcomeOf(limiterOf({ keyPrefix: "" }).consume(7))).toEqual([true, 3, 0, 60]);
+    expect(await keys()).toEqual(["rate-limit/7~boat-count"]);
+    await t.cluster.skip("60s");
+    expect(await limiter.get(7)).toBeNull();
+  });
+
+  test.each([
+    [0.01, 1000],
+    [2.9, 2000],
+  ])("a duration of %d s lasts %d ms, as in Redis", async (duration, ms) => {
+    expect((await limiterOf({ duration }).consume("a")).msBeforeNext).toBe(ms);
+  });
+
+  test("fractional points are rejected", async () => {
+    expect((await errorOf(limiterOf().consume("a", 1.5))).message).toBe(
+      "RateLimiterBoat: the points must be an integer, not 1.5",
+    );
+  });
+
+  test("in an outage, a call fails with an error, or goes to `insuranceLimiter`", async () => {
+    const insuranceLimiter = new library.RateLimiterMemory({ points: 1, duration: 0 });
+    t.cluster.kill(1);
+    expect((await errorOf(limiterOf().consume("a"))).name).toBe("TimeoutError");
+    const limiter = limiterOf({ insuranceLimiter, timeoutMs: 100 });
+    expect(await durationOf(limiter.consume("a"))).toBeLessThan(200);
+    expect((await outcomeOf(limiter.consume("a"))).slice(0, 2)).toEqual([false, 2]);
+  });
+
+  test("each call is one request", async () => {
+    const limiter = limiterOf();
+    const requests = await requestsOf(async () => {
+      for (const method of ["consume", "penalty", "reward", "block", "get"])
+        await limiter[method]("a", 1);
+      await limiterOf({ duration: 0 }).consume("b");
+    });
+    expect(requests).toEqual(times(6, () => "txn"));
+  });
+
+  test("calls on a hot key keep their order and share their round trips", async () => {
+    const limiter = limiterOf({ points: 1000 });
+    await limiter.consume("other");
+    const oneMs = await durationOf(limiter.consume("other"));
+    const calls = times(200, (at) => (at % 2 === 0 ? limiter.consume("a") : limiter.get("a")));
+    expect(await durationOf(Promise.all(calls))).toBeLessThan(20 * oneMs);
+    const counts = (await Promise.all(calls)).map(({ consumedPoints }) => consumedPoints);
+    expect(counts).toEqual(times(200, (at) => 1 + (at >> 1)));
+  });
+});
+
+describe("@nestjs/throttler", () => {
+  /** Returns a function that makes a request, and returns "ok" or the seconds until a retry. */
+  async function guardOf(boat, throttler) {
+    const options = [{ ttl: 60_000, limit: 2, ...throttler }];
+    const guard = new ThrottlerGuard(options, new BoatThrottlerStorage(boat), new Reflector());
+    await guard.onModuleInit();
+    return async () => {
+      const headers = {};
+      const response = { header: (name, value) => (headers[name] = value) };
+      const http = { getRequest: () => ({ ip: "::1", headers: {} }), getResponse: () => response };
+      const context = { getClass: () => Object, getHandler: () => keys, switchToHttp: () => http };
+      return await guard.canActivate(context).then(
+        () => `ok ${headers["X-RateLimit-Remaining"]} ${headers["X-RateLimit-Reset"]}`,
+        (error) => headers["Retry-After"] ?? error.name,
+      );
+    };
+  }
+
+  test("a block outlasts the window, on every instance", async () => {
+    const [first, second] = [
+      await guardOf(t.boat, { blockDuration: 300_000 }),
+      await guardOf(t.other, { blockDuration: 300_000 }),
+    ];
+    expect([await first(), await second(), await first()]).toEqual(["ok 1 60", "ok 0 60", 300]);
+    await t.cluster.skip("100s");
+    expect(await second()).toBe(200);
+    await t.cluster.skip("200s");
+    expect(await first()).toBe("ok 1 60");
+  });
+
+  test("a short block starts again while the window lasts, in one request", async () => {
+    const hit = await guardOf(t.boat, { limit: 9, blockDuration: 10_000 });
+    const burst = await Promise.all(times(11, hit));
+    expect(burst.slice(8)).toEqual(["ok 0 60", 10, 10]);
+    await t.cluster.skip("15s");
+    expect(await requestsOf(async () => expect(await hit()).toBe(10))).toEqual(["txn"]);
+  });
+
+  test("in an outage, the guard throws the client's error", async () => {
+    const hit = await guardOf(t.boat, {});
+    t.cluster.kill(1);
+    expect(await hit()).toBe("TimeoutError");
+  });
+
+  test.each([
+    [0, 5000, [true, 5]],
+    [-1, 5000, [true, 5]],
+    [0.5, "5000", [true, 5]],
+    ["1", 5000, [false, 0]],
+    [Infinity, 5000, [false, 0]],
+    [0, 0, [true, 60]],
+  ])(
+    "with a limit of %p and a block of %p ms, the first hit gets %j",
+    async (limit, ms, outcome) => {
+      const storage = new BoatThrottlerStorage(t.boat);
+      const [isBlocked, timeToBlockExpire] = outcome;
+      expect(await storage.increment("a", "60000", limit, ms, "default")).toEqual({
+        ...{ totalHits: 1, timeToExpire: 60, isBlocked, timeToBlockExpire },
+      });
+    },
+  );
+
+  test("each throttler has its own counters", async () => {
+    await new BoatThrottlerStorage(t.boat).increment("a", 1000, 0, 1000, "short");
+    await new BoatThrottlerStorage(t.boat, { prefix: "p/" }).increment("a", 1000, 1, 1000, "long");
+    expect(await keys()).toEqual([
+      "rate-limit/p/a:long:hits~boat-count",
+      "rate-limit/throttler:a:short:blocked~boat-count",
+      "rate-limit/throttler:a:short:hits~boat-count",
+    ]);
+  });
+
+  test("a key whose block does not fit waits for the end of its window", async () => {
+    const secret = await t.boat.createKey("app", { write: "throttler:", quotaBytes: 250 });
+    const hit = await guardOf(await t.cluster.connect({ secret }), {
+      limit: 1,
+      blockDuration: 1e6,
+    });
+    expect([await hit(), await hit()]).toEqual(["ok 0 60", 60]);
+  });
+
+  test("versions below 6 are rejected", async () => {
+    const error = await errorOf(new BoatThrottlerStorage(t.boat).increment("a", 60));
+    expect(error.message).toContain("requires @nestjs/throttler 6");
+  });
+});
+
+test("all three limiters work in a full store", async () => {
+  await restartWithQuota(t);
+  await fillStore(t.boat);
+  const limiter = new RateLimiterBoat({ storeClient: t.boat, points: 1, duration: 60 });
+  await limiter.block("a", 60);
+  expect((await limiter.penalty("a", 1000)).consumedPoints).toBe(1002);
+  expect((await new RateLimitStore(t.boat).increment("a")).totalHits).toBe(1);
+  const record = await new BoatThrottlerStorage(t.boat).increment("a", 1000, 0, 5000, "default");
+  expect(record.timeToBlockExpire).toBe(5);
+});
+
+describe.each([
+  ["RateLimitStore", (boat, options) => new RateLimitStore(boat, options)],
+  ["BoatThrottlerStorage", (boat, options) => new BoatThrottlerStorage(boat, options)],
+  [
+    "RateLimiterBoat",
+    (storeClient, options) =>
+      new RateLimiterBoat({ storeClient, points: 1, duration: 1, ...options }),
+  ],
+])("%s", (name, create) => {
+  test.each([
+    [{ sendCommand: 1 }, "`sendCommand` is unknown"],
+    [{ prefix: 1 }, "`prefix`"],
+    [{ timeoutMs: 0 }, "`timeoutMs` must be a positive number"],
+    [{ timeoutMs: "1" }, "`timeoutMs` must be a positive number"],
+  ])("rejects %j", async (options, text) => {
+    const { code, message } = await errorOf(() => create(t.boat, options));
+    expect([code, message.startsWith(name), message]).toEqual([
+      "invalid-argument",
+      true,
+      expect.stringContaining(text),
+    ]);
+  });
+
+  test("rejects a client that was not awaited", () => {
+    expect(() => create(Promise.resolve(t.boat))).toThrow("`await connect()`");
+  });
+});
