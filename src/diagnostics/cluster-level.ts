@@ -10,6 +10,7 @@ import { formatNodes } from "../client/status/format-nodes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
 import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
+import { channelsPrefix } from "../operations/channel-keys.ts";
 import { queueRulesAt } from "../operations/queues/queue-rules.ts";
 
 export type ClusterLevel = {
@@ -32,7 +33,7 @@ export const noSpaceReason =
   "the new level also counts queues and job groups toward the quota, so the store would be nearly full";
 export const noSpaceRemedy =
   "delete keys or jobs, or raise --memory-max (`memoryBytes` if embedded) on every node";
-export const reservedKeysReason = `the store has keys under "${cachesPrefix}", which level ${cacheLevel} reserves for caches and would evict`;
+export const reservedKeysReason = `the store has keys under "${cachesPrefix}" or "${channelsPrefix}", which level ${cacheLevel} reserves and could delete`;
 export const reservedKeysRemedy = "move these keys to another prefix, or delete them";
 
 /**

@@ -15,6 +15,7 @@ import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import type { Logger } from "../node/logger.ts";
 import type { Admission } from "../node/start-node.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
+import { channelsPrefix } from "../operations/channel-keys.ts";
 import { deferred } from "../platform/deferred.ts";
 import { systemClock } from "../platform/system.ts";
 import { pause } from "./sharing/greeting.ts";
@@ -77,7 +78,7 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
     const messages = {
       raised: `raised the feature level of ${folder} from ${level} to ${latestLevel}: earlier releases can no longer open it`,
       "no-space": `${stays}: the store would be nearly full at the new level, which also counts queues and job groups. Increase \`memoryBytes\`, or restart once the store is smaller`,
-      "reserved-keys": `${folder} stays below feature level ${cacheLevel}, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}", which that level reserves for caches. Move or delete these keys, and restart`,
+      "reserved-keys": `${folder} stays below feature level ${cacheLevel}, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}" or "${channelsPrefix}", which that level reserves. Move or delete these keys, and restart`,
       "timed-out": `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`,
     };
     log.warn(messages[await node.raiseLevel()]);

@@ -33,6 +33,9 @@ export type Grant = KeyInterval & {
  */
 export const namePrefixes = ["lock/", "elect/", "semaphore/", "queue/", "rate-limit/"] as const;
 
+/** The prefixes that feature level 9 reserves, and adds to `namePrefixes`. */
+export const reservedPrefixes: readonly string[] = [cachesPrefix, channelsPrefix];
+
 /**
  * A sorted list of key intervals that neither overlap nor touch. An interval without an upper bound
  * ends at `noEnd`.
@@ -100,7 +103,7 @@ export function rightsOf(
   grants: readonly Grant[],
   { hasCaches }: { readonly hasCaches: boolean } = { hasCaches: false },
 ): Rights {
-  const prefixes = hasCaches ? [...namePrefixes, cachesPrefix, channelsPrefix] : namePrefixes;
+  const prefixes = hasCaches ? [...namePrefixes, ...reservedPrefixes] : namePrefixes;
   const without = (excluded: Grant["access"]): Intervals =>
     merge(
       grants

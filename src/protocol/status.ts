@@ -407,17 +407,18 @@ export type StatusValues<Name extends keyof StatusFields> = {
   readonly [Row in Name]: StatusFields[Row] | undefined;
 };
 
+/** The rows that a state machine adds to the full status. It must give each of them a value. */
+export type MachineDetails = StatusValues<
+  "origin" | "memberHistory" | "caches" | "reservedKeys" | "offersBackup"
+>;
+
 /** The rows that a state machine, its service and its facts can fill. The replica fills the others. */
 export type MachineStatus = Partial<
   StatusValues<
     | "store"
     | "identity"
     | "awaitsRestore"
-    | "origin"
-    | "memberHistory"
-    | "caches"
-    | "reservedKeys"
-    | "offersBackup"
+    | keyof MachineDetails
     | "watches"
     | "space"
     | "fallbackCapacity"
@@ -448,6 +449,9 @@ function statusText<Fields>(syntax: Syntax<Fields>): StatusText<Fields> {
     },
   };
 }
+
+/** The names of all rows, as they appear in `StatusFields`. */
+export const rowNames: readonly string[] = Object.keys(rows);
 
 export const fullStatus: StatusText<StatusFields> = statusText(fullSyntax);
 

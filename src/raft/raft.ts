@@ -33,6 +33,7 @@ import {
   requestRead,
 } from "./reads.ts";
 import {
+  announceCommit,
   checkQuorum,
   onAppendRequest,
   onAppendResponse,
@@ -247,6 +248,7 @@ function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {
     sendHeartbeats(state, role);
     attachReadsToRound(state, role);
   }
+  announceCommit(state, role);
   continueTransfer(state, role);
 }
 

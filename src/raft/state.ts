@@ -156,7 +156,7 @@ export type Progress = {
    */
   isSpare: boolean;
   lastAppendAt: Millis;
-  /** The commit index in the last append. */
+  /** The commit index that the follower was last told, in an append or a heartbeat. */
   sentCommitIndex: LogIndex;
   /** When the follower last asked for a read index, which it does on behalf of reads and watches. */
   readRequestedAt: Millis;

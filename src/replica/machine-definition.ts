@@ -12,7 +12,7 @@ import type { PeerFeatures } from "../protocol/peer-features.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import type { Routes } from "../protocol/routes.ts";
-import type { MachineStatus } from "../protocol/status.ts";
+import type { MachineDetails, MachineStatus } from "../protocol/status.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { Counters } from "./counters.ts";
 import type { Fact } from "./fact-keeper.ts";
@@ -59,7 +59,7 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   /** Returns the fields to add to the node's status. */
   describe?(machine: Machine): MachineStatus;
   /** Returns further fields, which are left out of the short status that clients poll. */
-  describeInFull?(machine: Machine): MachineStatus;
+  describeInFull?(machine: Machine): MachineDetails;
   /**
    * Creates a meter that measures usage of the cluster's shared limits, so that the node can warn
    * when one is nearly reached.

@@ -3,6 +3,7 @@
  * replica uses these estimates to share its time among clients (replica/admission/). Unlike those
  * in costs.ts, they cover reads and scans, and have no effect on when snapshots are taken.
  */
+import { unreachable } from "../base/assert.ts";
 import type { MachineWork } from "../machine/state-machine.ts";
 import type {
   Compare,
@@ -136,8 +137,27 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
         return operation.limit * prices.lookup + leases.byId.size * prices.scannedItem;
       case "leases-keep-alive":
         return operation.leases.length * prices.lookup;
-      default:
+      case "history":
+      case "access-read":
+      case "identity":
+      case "time":
+      case "update":
+      case "cas":
+      case "incr":
+      case "abort":
+      case "admit":
+      case "lease-grant":
+      case "lease-keep-alive":
+      case "access":
+      case "compact":
+      case "jump":
+      case "keep-history":
+      case "restore-begin":
+      case "restore-end":
+      case "noop":
         return prices.change;
+      default:
+        return unreachable(operation);
     }
   }
 

@@ -1,4 +1,5 @@
 /** Estimates what an operation costs: its work in the cluster, its size, and its memory. */
+import { unreachable } from "../../base/assert.ts";
 import type { Compare, Operation } from "../../operations/command.ts";
 import { operandsOf } from "../../operations/validation.ts";
 
@@ -47,8 +48,32 @@ function stepUs(step: Operation): number {
     case "delete-range":
     case "sweep":
       return prices.range;
-    default:
+    case "leases":
+    case "lease-keys":
+    case "access-read":
+    case "identity":
+    case "time":
+    case "put":
+    case "update":
+    case "cas":
+    case "incr":
+    case "delete":
+    case "abort":
+    case "admit":
+    case "lease-grant":
+    case "lease-revoke":
+    case "lease-keep-alive":
+    case "leases-keep-alive":
+    case "access":
+    case "compact":
+    case "jump":
+    case "keep-history":
+    case "restore-begin":
+    case "restore-end":
+    case "noop":
       return prices.change + valueUs(step);
+    default:
+      return unreachable(step);
   }
 }
 

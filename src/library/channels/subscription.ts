@@ -1,6 +1,6 @@
 /**
- * Implements `Boat.subscribe`. A subscription watches the keys of its channels, and passes each put
- * to a handler (operations/channel-keys.ts). If the watch ends, the subscription starts a new one at
+ * Implements `Boat.subscribe`. A subscription watches the keys of its channels, and passes each
+ * message to a handler (operations/channel-keys.ts). If the watch ends, the subscription starts a new one at
  * the current revision, and then reports the gap.
  *
  *     opening ──▶ receiving ◀──▶ reopening
@@ -16,7 +16,7 @@ import { untilAborted } from "../abort.ts";
 import { checkFields, checkOptions, checkValue } from "../arguments.ts";
 import { withStack } from "../call-stack.ts";
 import { abortError, atOnce, type CallOptions, type Calls, callOptions } from "../calls.ts";
-import { encodeKey } from "../entry.ts";
+import { type Change, encodeKey } from "../entry.ts";
 import { closedError, hasCode, quote, replyError } from "../errors.ts";
 import { callOnAbort, type Host, notify, sleep } from "../recipes/host.ts";
 import { Retries } from "../recipes/retries.ts";
@@ -191,16 +191,14 @@ export class Subscription {
 
   async #deliver(watch: Watch): Promise<void> {
     const { handler, filter } = this.#settings;
-    for await (const change of watch) {
-      if (change.type !== "put") continue;
-      const { key, bytes, text, json } = change;
-      const channel = key.slice(0, -channelEnd.length);
-      // The key of the channel `a` starts with `a/`, but its name does not.
-      if (channel === "" || !channel.startsWith(filter.name)) continue;
-      try {
-        await handler({ channel, bytes, text, json });
-      } catch (error) {
-        this.#report(error, "has a handler that threw an error");
+    for await (const { changes } of watch.batches()) {
+      for (const message of messagesIn(changes, filter)) {
+        if (this.#state === "closed" || this.#client.host.closed.aborted) break;
+        try {
+          await handler(message);
+        } catch (error) {
+          this.#report(error, "has a handler that threw an error");
+        }
       }
     }
   }
@@ -264,6 +262,18 @@ export class Subscription {
     const { name, isPrefix } = this.#settings.filter;
     return `the subscription to ${isPrefix ? "the prefix " : ""}${quote(name)}`;
   }
+}
+
+/** Returns the messages among the changes of one revision. */
+function messagesIn(changes: readonly Change[], filter: Filter): Message[] {
+  return changes.flatMap((change, at) => {
+    // A put that stays is not a message. An undo or a restore could otherwise repeat one.
+    if (change.type !== "put" || changes[at + 1]?.key !== change.key) return [];
+    const { key, bytes, text, json } = change;
+    const channel = key.slice(0, -channelEnd.length);
+    // The key of the channel `a` starts with `a/`, but its name does not.
+    return channel !== "" && channel.startsWith(filter.name) ? { channel, bytes, text, json } : [];
+  });
 }
 
 function filterOf(channels: unknown, namespace: string): Filter {

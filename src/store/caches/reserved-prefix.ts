@@ -1,20 +1,19 @@
 /**
- * Keeps a store below feature level 9 while it has keys under the caches' prefix. At that level they
- * would become cache entries, which the store may evict.
+ * Keeps a store below feature level 9 while it has keys under the prefixes of caches or channels. At
+ * that level, an eviction or a message could delete them, and named keys could read them.
  */
-import { fromBinaryString } from "../../base/bytes.ts";
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
 import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";
-import { cachesPrefix, isCacheKeyBytes } from "../../operations/cache-keys.ts";
+import { prefixInterval, reservedPrefixes } from "../../operations/rights.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
-import { cacheIntervals } from "../keys/range-sizes.ts";
 
 const levelBeforeCaches: FeatureLevel = featureLevel(cacheLevel - 1);
 
-/** Returns the number of ordinary keys under the prefix. */
+/** Returns the number of ordinary keys under the prefixes. */
 export function countReservedKeys({ keys }: Keyspace): number {
-  const { from, to } = cacheIntervals[0]!;
-  return keys.sizeRules.hasCaches ? 0 : keys.countBetween(from, to);
+  if (keys.sizeRules.hasCaches) return 0;
+  const intervals = reservedPrefixes.map(prefixInterval);
+  return intervals.reduce((sum, { from, to }) => sum + keys.countBetween(from, to), 0);
 }
 
 /**
@@ -23,15 +22,18 @@ export function countReservedKeys({ keys }: Keyspace): number {
  */
 export function highestSafeLevel(store: Keyspace, unapplied: Iterable<Uint8Array>): FeatureLevel {
   if (store.level >= cacheLevel) return latestLevel;
-  for (const command of unapplied) if (containsPrefix(command)) return levelBeforeCaches;
+  for (const command of unapplied)
+    if (reservedPrefixes.some((prefix) => contains(command, prefix))) return levelBeforeCaches;
   return countReservedKeys(store) > 0 ? levelBeforeCaches : latestLevel;
 }
 
-const [initial] = fromBinaryString(cachesPrefix);
-
-/** A command contains its keys as they are, so one that writes under the prefix contains it. */
-function containsPrefix(bytes: Uint8Array): boolean {
-  for (let from = bytes.indexOf(initial!); from >= 0; from = bytes.indexOf(initial!, from + 1))
-    if (isCacheKeyBytes({ bytes, from, to: bytes.length })) return true;
+/** A command contains its keys as they are, so one that writes under a prefix contains it. */
+function contains(bytes: Uint8Array, prefix: string): boolean {
+  const initial = prefix.charCodeAt(0);
+  for (let from = bytes.indexOf(initial); from >= 0; from = bytes.indexOf(initial, from + 1)) {
+    let length = 1;
+    while (bytes[from + length] === prefix.charCodeAt(length)) length += 1;
+    if (length === prefix.length) return true;
+  }
   return false;
 }

@@ -158,6 +158,9 @@ const forbidden = {
 const operationsIn = (cases: object): Operation[] =>
   Object.entries(cases).flatMap(([kind, samples]) => samples.map((one) => ({ ...one, kind })));
 
+/** At least one operation of each kind, which `checkAllKinds` ensures. */
+export const sampleOperations = (): Operation[] => operationsIn({ ...forbidden, ...permitted });
+
 /**
  * Returns copies of `data`, each with one leaf field replaced by one of the values that `replace`
  * returns for it.

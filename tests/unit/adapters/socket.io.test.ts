@@ -77,14 +77,15 @@ test("acknowledgements, rooms, `fetchSockets` and server events work across serv
   for (const [at, { client }] of [a, b].entries())
     client.on("ask", (ack) => ack(Buffer.from([at])));
   b.io.on("ping servers", (ack) => ack("pong"));
-  b.socket.data.name = "b";
+  b.socket.data = { name: "b", at: new Date(0), absent: undefined, method() {} };
   expect(await a.io.timeout(30_000).emitWithAck("ask")).toEqual([
     Buffer.from([0]),
     Buffer.from([1]),
   ]);
   expect(await a.io.serverSideEmitWithAck("ping servers")).toEqual(["pong"]);
   a.io.in(b.socket.id).socketsJoin("room");
-  expect(await a.io.in("room").fetchSockets()).toMatchObject([{ data: { name: "b" } }]);
+  const [{ data }] = await a.io.in("room").fetchSockets();
+  expect(data).toStrictEqual({ name: "b", at: new Date(0) });
   a.io.in("room").disconnectSockets();
   await until(() => expect([a.client.connected, b.client.connected]).toEqual([true, false]));
   await b.io.close();
@@ -94,9 +95,10 @@ test("acknowledgements, rooms, `fetchSockets` and server events work across serv
 
 test("a new server's first `fetchSockets` includes the others, but not those with another key", async () => {
   await Promise.all([start(t.boat), start(t.boat, { key: "other" })]);
-  const io = new Server({ adapter: createAdapter(t.other) });
-  onTestFinished(() => io.sockets.adapter.close());
-  expect(await io.fetchSockets()).toHaveLength(1);
+  const [a, b] = ["a", "b"].map(() => new Server({ adapter: createAdapter(t.other) }));
+  onTestFinished(() => [a, b].map((io) => io.sockets.adapter.close()));
+  const counted = a.sockets.adapter.serverCount();
+  expect([(await b.fetchSockets()).length, await counted]).toEqual([1, 3]);
 });
 
 test("events cross a full store, and a custom parser encodes them", async () => {
@@ -133,6 +135,7 @@ test("in an outage, local sockets get events at once, and the failures are repor
 test("a server that starts during an outage joins later, and reports that it has missed events", async () => {
   t.cluster.kill(1);
   const a = await start(t.boat);
+  expect((await errorOf(a.io.fetchSockets())).code).toBe("unreachable");
   await t.cluster.advance("20s");
   t.cluster.restart(1);
   await t.cluster.advance("5s");

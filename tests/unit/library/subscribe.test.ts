@@ -1,6 +1,7 @@
 /** Tests gaps, errors and delays of subscriptions. tests/public/behavior/messages.ts has the rest. */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
+import { Watches } from "../../../src/library/watch.ts";
 import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { errorOf, gate, times, useBench } from "./recipe-support.ts";
 
@@ -149,6 +150,29 @@ test("every node tells its subscribers of a message about as soon as the publish
   await t.cluster.advance("1s");
   expect(delays).toHaveLength(36);
   expect(Math.max(...delays)).toBeLessThanOrEqual(1.5 * publishMs);
+});
+
+test("only a put that its transaction deletes again is a message", async () => {
+  const [a, b] = ["~boat-channel/a/", "~boat-channel/b/"];
+  const seen: string[] = [];
+  const subscription = await t.other.subscribe({ prefix: "" }, (message) => {
+    if (seen.push(message.text()) === 3) subscription.close();
+  });
+  await t.boat.put(a, "stays");
+  await t.boat.txn({ do: [{ put: b, value: "stays" }, { delete: a }] });
+  const both = [{ put: a, value: "a" }, { put: b, value: "b" }, { delete: b }, { delete: a }];
+  for (const _ of [1, 2]) await t.boat.txn({ do: both });
+  await t.cluster.advance("1s");
+  expect(seen).toEqual(["a", "b", "a"]);
+});
+
+test("`subscribe` fails if its client is closed before a node serves the watch", async () => {
+  const close = spyOn(Watches.prototype, "watch").mockImplementation(function (...args) {
+    close.mockRestore();
+    queueMicrotask(() => t.other.close());
+    return this.watch(...args);
+  });
+  expect((await errorOf(listen(t.other))).code).toBe("closed");
 });
 
 test("below level 9, both calls say what to upgrade", async () => {

@@ -1,6 +1,6 @@
 /** Pins the text of every field of a node's status, which other releases and users' scripts read. */
 import { expect, test } from "bun:test";
-import { fullStatus, shortStatus } from "../../../src/protocol/status.ts";
+import { fullStatus, rowNames, shortStatus } from "../../../src/protocol/status.ts";
 
 /** No real node reports all of these fields at once. */
 const everyField =
@@ -37,6 +37,11 @@ const everyField =
 
 test("a status with every field is formatted as it was parsed", () => {
   expect(fullStatus.format(fullStatus.parse(everyField))).toBe(everyField);
+});
+
+test("the pinned status has every row", () => {
+  const [full, empty] = [everyField, "(node 1)"].map((text) => fullStatus.parse(text));
+  expect(rowNames.filter((row) => Bun.deepEquals(full[row], empty[row]))).toEqual([]);
 });
 
 test("the short status has only the fields that clients poll", () => {

@@ -219,3 +219,14 @@ test("empty appends count toward the limit on a follower's unacknowledged append
   }
   expect(count + 1).toBe(replicationLimits.inflightMessagesMax);
 });
+
+test("a follower whose window is full of entries gets no empty append", () => {
+  const solo = withReaders();
+  const small = () => ({ ...route, keepsOrder: true, inflightBytesMax: 1, pendingSince: Infinity });
+  streamTurn(solo, 10, { proposes: true });
+  commit(solo, 10, 2);
+  step(solo.state, addMs(solo.now, 10), { kind: "propose", commands: [encodeUtf8("x")] });
+  step(solo.state, addMs(solo.now, 10), { kind: "flush", routeTo: small });
+  const appends = messagesOfKind(drainEffects(solo.state).messages, "append-request");
+  expect(appends.map(({ to }) => to)).toEqual([2]);
+});

@@ -57,6 +57,13 @@ test("the writes during a pause count for the next turn, and only for that one",
   expect([share.begin(millis(9), written(0, 3)), share.scale]).toEqual([true, 1]);
 });
 
+test("the first watcher inherits neither a pause nor the earlier writes", () => {
+  const share = startedShare();
+  share.leaveUnfinished(millis(0));
+  share.restart(written(0, 9));
+  expect([share.begin(millis(60_000), written(0, 9)), share.scale]).toEqual([true, 1]);
+});
+
 test("a window is wide on an ordered route, until the watchers have used up their shared budget", () => {
   const total = { bytes: 0, wideBytesMax: 2 * windowBytesMax };
   const request = (next) => ({ id: 1, next: revision(next), receiveWindow: 1 << 30, prefix: "" });

@@ -15,7 +15,7 @@ import {
   reservedKeysReason,
   reservedKeysRemedy,
 } from "../../../diagnostics/cluster-level.ts";
-import { cachesPrefix } from "../../../operations/cache-keys.ts";
+import { reservedPrefixes } from "../../../operations/rights.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { levelOf } from "../../output/status-table.ts";
@@ -96,7 +96,10 @@ const reservedKeysError = (status: ClusterLevel): OperatorError =>
     code: "level-held-back",
     message: `cannot raise the feature level from ${status.level} to ${status.latest}`,
     reason: reservedKeysReason,
-    suggestions: [reservedKeysRemedy, { command: `client list '${cachesPrefix}'` }],
+    suggestions: [
+      reservedKeysRemedy,
+      ...reservedPrefixes.map((prefix) => ({ command: `client list '${prefix}'` })),
+    ],
     exitCode: exitCodes.negative,
     effect: "nothing was changed",
   });
