@@ -248,8 +248,9 @@ export class Oracle {
 
   #checkPosition(request: RequestRecord, { index, term, reply }: Committed): void {
     const known = this.#safety.termAt(index);
-    // The encoding of this reply has no room for the term (operations/messages.ts).
-    const lacksTerm = reply.kind === "store-full" && reply.resource === "named-key";
+    // The encoding of these replies has no room for the term (operations/messages.ts).
+    const lacksTerm =
+      reply.kind === "store-full" && ["named-key", "rate-limits"].includes(reply.resource);
     if (lacksTerm ? known !== null : known === term) return;
     throw violation(
       "I21",
