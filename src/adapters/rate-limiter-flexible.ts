@@ -57,7 +57,7 @@ export class RateLimiterBoat extends RateLimiterRedis {
     isReplacing = false,
   ): Promise<Count> {
     const value = Number(points);
-    if (!Number.isSafeInteger(value))
+    if (!/^-?\d+$/.test(String(points)))
       throw invalidArgument(`RateLimiterBoat: the points must be an integer, not ${points}`);
     // As in Redis, a duration is rounded down to whole seconds, and 0 means forever.
     const ttlMs = durationMs > 0 ? Math.max(1, Math.floor(durationMs / 1000)) * 1000 : Infinity;

@@ -226,9 +226,9 @@ describe.each([
     expect((await limiterOf({ duration }).consume("a")).msBeforeNext).toBe(ms);
   });
 
-  test("fractional points are rejected", async () => {
-    expect((await errorOf(limiterOf().consume("a", 1.5))).message).toBe(
-      "RateLimiterBoat: the points must be an integer, not 1.5",
+  test.each([1.5, "2.0", "", null])("%p points are rejected", async (points) => {
+    expect((await errorOf(limiterOf().consume("a", points))).message).toBe(
+      `RateLimiterBoat: the points must be an integer, not ${points}`,
     );
   });
 
