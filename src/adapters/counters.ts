@@ -63,9 +63,7 @@ export class Counters {
     const count = (await this.#countOf(results[1], results))!;
     if (count.resetMs < Infinity || ttlMs === Infinity) return count;
     // Without a TTL, a limit that was once configured to last forever would never be reset.
-    const expiry = { ttlMs: clampTtl(ttlMs) };
-    await this.#call((options) => this.#root.expire(key, { ...options, ...expiry }));
-    return { value: count.value, resetMs: expiry.ttlMs };
+    return await this.set(name, count.value, ttlMs);
   }
 
   /**

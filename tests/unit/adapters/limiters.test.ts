@@ -3,7 +3,7 @@ import "reflect-metadata";
 import { describe, expect, setSystemTime, test } from "bun:test";
 import { Reflector } from "@nestjs/core";
 import { ThrottlerGuard } from "@nestjs/throttler";
-import rateLimit from "express-rate-limit";
+import { rateLimit } from "express-rate-limit";
 import rateLimit6 from "express-rate-limit-6";
 import * as flexible from "rate-limiter-flexible";
 import * as flexible2 from "rate-limiter-flexible-2";
@@ -95,6 +95,14 @@ describe("the store for express-rate-limit", () => {
     setSystemTime(0);
     const hits = await Promise.all([store.increment("a"), store.get("a")]).finally(setSystemTime);
     expect(hits.map(({ resetTime }) => secondsOf(resetTime.getTime()))).toEqual([40, 40]);
+  });
+
+  test("setting the store's clock back does not change the time until the reset", async () => {
+    const store = storeOf();
+    await store.increment("a");
+    await t.cluster.setTimeOfDay(new Date((await t.boat.now()) - 3_600_000));
+    for (const call of ["get", "increment"])
+      expect((await store[call]("a")).resetTime - Date.now()).toBeWithin(50_000, 60_000);
   });
 
   test("the counter's name includes the namespace and the prefix", async () => {
@@ -354,6 +362,8 @@ test("all three limiters work in a full store", async () => {
   await fillStore(t.boat);
   const limiter = new RateLimiterBoat({ storeClient: t.boat, points: 1, duration: 60 });
   await limiter.block("a", 60);
+  await limiter.block("forever", 0);
+  expect((await limiter.penalty("forever")).msBeforeNext).toBe(60_000);
   expect((await limiter.penalty("a", 1000)).consumedPoints).toBe(1002);
   expect((await new RateLimitStore(t.boat).increment("a")).totalHits).toBe(1);
   const record = await new BoatThrottlerStorage(t.boat).increment("a", 1000, 0, 5000, "default");
