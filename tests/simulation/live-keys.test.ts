@@ -125,10 +125,13 @@ test("a restore does not rewind a limiter's counter, but another store receives 
   const { boat, options, save, backUp } = await start();
   const hit = async (client: Boat) => (await new RateLimitStore(client).increment("a")).totalHits;
   await hit(boat);
+  await boat.put("rate-limit/note", "at 1:2", { ttlMs: 60_000 });
   const [saved, target] = [await save(), await backUp()];
   await hit(boat);
+  await boat.delete("rate-limit/note");
   await restoreBackup({ ...options, target, prefix: "rate-limit/" });
   expect(await hit(boat)).toBe(3);
+  expect(await boat.get("rate-limit/note")).not.toBeNull();
   const other = await start();
   await other.load(saved, { isOwn: false });
   expect(await hit(other.boat)).toBe(2);

@@ -160,6 +160,16 @@ describe("the store for express-rate-limit", () => {
     expect(await waits()).toEqual([5, 5, 5]);
   });
 
+  test("an error that the cluster returns also ends the outage", async () => {
+    await t.other.put("rate-limit/rl:text~boat-count", "text");
+    t.cluster.partition([t.boat], [1]);
+    await errorOf(storeOf().increment("a"));
+    t.cluster.heal();
+    expect((await errorOf(storeOf().increment("text"))).code).toBe("not-an-integer");
+    t.cluster.partition([t.boat], [1]);
+    expect(await durationOf(storeOf().increment("a"))).toBeGreaterThan(4000);
+  });
+
   test("`timeoutMs` limits the wait", async () => {
     const store = storeOf(t.boat, { timeoutMs: 100 });
     t.cluster.kill(1);
