@@ -20,6 +20,7 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./node-cron": "adapters/node-cron",
   "./opentelemetry": "adapters/opentelemetry",
   "./rate-limiter-flexible": "adapters/rate-limiter-flexible",
+  "./socket.io": "adapters/socket.io",
   "./unstorage": "adapters/unstorage",
 };
 

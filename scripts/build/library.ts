@@ -55,6 +55,7 @@ const adapted: Readonly<Record<string, string>> = {
   "node-cron": ">=4.4.1",
   // A narrower range would make `npm install` fail in applications that have an older version.
   "rate-limiter-flexible": "*",
+  "socket.io-adapter": "*",
   unstorage: ">=1.10",
 };
 

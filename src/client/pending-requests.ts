@@ -20,12 +20,13 @@ import {
   type Attempt,
   type Call,
   type CompletedCall,
+  createCall,
   isInCore,
   noAttempts,
+  noOperation,
   type RequestSpec,
 } from "./call.ts";
-import type { Link } from "./link.ts";
-import type { RequestResult } from "./request.ts";
+import type { Rejection, RequestResult } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 /**
@@ -69,7 +70,7 @@ export class PendingRequests {
     pending.position = pending.handle;
     pending.submittedAt = now;
     if (link?.kind === "write") {
-      if (link.request !== null) this.#replace(pending, requestOf(link));
+      if (link.request !== null) this.#replace(pending, link.request);
       link.request = pending;
     }
     this.#active.append(pending);
@@ -77,6 +78,13 @@ export class PendingRequests {
     pending.state = "queued";
     this.queue.push(pending);
     return pending;
+  }
+
+  /** Queues a request that carries no caller's operation. */
+  addOwn(spec: RequestSpec, deadline: Millis, now: Millis): Call {
+    const call = createCall(noOperation, deadline);
+    call.spec = spec;
+    return this.add(call, now);
   }
 
   /**
@@ -98,7 +106,8 @@ export class PendingRequests {
     pending.state = "queued";
     this.queue.push(pending);
     // A read has a lane if it must stay ahead of its marker (window/marker-read.ts).
-    if (pending.link?.kind === "write" || pending.lane !== undefined) this.isQueueUnsorted = true;
+    if (pending.link?.kind === "write" || pending.writeLane !== undefined)
+      this.isQueueUnsorted = true;
   }
 
   /** Schedules the request to be sent again at `until`, unless a response arrives first. */
@@ -195,9 +204,6 @@ export class PendingRequests {
   }
 }
 
-export const requestOf = ({ request }: Link): Call =>
-  must(request, "a predecessor is submitted first") as Call;
-
 function* stillInCore(calls: readonly Call[]): Generator<Call, void> {
   for (const call of calls) if (isInCore(call)) yield call;
 }
@@ -208,6 +214,22 @@ const timeoutOf = ({ deadline, state, retryAt }: Call): Millis =>
 /** Returns whether any attempt of the request may have been applied, or still could be. */
 export const hasUnknownOutcome = (pending: Call): boolean =>
   pending.mayHaveApplied || pending.openAttempts.length > 0;
+
+/** If the no-op uses up the write's request ID, the write is rejected with `refusal`. */
+export function replaceWithNoop(write: Call, refusal: Rejection): void {
+  if (write.spec.kind !== "command" || write.spec.operation.kind === "noop") return;
+  write.spec = { kind: "command", operation: { kind: "noop" } };
+  write.body = null;
+  write.refusal = refusal;
+}
+
+/**
+ * Tells the session that no further attempt will use this request ID. The cluster may then delete
+ * the cached reply, and must ignore late duplicates.
+ */
+export function acknowledgeSequence({ session, requestId }: Call): void {
+  if (session !== null && requestId !== null) session.acknowledge(requestId.sequence);
+}
 
 export const requiresLeader = (spec: RequestSpec): boolean =>
   spec.kind !== "node-query" && !(spec.kind === "read" && spec.consistency !== "linearizable");
