@@ -56,7 +56,12 @@ beforeAll(async () => {
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 // These entry points need their optional peer dependencies, so adapters.test.ts loads them instead.
-const needsPeer = ["./opentelemetry", "./express-session", "./rate-limiter-flexible"];
+const needsPeer = [
+  "./opentelemetry",
+  "./express-session",
+  "./rate-limiter-flexible",
+  "./socket.io",
+];
 const specifiers = Object.keys(entryPoints)
   .filter((entry) => !needsPeer.includes(entry))
   .map((entry) => `rusty-boat${entry.slice(1)}`);

@@ -78,7 +78,7 @@ beforeAll(async () => {
   // Add the optional peer dependencies. A link lets express-session find its own dependencies.
   const peer = join("node_modules", "@opentelemetry", "api");
   cpSync(join(root, peer), join(folder, peer), { recursive: true });
-  for (const name of ["express-session", "rate-limiter-flexible"])
+  for (const name of ["express-session", "rate-limiter-flexible", "socket.io-adapter"])
     symlinkSync(join(root, "node_modules", name), join(folder, "node_modules", name), "junction");
   await writeProgram("library.js", await libraryProgram());
 });
