@@ -315,8 +315,8 @@ describe("an upgrade", () => {
   });
 });
 
-describe("a key under the caches' prefix", () => {
-  const key = `${cachesPrefix}mine`;
+describe.each([cachesPrefix, "~boat-channel/"])("a key under %s", (prefix) => {
+  const key = `${prefix}mine`;
   const toNine = { kind: "upgrade", level: featureLevel(9) } as const;
   const put = putOperation(key, Uint8Array.of(1));
   const inTransaction = {
