@@ -229,6 +229,12 @@ export class LoneReplica {
     return this.handle(...inputs);
   }
 
+  /** Delivers a watch request in a turn that begins `ms` later. */
+  watchAfter(ms: number, request: WatchRequest): ReplicaOutput {
+    this.#now = addMs(this.#now, ms);
+    return this.watch(request);
+  }
+
   watchFilters(message: WatchFilters): ReplicaOutput {
     return this.handle(fromClient("watch-filters", watchFiltersSchema.encode(message)));
   }

@@ -94,22 +94,26 @@ test("an outage after a gap is reported once, and `onMissed` waits for its end",
   expect([...seen]).toEqual(["first", "unreachable", "missed", "new"]);
 });
 
-test("a subscription that is closed during an outage stops trying", async () => {
-  const handled = gate();
-  const seen = await listen(t.other, {}, () => handled.opened);
-  await t.boat.publish("news", "first");
-  await t.cluster.advance("1s");
-  await causeGap();
-  t.cluster.kill(1);
-  handled.open();
-  await t.cluster.advance("1s");
-  await seen.subscription[Symbol.asyncDispose]();
-  t.cluster.restart(1);
-  await t.cluster.advance("5s");
-  await t.boat.publish("news", "new");
-  await t.cluster.advance("60s");
-  expect([...seen]).toEqual(["first"]);
-});
+test.each(["subscription", "client"])(
+  "closing the %s during an outage ends the attempts quietly",
+  async (what) => {
+    const handled = gate();
+    const seen = await listen(t.other, {}, () => handled.opened);
+    await t.boat.publish("news", "first");
+    await t.cluster.advance("1s");
+    await causeGap();
+    t.cluster.kill(1);
+    handled.open();
+    await t.cluster.advance("1s");
+    if (what === "client") t.other.close();
+    else await seen.subscription[Symbol.asyncDispose]();
+    t.cluster.restart(1);
+    await t.cluster.advance("5s");
+    await t.boat.publish("news", "new");
+    await t.cluster.advance("60s");
+    expect([...seen]).toEqual(["first"]);
+  },
+);
 
 test.each([1, 3].flatMap((nodes) => [1100, 2000, 9900].map((ms) => [nodes, ms])))(
   "with %d nodes, a pause of %d ms costs no message, whatever is compacted meanwhile",
@@ -131,6 +135,21 @@ test.each([1, 3].flatMap((nodes) => [1100, 2000, 9900].map((ms) => [nodes, ms]))
     expect([...seen]).toEqual(["1", "2"]);
   },
 );
+
+test("a pause costs no message if it begins before the node has confirmed that it is up to date", async () => {
+  await t.restart({ nodes: 3 });
+  const clients = await Promise.all(times(6, () => t.cluster.connect()));
+  const subscribe = (boat) => listen(boat).finally(() => t.cluster.pause(boat));
+  const subscribers = await Promise.all(clients.map(subscribe));
+  await t.boat.publish("news", "1");
+  await compact();
+  await t.cluster.advance("3s");
+  await t.boat.publish("news", "2");
+  await compact();
+  for (const boat of clients) t.cluster.resume(boat);
+  await t.cluster.advance("3s");
+  for (const seen of subscribers) expect([...seen]).toEqual(["1", "2"]);
+});
 
 test("every node tells its subscribers of a message about as soon as the publisher hears", async () => {
   await t.restart({ nodes: 3 });

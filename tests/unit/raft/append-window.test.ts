@@ -217,7 +217,7 @@ test("empty appends count toward the limit on a follower's unacknowledged append
     commit(solo, 10, index);
     count += [...sent, ...streamTurn(solo, 10)].filter(({ to }) => to === 3).length;
   }
-  expect(count + 1).toBe(replicationLimits.inflightMessagesMax);
+  expect(count).toBe(replicationLimits.inflightMessagesMax);
 });
 
 test("a follower whose window is full of entries gets no empty append", () => {

@@ -233,6 +233,13 @@ test("after a turn that reached a limit, watchers are paused for three times the
   expect(eventRevisions(follower.wait(1)).length).toBeGreaterThan(0);
 });
 
+test("a watcher's request does not end the pause", () => {
+  const follower = withPuts(3 * watcherLimits.changesPerTurn);
+  follower.append();
+  follower.watch(watch(1));
+  expect(eventRevisions(follower.watchAfter(5, watch(1)))).toEqual([]);
+});
+
 test("a turn sends as many changes as it has applied, beyond the limits for an idle turn", () => {
   const follower = withPuts(0);
   follower.append();
