@@ -34,7 +34,7 @@ const meanings: Readonly<Record<WarningCode, string>> = {
   "result-failing": "Job results arrive late, because their watches keep falling behind.",
   "schedule-overlap": "A schedule added a job before its previous job had finished.",
   "session-store": "A session store call without a callback failed.",
-  "socket-io-error": "The Socket.IO adapter could not send or read a message.",
+  "socket-io-error": "The Socket.IO adapter could not send or handle a message.",
   "store-replaced": "The client has switched to a new store.",
   "subscription-error": "A subscription without `onError` had an error.",
   "transact-conflicts": "A `transact` call keeps conflicting.",

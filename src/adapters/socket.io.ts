@@ -10,6 +10,7 @@ import {
   type ClusterMessage,
   type ClusterResponse,
   MessageType,
+  type Room,
 } from "socket.io-adapter";
 import { errorCode, errorMessage } from "../base/error.ts";
 import { millis } from "../base/ids.ts";
@@ -32,7 +33,7 @@ export type SocketIoOptions = {
   readonly publishOnSpecificResponseChannel?: boolean;
   /** Called if a namespace's sockets on this server may have missed events. Default: a warning. */
   readonly onMissed?: (namespace: string) => unknown;
-  /** Called if a message could not be sent to the other servers, or read. Default: a warning. */
+  /** Called if a message could not be sent to the other servers, or handled. Default: a warning. */
   readonly onError?: (error: unknown) => unknown;
 };
 
@@ -96,7 +97,10 @@ function settingsOf(boat: Boat, options: SocketIoOptions): Settings {
     onMissed = (name) =>
       warn("messages-missed", `Socket.IO may have missed events in the namespace ${name}`),
     onError = (error) =>
-      warn("socket-io-error", `Socket.IO cannot exchange a message: ${errorMessage(error)}`),
+      warn(
+        "socket-io-error",
+        `Socket.IO failed to send or handle a message: ${errorMessage(error)}`,
+      ),
   }: SocketIoOptions = options;
   check(typeof key === "string", "`key` must be a string");
   check(requestsTimeout > 0, "`requestsTimeout` must be a positive number");
@@ -193,6 +197,14 @@ class BoatAdapter extends ClusterAdapterWithHeartbeat {
     if (this.#outage !== null && options.flags?.local !== true) throw this.#outage;
     const timeout = options.flags?.timeout ?? this.#settings.requestsTimeout;
     return await super.fetchSockets({ ...options, flags: { ...options.flags, timeout } });
+  }
+
+  /** Returns the rooms of all servers. The Redis adapter has this method too. */
+  async allRooms(): Promise<Set<Room>> {
+    const sockets = (await this.fetchSockets({ rooms: new Set(), except: new Set() })) as {
+      readonly rooms: Iterable<Room>;
+    }[];
+    return new Set(sockets.flatMap(({ rooms }) => [...rooms]));
   }
 
   override async serverSideEmit(packet: unknown[]): Promise<unknown> {

@@ -86,6 +86,9 @@ test("acknowledgements, rooms, `fetchSockets` and server events work across serv
   a.io.in(b.socket.id).socketsJoin("room");
   const [{ data }] = await a.io.in("room").fetchSockets();
   expect(data).toStrictEqual({ name: "b", at: new Date(0) });
+  expect(await a.io.sockets.adapter.allRooms()).toEqual(
+    new Set([a.socket.id, b.socket.id, "room"]),
+  );
   a.io.in("room").disconnectSockets();
   await until(() => expect([a.client.connected, b.client.connected]).toEqual([true, false]));
   await b.io.close();
