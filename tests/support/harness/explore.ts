@@ -310,6 +310,8 @@ function compactOne(run: Run): void {
   const { log, commitIndex } = server.live;
   const to = log.base.index + 1 + random.below(Math.max(1, commitIndex - log.base.index));
   if (to > commitIndex || server.durableTermAt(to) !== log.termAt(logIndex(to))) return;
+  // A server that has installed a snapshot and kept its log cannot take an older snapshot.
+  if (to <= (server.disk.snapshot?.last.index ?? 0)) return;
   counts.compactions += 1;
   cluster.compact(server.id, to);
 }

@@ -202,6 +202,7 @@ export class Server {
       to > log.base.index && to <= commitIndex,
       "the entry is committed and not compacted yet",
     );
+    assert(to > (this.disk.snapshot?.last.index ?? 0), "a snapshot is newer than the last one");
     const { time, ...last } = log.entryAt(to);
     assert(this.durableTermAt(to) === last.term, "the entry is on the disk");
     const terms = Array.from({ length: to }, (_, at) =>
