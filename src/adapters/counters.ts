@@ -6,8 +6,9 @@
 import { createHash } from "node:crypto";
 import { idLimits } from "../base/ids.ts";
 import type { Boat } from "../library/boat.ts";
+import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
-import { BoatError, TimeoutError } from "../library/errors.ts";
+import { BoatError } from "../library/errors.ts";
 import type { Transaction, TxnResult, TxnStep, VersionCondition } from "../library/transaction.ts";
 import { clockKeyOf, counterKeyOf } from "../operations/counter-keys.ts";
 import { storeLimits } from "../operations/limits.ts";
@@ -25,18 +26,10 @@ const { leaseMsMin, leaseMsMax } = storeLimits;
 /** Names often come from requests. Longer ones are hashed, so that each takes little space. */
 const nameLengthMax = 200;
 
-/** How long a call waits in an outage, unless it is the one call that waits for the recovery. */
-const outageTimeoutMs = 250;
-
-type Outage = { isProbing: boolean };
-
-/** The clients whose last call timed out. An application often has many limiters on one client. */
-const outages = new WeakMap<Boat, Outage>();
-
 export class Counters {
   readonly #root: Boat;
   readonly #prefix: string;
-  readonly #timeoutMs: number | undefined;
+  readonly #options: CallOptions;
 
   /** `adapter` is the class that error messages name. */
   constructor(adapter: string, boat: Boat, { prefix, timeoutMs }: Settings) {
@@ -52,7 +45,7 @@ export class Counters {
     const scope = boat.scope();
     this.#root = scope.root;
     this.#prefix = scope.prefix + prefix;
-    this.#timeoutMs = timeoutMs;
+    this.#options = timeoutMs === undefined ? {} : { timeoutMs };
   }
 
   /** Adds to a counter. `ttlMs` applies only if the counter does not have a TTL yet. */
@@ -110,7 +103,7 @@ export class Counters {
   /** Returns whether the counter existed. */
   async delete(name: string): Promise<boolean> {
     const key = this.#keyOf(name);
-    return (await this.#call((options) => this.#root.delete(key, options))) > 0;
+    return (await this.#root.delete(key, this.#options)) > 0;
   }
 
   #keyOf(name: string): string {
@@ -130,36 +123,13 @@ export class Counters {
     // Below feature level 3, entries do not tell when they expire.
     const resetMs =
       clock.expiresAt === undefined
-        ? ((await this.#call((options) => this.#root.ttl(entry.key, options))) ?? 0)
+        ? ((await this.#root.ttl(entry.key, this.#options)) ?? 0)
         : (entry.expiresAt ?? Infinity) - (clock.expiresAt - leaseMsMin);
     return { value: Number(entry.text()), resetMs: Math.max(1, resetMs) };
   }
 
   #send(transaction: Transaction): Promise<TxnResult> {
-    return this.#call((options) => this.#root.txn(transaction, options));
-  }
-
-  /**
-   * Makes a call with the timeout that applies. A limiter runs before every request, so in an outage
-   * each of them would wait for the whole timeout before the library's fallback takes over. One call
-   * at a time still does, because a cluster that has only become slow would never answer the others.
-   */
-  async #call<Result>(call: (options: { timeoutMs?: number }) => Promise<Result>): Promise<Result> {
-    const outage = outages.get(this.#root);
-    const isHurried = outage?.isProbing === true;
-    if (outage !== undefined) outage.isProbing = true;
-    const timeoutMs = isHurried
-      ? Math.min(this.#timeoutMs ?? Infinity, outageTimeoutMs)
-      : this.#timeoutMs;
-    try {
-      const result = await call(timeoutMs === undefined ? {} : { timeoutMs });
-      outages.delete(this.#root);
-      return result;
-    } catch (error) {
-      if (!(error instanceof TimeoutError)) outages.delete(this.#root);
-      else if (!isHurried) outages.set(this.#root, { isProbing: false });
-      throw error;
-    }
+    return this.#root.txn(transaction, this.#options);
   }
 }
 

@@ -42,6 +42,13 @@ type Settings = Required<Omit<SocketIoOptions, "publishOnSpecificResponseChannel
 /** How long the other servers get to answer a new server's greeting before it counts them. */
 const greetingMs = 200;
 
+/** Tells the other servers that this one could not publish some of its messages. */
+const lossNotice = { type: "loss" } as const;
+
+type Message = ClusterMessage | (typeof lossNotice & { readonly uid: string });
+
+const heartbeatTypes: readonly unknown[] = [MessageType.INITIAL_HEARTBEAT, MessageType.HEARTBEAT];
+
 const packr = new Packr({ useRecords: false, variableMapSize: true });
 const messagePack: Settings["parser"] = {
   encode: (message) => packr.pack(toPlain(message)),
@@ -122,6 +129,7 @@ class BoatAdapter extends ClusterAdapterWithHeartbeat {
   #greeted: Promise<void>;
   /** Why the store cannot be used, or null. The next heartbeat finds out if that has changed. */
   #outage: unknown = null;
+  #owesLossNotice = false;
 
   constructor(namespace: { readonly name: string }, boat: Boat, settings: Settings) {
     super(namespace, {});
@@ -162,15 +170,17 @@ class BoatAdapter extends ClusterAdapterWithHeartbeat {
     await new Promise((resolve) => setTimeout(resolve, greetingMs));
   }
 
-  #receive(bytes: Uint8Array): void {
+  #receive(bytes: Uint8Array): unknown {
     const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-    const message = this.#settings.parser.decode(buffer) as ClusterMessage;
+    const message = this.#settings.parser.decode(buffer) as Message;
+    if (message.type === lossNotice.type)
+      return message.uid === this.uid ? undefined : this.#settings.onMissed(this.nsp.name);
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined)
       return this.onMessage(message);
     // `onMessage` would append an offset for connection state recovery, which channels do not have.
     const { rooms, except, flags } = message.data.opts;
     const options = { rooms: new Set(rooms), except: new Set(except), flags };
-    if (message.uid !== this.uid) void this.#broadcastHere(message.data.packet, options);
+    return message.uid === this.uid ? undefined : this.#broadcastHere(message.data.packet, options);
   }
 
   /** Like the Redis adapter, this serves the local sockets at once, even during an outage. */
@@ -220,10 +230,13 @@ class BoatAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   /** Does not wait for the write, which would delay what the base class does for local sockets. */
-  protected doPublish(message: ClusterMessage | ClusterResponse): Promise<string> {
+  protected doPublish(message: Message | ClusterResponse): Promise<string> {
     this.#boat.publish(this.#channel, this.#settings.parser.encode(message)).then(
       () => this.#onPublished(),
-      (error: unknown) => this.#onFailure(error),
+      (error: unknown) => {
+        this.#owesLossNotice ||= !heartbeatTypes.includes(message.type);
+        this.#onFailure(error);
+      },
     );
     return Promise.resolve("");
   }
@@ -233,6 +246,8 @@ class BoatAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   #onPublished(): void {
+    if (this.#owesLossNotice) void this.doPublish({ ...lossNotice, uid: this.uid });
+    this.#owesLossNotice = false;
     if (this.#outage === null) return;
     this.#outage = null;
     this.#greeted = this.#join({ isLate: true });

@@ -144,32 +144,6 @@ describe("the store for express-rate-limit", () => {
     expect([totalHits, secondsOf(resetTime - Date.now())]).toEqual([2, 58]);
   });
 
-  test("after a timeout, only one call at a time waits for the cluster, until it answers", async () => {
-    const hit = () => storeOf().increment("a");
-    const waits = async () =>
-      (await Promise.all(times(3, () => durationOf(hit())))).map((ms) => Math.round(ms / 250) / 4);
-    await hit();
-    t.cluster.partition([t.boat], [1]);
-    expect(await waits()).toEqual([5, 5, 5]);
-    for (let round = 0; round < 2; round++) expect(await waits()).toEqual([5, 0.25, 0.25]);
-    const probe = hit();
-    for (let round = 0; round < 2; round++) expect(await durationOf(hit())).toBeWithin(250, 300);
-    t.cluster.heal();
-    await probe;
-    t.cluster.partition([t.boat], [1]);
-    expect(await waits()).toEqual([5, 5, 5]);
-  });
-
-  test("an error that the cluster returns also ends the outage", async () => {
-    await t.other.put("rate-limit/rl:text~boat-count", "text");
-    t.cluster.partition([t.boat], [1]);
-    await errorOf(storeOf().increment("a"));
-    t.cluster.heal();
-    expect((await errorOf(storeOf().increment("text"))).code).toBe("not-an-integer");
-    t.cluster.partition([t.boat], [1]);
-    expect(await durationOf(storeOf().increment("a"))).toBeGreaterThan(4000);
-  });
-
   test("`timeoutMs` limits the wait", async () => {
     const store = storeOf(t.boat, { timeoutMs: 100 });
     t.cluster.kill(1);

@@ -130,9 +130,10 @@ test("in an outage, local sockets get events at once, and the failures are repor
   t.cluster.restart(1);
   await t.cluster.advance("5s");
   a.io.emit("say", "after");
-  await until(() => expect(b.events.at(-1)).toBe("after"));
+  await until(() => expect(b.events.slice(-2).sort()).toEqual(["after", "missed /"]));
   expect(await a.io.fetchSockets()).toHaveLength(2);
   expect(a.events).not.toContain("missed /");
+  expect(b.events.filter((event) => event === "missed /")).toHaveLength(1);
 });
 
 test("a server that starts during an outage joins later, and reports that it has missed events", async () => {
@@ -147,6 +148,8 @@ test("a server that starts during an outage joins later, and reports that it has
   await until(() => expect(a.events).toContain("missed /"));
   b.io.emit("say", "welcome");
   await until(() => expect(a.events.at(-1)).toBe("welcome"));
+  // Only heartbeats were lost.
+  expect(b.events).not.toContain("missed /");
 });
 
 test("without callbacks, a replaced store and an oversized event cause warnings", async () => {
