@@ -16,16 +16,14 @@ export class TurnShare {
   /** The number of changes read, bytes sent and batches sent so far in this turn. */
   #used = { changes: 0, bytes: 0, batches: 0 };
   /** The table's counters when the watchers were last served. */
-  #written: Written = { changesEnd: 0, writtenBytes: 0 };
+  #written: Written;
   /** Start time of the previous turn if it left work unfinished, and null otherwise. */
   #unfinishedAt: Millis | null = null;
   /** Watchers are not served before this time. */
   #resumeAt: Millis = millis(0);
 
-  /** Forgets the writes and the work from before the first of the current watchers. */
-  restart({ changesEnd, writtenBytes }: Written): void {
+  constructor({ changesEnd, writtenBytes }: Written) {
     this.#written = { changesEnd, writtenBytes };
-    this.#unfinishedAt = null;
   }
 
   /** Returns false if the watchers are paused. The writes of such a turn count for the next one. */

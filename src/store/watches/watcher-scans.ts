@@ -20,9 +20,12 @@ import type { KeyTable } from "../keys/key-table.ts";
 import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
 import { FilterList } from "./filter-list.ts";
 import { PackedFilters, packedFiltersMin } from "./packed-filters.ts";
+import { TurnShare } from "./turn-share.ts";
 import type { Watcher } from "./watcher.ts";
 
 export class WatcherScans {
+  /** Limits the work of each turn, both for the scans and for sending what they have found. */
+  readonly share: TurnShare;
   readonly #index = new FilterIndex<Watcher>();
   /** The watchers with packed filters, which are not in `#index`. */
   readonly #packed = new Map<Watcher, PackedFilters>();
@@ -42,11 +45,11 @@ export class WatcherScans {
    */
   #head: Revision;
   #tail = noRevision;
-  #stepsMax: number = watcherLimits.scanStepsPerTurn;
   #filterCount = 0;
   #filterBytes = 0;
 
   constructor(table: KeyTable, keptBytesMax: number, onDue: (watcher: Watcher) => void) {
+    this.share = new TurnShare(table);
     this.#keptBytesMax = keptBytesMax;
     this.#onDue = onDue;
     this.#log = this.#logOf(table);
@@ -169,11 +172,10 @@ export class WatcherScans {
   }
 
   /**
-   * Advances each scan by up to `stepsMax` steps (see `scanStepsPerTurn`). Returns true if either
-   * scan has more to do.
+   * Advances both scans by one replica turn's worth of work. Returns true if either scan has more
+   * to do.
    */
-  advance(stepsMax: number): boolean {
-    this.#stepsMax = stepsMax;
+  advance(): boolean {
     const end = nextRevision(this.#log.table.revision);
     if (this.#head < end) this.#head = this.#scan(this.#current, this.#head, end);
     if (this.#catchingUp.size > 0) this.#catchUp();
@@ -225,7 +227,7 @@ export class WatcherScans {
     let steps = 0;
     for (const { revision, keys } of this.#log.keysFrom(from)) {
       if (revision >= end || readers.size === 0) break;
-      if (steps >= this.#stepsMax) return revision;
+      if (steps >= this.share.scale * watcherLimits.scanStepsPerTurn) return revision;
       steps += keys.length * (1 + this.#packed.size / 8);
       const groups = new Set<ReadonlySet<Watcher>>();
       for (const key of keys) for (const group of this.#find(key)) groups.add(group);

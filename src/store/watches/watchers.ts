@@ -47,7 +47,6 @@ import type { Store } from "../store.ts";
 import { withTimeOfChange } from "../time/revision-times.ts";
 import type { PartRequest } from "./change-log.ts";
 import { decodeWatchFilters, type FilterList } from "./filter-list.ts";
-import { TurnShare } from "./turn-share.ts";
 import { type InflightTotal, Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
@@ -80,7 +79,6 @@ export class WatcherGroup implements MachineService {
    * long for a response, so the node serves the longest-waiting watcher first.
    */
   readonly #due = new Set<Watcher>();
-  readonly #share = new TurnShare();
   readonly #inflight: InflightTotal;
   #checkedAt: Millis = millis(0);
   #checkAt: Millis = millis(0);
@@ -170,22 +168,22 @@ export class WatcherGroup implements MachineService {
     scans.follow(this.#table);
     const filterBytes = scans.filterBytes + scans.filterCount * filterOverheadBytes;
     this.#host.machine().pacing.serviceBytes = scans.keptBytes + filterBytes;
-    if (!this.#share.begin(now, this.#table)) return;
+    if (!scans.share.begin(now, this.#table)) return;
     if (now >= this.#checkAt) this.#checkAll(now, scans);
-    const hasScanLeft = scans.advance(this.#share.scale * watcherLimits.scanStepsPerTurn);
+    const hasScanLeft = scans.advance();
     // If the loop adds a watcher back to the set, it visits that watcher again after all the
     // others.
     for (const watcher of this.#due) {
-      if (this.#share.isUsedUp) break;
+      if (scans.share.isUsedUp) break;
       this.#due.delete(watcher);
       if (this.#serveWatcher(now, scans, watcher)) this.#due.add(watcher);
     }
-    if (hasScanLeft || this.#due.size > 0) this.#share.leaveUnfinished(now);
+    if (hasScanLeft || this.#due.size > 0) scans.share.leaveUnfinished(now);
   }
 
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
-    return this.#share.nextDeadline(this.#host.now()) ?? this.#checkAt;
+    return this.#scans.share.nextDeadline(this.#host.now()) ?? this.#checkAt;
   }
 
   get #table(): KeyTable {
@@ -216,7 +214,6 @@ export class WatcherGroup implements MachineService {
       return this.#end(watcher, "busy");
     if (isNew && request.next < this.#table.firstKnownRevision)
       return this.#end(watcher, "compacted");
-    if (this.#scans === null) this.#share.restart(this.#table);
     this.#scans ??= new WatcherScans(this.#table, this.#keptBytesMax, (due) => this.#due.add(due));
     const scans = this.#scans;
     scans.follow(this.#table);
@@ -318,7 +315,7 @@ export class WatcherGroup implements MachineService {
     // A batch without events serves as a heartbeat for the client, so it must not wait behind other
     // messages.
     const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
-    this.#share.onBatchSent(body.length);
+    scans.share.onBatchSent(body.length);
     // If the batch cannot be sent, the node tries again when the client's next request arrives.
     if (!isSent) return false;
     const isSplit = body.length > route.wholeBytesMax;
@@ -356,13 +353,13 @@ export class WatcherGroup implements MachineService {
       watcher,
       revision,
       part,
-      this.#share.onChangeRead,
+      scans.share.onChangeRead,
     );
     const batch = this.#message(now, scans, watcher, { events: changes, count: 1 });
     const body = watchPartSchema.encode({ revision, position, next, batch });
     this.#host.clients.send(watcher.address, "watch-part", body, true);
     this.#host.counters.add("watch-parts");
-    this.#share.onBatchSent(body.length);
+    scans.share.onBatchSent(body.length);
     watcher.isResponseDue = false;
     watcher.part = next === null ? null : { revision, position: next };
     if (next !== null) return;
@@ -393,12 +390,12 @@ export class WatcherGroup implements MachineService {
       if (revision === undefined) break;
       if (!isFirstRelease && batch.count === 0 && watcher.part?.revision === revision)
         return "large";
-      if (this.#share.isUsedUp) return { ...batch, isFull: true };
+      if (scans.share.isUsedUp) return { ...batch, isFull: true };
       const { changes, bytes, next } = scans.changesFor(
         watcher,
         revision,
         part,
-        this.#share.onChangeRead,
+        scans.share.onChangeRead,
       );
       const isLarge =
         next !== null ||

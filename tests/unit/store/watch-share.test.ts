@@ -13,11 +13,7 @@ const written = (changes: number, bytes: number) => ({
   writtenBytes: 1e6 + bytes * bytesPerTurn,
 });
 
-function startedShare(): TurnShare {
-  const share = new TurnShare();
-  share.restart(written(0, 0));
-  return share;
-}
+const startedShare = () => new TurnShare(written(0, 0));
 
 function countUntilUsedUp(share: TurnShare, use: () => void): number {
   let count = 0;
@@ -55,13 +51,6 @@ test("the writes during a pause count for the next turn, and only for that one",
   expect(share.nextDeadline(millis(2))).toBe(millis(8));
   expect([share.begin(millis(8), written(0, 3)), share.scale]).toEqual([true, 7]);
   expect([share.begin(millis(9), written(0, 3)), share.scale]).toEqual([true, 1]);
-});
-
-test("the first watcher inherits neither a pause nor the earlier writes", () => {
-  const share = startedShare();
-  share.leaveUnfinished(millis(0));
-  share.restart(written(0, 9));
-  expect([share.begin(millis(60_000), written(0, 9)), share.scale]).toEqual([true, 1]);
 });
 
 test("a window is wide on an ordered route, until the watchers have used up their shared budget", () => {
