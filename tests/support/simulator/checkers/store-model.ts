@@ -8,7 +8,7 @@
  */
 
 import { assert, must } from "../../../../src/base/assert.ts";
-import { bytesEqual, emptyBytes, encodeUtf8 } from "../../../../src/base/bytes.ts";
+import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../../../../src/base/bytes.ts";
 import {
   addMs,
   type LogIndex,
@@ -1370,7 +1370,10 @@ function compareHolds(compare: Compare, store: View): boolean {
   const { relation } = compare;
   if (compare.kind === "value") {
     if (held.length === 0) return relation === "!=";
-    return held.every(({ value }) => relationHolds(relation, Buffer.compare(value, compare.value)));
+    // The simulator also runs in browsers, which have no `Buffer.compare`.
+    const operand = toBinaryString(compare.value);
+    const orderOf = (text: string): number => Number(text > operand) - Number(text < operand);
+    return held.every(({ value }) => relationHolds(relation, orderOf(toBinaryString(value))));
   }
   if (compare.field === "lease") {
     const operand = { lease: compare.operand, leaseTag: compare.leaseTag };
