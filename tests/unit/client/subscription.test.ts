@@ -254,6 +254,20 @@ test("the watch switches away from a lagging node, unless there is no other node
   }
 });
 
+test("the time for which the client was blocked does not count against a lagging node", () => {
+  const harness = new Harness();
+  const { node } = harness.last;
+  harness.batch(node, 5, 4, { ageMs: null });
+  harness.now = addMs(harness.now, 5 * timing.laggingMs);
+  harness.advance(10);
+  expect(harness.client.watches.counters.nodeSwitches).toBe(0);
+  for (let passed = 0; passed <= timing.laggingMs && harness.last.node === node; passed += 100) {
+    harness.batch(node, 5, 4, { ageMs: null });
+    harness.advance(100);
+  }
+  expect(harness.client.watches.counters.nodeSwitches).toBe(1);
+});
+
 test("the watch gives up on a lagging node sooner if another node has already compacted the next revision", () => {
   for (const [isCompacted, ms] of [
     [false, timing.laggingMs],
