@@ -37,3 +37,15 @@ test("an operation has its one target in `key` or in a range, unless it has its 
   );
   expect([...new Set(others.map(({ kind }) => kind))], advice).toEqual([]);
 });
+
+test("a write that carries a value stores that value or keeps the old one", () => {
+  const advice =
+    "client/window/reply-budget.ts predicts the size of a key's value from that assumption, and " +
+    "`actualSize` in client/failure.ts reports a value that is too long. Give the new operation " +
+    "a case in both if it needs one, and list it in this test.";
+  const withValue = [...operations, ...sampleOperations()].filter(
+    (operation) => "key" in operation && "value" in operation,
+  );
+  const kinds = [...new Set(withValue.map(({ kind }) => kind))].sort();
+  expect(kinds, advice).toEqual(["cas", "put", "update"]);
+});
