@@ -115,7 +115,7 @@ export class Counters {
     return counterKeyOf(this.#prefix + short.toWellFormed());
   }
 
-  /** Converts the result of a `get` step. `results` must end with those of `readClock`. */
+  /** Converts the result of a `get` step. The steps of `readClock` must come last. */
   async #countOf(result: unknown, results: TxnResult["results"]): Promise<Count | null> {
     if (result === null) return null;
     const entry = result as Entry;

@@ -18,7 +18,7 @@ import { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { limitedWarnings } from "../library/recipes/warnings.ts";
 
-/** Options for `createAdapter`. Except for the callbacks, they are those of the Redis adapter. */
+/** Options for `createAdapter`: the Redis adapter's options, plus two callbacks. */
 export type SocketIoOptions = {
   /** The start of the channels' names. Default: `socket.io`. */
   readonly key?: string;

@@ -176,7 +176,7 @@ export function withDefault<Value>(
 export const nullable = <Value>(name: string, inner: Syntax<Value>): Syntax<Value | null> =>
   withDefault<Value | null>(name, inner, null, (value) => value === null);
 
-/** A field with any number of values, which is left out if there are none. */
+/** A field with a list of values. The field is omitted if the list is empty. */
 export const listField = <Value>(name: string, element: Syntax<Value>): Syntax<readonly Value[]> =>
   withDefault(name, many(element), [], (values) => values.length === 0);
 

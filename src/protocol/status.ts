@@ -114,7 +114,7 @@ const space = struct({
   quota: nullable("quota", capacity),
   /** The largest store that this node's memory and disk can hold. */
   capacity: required("capacity", capacity),
-  /** The number of completed jobs whose data the node has dropped. Absent if there are none. */
+  /** The number of completed jobs whose data the node has dropped. Omitted if it is zero. */
   droppedJobs: optional("dropped-job-data", integer),
   /**
    * The parts of the store's size. Unlike `usedBytes`, they include all data that can be dropped.
@@ -158,7 +158,7 @@ const rows = {
     struct({ first: optional("first", integer), last: required("last", integer) }),
   ),
   configuration: optional("members", configurationSyntax),
-  /** Set while a membership change is in progress. `index` is that of the current configuration. */
+  /** Set during a membership change. `index` is the log index of the current configuration. */
   changing: optional("changing", struct({ index: count("index") })),
   /** Only reported by a leader. */
   followers: optional(

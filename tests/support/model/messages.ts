@@ -17,7 +17,7 @@ const channels = ["rooms/a", "rooms/a", "rooms/b", "rooms"];
 type Stretch = {
   /** For each installation, the number of messages in its log when the stretch began. */
   readonly committed: readonly number[];
-  /** The position of the last received message, or null if there is none. */
+  /** The position of the last received message, or null before the first message. */
   last: { readonly installation: number; readonly at: number } | null;
 };
 

@@ -156,7 +156,7 @@ test("without callbacks, a replaced store and an oversized event cause warnings"
   const codes = () => warnings.map(({ code }) => code);
   const a = await start(t.boat, { onMissed: undefined, onError: undefined });
   await a.io.sockets.adapter.serverCount();
-  a.io.to("nobody").emit("say", "x".repeat(2 << 20));
+  a.io.to("empty-room").emit("say", "x".repeat(2 << 20));
   await until(() => expect(codes()).toEqual(["socket-io-error"]));
   expect(await a.io.fetchSockets()).toHaveLength(1);
   t.cluster.reinstall();
@@ -176,7 +176,7 @@ test("the adapter stops its heartbeats once its client has been closed", async (
   const cleared = spyOn(globalThis, "clearInterval");
   onTestFinished(() => cleared.mockRestore());
   t.boat.close();
-  for (const text of ["a", "b"]) a.io.to("nobody").emit("say", text);
+  for (const text of ["a", "b"]) a.io.to("empty-room").emit("say", text);
   await until(() => expect([a.events, cleared.mock.calls.length]).toEqual([["closed"], 1]));
 });
 
