@@ -20,20 +20,19 @@ export type TimeoutsHost = FlightHost & {
   readonly containerMemoryBytes?: (() => number | null) | undefined;
 };
 
-/** The limits for a lasting backlog. Values are not on the heap, but they do fill a container. */
-type MemoryLimits = { readonly heapBytesMax: number; readonly totalBytesMax: number };
-
-/** If the runtime reports no heap limit, the container's limit takes its place. */
-function memoryLimitsOf(host: TimeoutsHost): MemoryLimits {
+/**
+ * Returns the heap that the calls of a lasting backlog may use. If the runtime reports no heap
+ * limit, the container's limit takes its place. Values are not on the heap, and do not count toward
+ * it, because a large import can fill most of a container and still finish.
+ */
+function backlogHeapBytesMax(host: TimeoutsHost): number {
   const { bytesMax, memoryShareMax, runtimeBytes } = backlogLimits;
-  const shareOf = (bytes: number): number => Math.floor(memoryShareMax * bytes);
-  const none = Number.POSITIVE_INFINITY;
-  const heapBytes = host.heapBytesMax?.();
-  if (heapBytes !== undefined)
-    return { heapBytesMax: Math.min(shareOf(heapBytes), bytesMax), totalBytesMax: none };
-  const containerBytes = host.containerMemoryBytes?.() ?? none;
-  const usableBytes = Math.max(containerBytes - runtimeBytes, containerBytes / 2);
-  return { heapBytesMax: bytesMax, totalBytesMax: shareOf(usableBytes) };
+  const usableContainerBytes = (): number => {
+    const bytes = host.containerMemoryBytes?.() ?? Number.POSITIVE_INFINITY;
+    return Math.max(bytes - runtimeBytes, bytes / 2);
+  };
+  const heapBytes = host.heapBytesMax?.() ?? usableContainerBytes();
+  return Math.min(Math.floor(memoryShareMax * heapBytes), bytesMax);
 }
 
 const { defaultTimeoutMs, waitMsMax } = backlogLimits;
@@ -54,8 +53,8 @@ export class Timeouts {
   };
   /** The other unsent calls, which have timers of their own. */
   readonly #fixed = new Set<Call>();
-  /** The runtime is only asked for its limits once a backlog has lasted. */
-  #memoryLimits: MemoryLimits | null = null;
+  /** The runtime is only asked for its limit once a backlog has lasted. */
+  #heapBytesMax: number | null = null;
   #bytes = 0;
   #heapBytes = 0;
   /** The active time since which there have always been unsent calls. */
@@ -97,15 +96,13 @@ export class Timeouts {
     else this.#fixDeadline(call, "too-much-memory");
   }
 
-  /** The `MemoryLimits` spare a single burst, whose calls already exist and would only fail. */
+  /** The heap's limit spares a single burst, whose calls already exist and would only fail. */
   #exceededLimit(activeAt: number): number | undefined {
     const { bytesMax } = backlogLimits;
     if (this.#bytes > bytesMax) return bytesMax;
     if (activeAt - this.#backlogSince <= defaultTimeoutMs) return undefined;
-    this.#memoryLimits ??= memoryLimitsOf(this.#host);
-    const { heapBytesMax, totalBytesMax } = this.#memoryLimits;
-    if (this.#heapBytes > heapBytesMax) return heapBytesMax;
-    return this.#heapBytes + this.#bytes > totalBytesMax ? totalBytesMax : undefined;
+    this.#heapBytesMax ??= backlogHeapBytesMax(this.#host);
+    return this.#heapBytes > this.#heapBytesMax ? this.#heapBytesMax : undefined;
   }
 
   remove(call: Call): void {

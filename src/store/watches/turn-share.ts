@@ -1,7 +1,8 @@
 /**
  * Limits the work that a replica's turn spends on watchers. The limits grow with the writes that the
- * store has applied, so watchers can keep up with any rate of writes. Watchers that are catching up
- * on an idle node still leave most of its time to requests and heartbeats.
+ * store has applied, up to `scaleMax` times, and all watchers share them. One watcher therefore keeps
+ * up with a burst that several may not. Watchers that are catching up on an idle node still leave
+ * most of its time to requests and heartbeats.
  */
 
 import { addMs, type Millis, millis } from "../../base/ids.ts";

@@ -212,9 +212,9 @@ test.each([
 
 test.each([
   ["small calls", { containerMemoryBytes: 16 << 20 }, put, 3000, "limit of 2 MiB"],
-  ["large values", { containerMemoryBytes: 528 << 20 }, largePut, 200, "limit of 100 MiB"],
-  ["values that fit", { containerMemoryBytes: 1 << 30 }, largePut, 250, null],
-  ["values in a large container", { containerMemoryBytes: 2 ** 34 }, largePut, 1000, null],
+  ["a larger container", { containerMemoryBytes: 272 << 20 }, put, 22_000, "limit of 36 MiB"],
+  ["small calls that fit", { containerMemoryBytes: 512 << 20 }, put, 3000, null],
+  ["an import of large values", { containerMemoryBytes: 512 << 20 }, largePut, 250, null],
   ["values without a container", {}, largePut, 1000, null],
   ["a heap limit", { containerMemoryBytes: 16 << 20, heapBytesMax: 1 << 30 }, put, 3000, null],
 ])("a container's limit replaces a missing heap limit: %s", (_, limits, call, count, text) => {
