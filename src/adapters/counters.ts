@@ -56,7 +56,14 @@ export class Counters {
     const count = (await this.#countOf(results[1], results))!;
     if (count.resetMs < Infinity || ttlMs === Infinity) return count;
     // Without a TTL, a limit that was once configured to last forever would never be reset.
-    return await this.set(name, count.value, ttlMs);
+    try {
+      await this.#root.expire(key, { ...this.#options, ttlMs: clampTtl(ttlMs) });
+      return { value: count.value, resetMs: ttlMs };
+    } catch (error) {
+      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
+      // A full store accepts only `set`, which loses the hits since the transaction above.
+      return await this.set(name, count.value, ttlMs);
+    }
   }
 
   /**

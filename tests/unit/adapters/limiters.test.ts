@@ -211,6 +211,17 @@ describe.each([
     expect(await limiter.get(7)).toBeNull();
   });
 
+  test("no hit is lost while a counter that lasted forever gets its duration", async () => {
+    await limiterOf({ duration: 0 }).consume("a");
+    const limiter = limiterOf({ points: 100 });
+    const first = limiter.consume("a");
+    const hits = async () => {
+      for (let count = 0; count < 3; count++) await limiterOf({ duration: 0 }).penalty("a");
+    };
+    await Promise.all([first, hits(), hits()]);
+    expect((await limiter.get("a")).consumedPoints).toBe(8);
+  });
+
   test.each([
     [0.01, 1000],
     [2.9, 2000],
