@@ -1,9 +1,7 @@
 /** `bun run measure app-cost`: measures the CPU time that a call costs the application. */
-import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
 import { choice, integer, parseCommandLine, pattern } from "../shared/command-line.ts";
 import { ethernetMtu, namespaceProblem, sharedNetwork } from "../shared/hosts.ts";
@@ -15,11 +13,16 @@ import {
   output,
   root,
   say,
-  stopAtExit,
   watchLoad,
 } from "../shared/programs.ts";
 import { buildRelease, releaseNames } from "../shared/releases.ts";
 import { callerCounts, callNames, type Load } from "./app-cost/plan.ts";
+import {
+  type Application,
+  bundleApplication,
+  runtimePath,
+  spawnApplication,
+} from "./application-process.ts";
 import type { Target } from "./bursts/plan.ts";
 import { median } from "./statistics.ts";
 import { markdownTable, number } from "./table.ts";
@@ -41,41 +44,25 @@ whose time does not count. The runs are interleaved, in a network namespace with
   },
 });
 
-/** `run` returns the CPU time per call in µs. */
-type Application = { readonly name: string; readonly run: (load: Load) => Promise<number> };
-
 const calls = callNames.filter((name) => flags.only.test(name));
 if (calls.length === 0) usageError("--only matches no call");
-const runtime =
-  flags.runtime === "bun"
-    ? process.execPath
-    : (Bun.which("node") ?? fail("Node.js is not installed; install it, or pass --runtime bun"));
+const runtime = runtimePath(flags.runtime);
 const problem = await namespaceProblem();
 if (problem !== null) fail(problem);
 
-const program = join(temporaryFolder(), "application.mjs");
-const source = join(import.meta.dir, "app-cost", "application.ts");
-await output([process.execPath, "build", source, "--target=node", `--outfile=${program}`]);
+const program = await bundleApplication(join(import.meta.dir, "app-cost", "application.ts"));
 await buildLibrary();
 await buildExecutable();
 const host = (await sharedNetwork(ethernetMtu)).host(1);
 
-function startApplication(name: string, target: Target): Application {
-  const [command, ...words] = [...host.enter, runtime, program, JSON.stringify(target)];
-  const child = spawn(command!, words, { stdio: ["pipe", "pipe", "inherit"] });
-  stopAtExit(() => child.kill("SIGKILL"));
-  const answers = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
-  return {
-    name,
-    async run(load) {
-      child.stdin.write(`${JSON.stringify(load)}\n`);
-      const { done, value } = await answers.next();
-      return done ? fail(`the application with ${name} has exited`) : Number(value);
-    },
-  };
-}
+/** The application answers each load with its CPU time per call in µs. */
+const startApplication = (name: string, target: Target): Application<Load> =>
+  spawnApplication(name, [...host.enter, runtime, program, JSON.stringify(target)]);
 
-function startBuild({ name, tree }: Record<"name" | "tree", string>, port: number): Application {
+function startBuild(
+  { name, tree }: Record<"name" | "tree", string>,
+  port: number,
+): Application<Load> {
   const folder = temporaryFolder();
   const nodes = `${host.ip}:${port}`;
   const secretFile = join(folder, "secret");
@@ -94,7 +81,7 @@ function startBuild({ name, tree }: Record<"name" | "tree", string>, port: numbe
 }
 
 const ours = startBuild({ name: "this build", tree: root }, usualBasePort);
-const others: Application[] = [];
+const others: Application<Load>[] = [];
 if (flags.release !== undefined) {
   const { tree } = await buildRelease(flags.release);
   others.push(startBuild({ name: flags.release, tree }, usualBasePort + 1));

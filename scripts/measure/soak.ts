@@ -30,9 +30,9 @@ const growthMax = { bytes: 1 << 20, share: 0.05 } as const;
 
 const { flags } = parseCommandLine({
   name: "measure soak",
-  description: `One client on Node.js and one on Bun run jobs, watches, mirrors and locks against three nodes. Every process reports its
-live heap after a full garbage collection. The table has the lowest value in each sixth of the run, because a node's log grows and
-shrinks between snapshots. The nodes need about 5,000 rounds to fill their history and their log.
+  description: `One client on Node.js and one on Bun run jobs, watches, mirrors, locks, messages and a full cache against three nodes.
+Every process reports its live heap after a full garbage collection. The table has the lowest value in each sixth of the run, because
+a node's log grows and shrinks between snapshots. The nodes need about 5,000 rounds to fill their history and their log.
 Exit code 1: a heap has grown by more than 1 MiB and 5 % between the fourth period and the last one.`,
   flags: {
     minutes: integer("duration", { default: 30 }),
@@ -104,7 +104,13 @@ async function soak(cluster: Cluster): Promise<readonly Series[]> {
 await buildExecutable();
 await buildLibrary();
 const series = await withCluster(
-  { nodes: 3, basePort: flags["base-port"], variables: samplerVariables },
+  {
+    nodes: 3,
+    basePort: flags["base-port"],
+    // The clients fill the caches of such a node within about 1,500 rounds.
+    flags: ["--memory-max", "256MiB"],
+    variables: samplerVariables,
+  },
   soak,
 );
 const ends = Array.from({ length: periodCount }, (_, period) => {

@@ -1,7 +1,8 @@
 /**
- * A client process for the soak test. It keeps one connection, two watches, a mirror, an election
- * observer and a worker open, and exercises all of them in every round. On SIGTERM, it prints how
- * many events each one saw. The live data has a constant size, so any heap growth is a leak.
+ * A client process for the soak test. It keeps one connection, two watches, a mirror, a
+ * subscription, an election observer and a worker open, and exercises all of them in every round.
+ * It also adds new entries to a cache, which the store has to evict. On SIGTERM, it prints how many
+ * events each one saw. The live data has a constant size, so any heap growth is a leak.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -13,7 +14,16 @@ const { connect } = await import(library);
 const keyCount = 100;
 const value = new Uint8Array(16 << 10);
 const boat = await connect({ ...connection, timeoutMs: 60_000 });
-const counts = { rounds: 0, jobs: 0, watched: 0, previous: 0, mirrored: 0, leaders: 0, locks: 0 };
+const counts = {
+  rounds: 0,
+  jobs: 0,
+  watched: 0,
+  previous: 0,
+  mirrored: 0,
+  messages: 0,
+  leaders: 0,
+  locks: 0,
+};
 /** A long-lived signal that is passed to every call, like an application's shutdown signal. */
 const { signal } = new AbortController();
 
@@ -29,6 +39,9 @@ void count(boat.watch({ prefix: "data/", signal }), "watched");
 void count(boat.watch({ prefix: "data/", previous: true, signal }), "previous");
 void count(boat.observe("leader", { signal }), "leaders");
 (await boat.mirror({ prefix: "data/", signal })).onChange(() => (counts.mirrored += 1));
+await boat.subscribe("news", () => void (counts.messages += 1), { signal });
+const cache = boat.cache("pages");
+const page = "x".repeat(16 << 10);
 const queue = boat.queue(name);
 await queue.work(
   (_, { tx }) => {
@@ -46,6 +59,8 @@ while (!isStopping) {
     queue.add({ round }, { keepIdMs: 10_000, signal }),
     boat.put(`data/${name}/${round % keyCount}`, value, { signal }),
     boat.lock("shared", { signal }, () => (counts.locks += 1)),
+    boat.publish("news", { round }, { signal }),
+    cache.getOrLoad(`${name}/${round}`, () => page, { ttlMs: 3_600_000, signal }),
     sleep(1000 / roundsPerSecond),
   ]);
   // These calls create and discard watches, leases and lock queues whose names are never reused.

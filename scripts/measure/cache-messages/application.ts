@@ -1,0 +1,88 @@
+/** The application of `measure cache-messages`. Its subscriber has a client of its own. */
+import { createInterface } from "node:readline";
+import { connectBoat, connectValkey } from "../bursts/clients.ts";
+import type { Target } from "../bursts/plan.ts";
+import type { Load } from "./plan.ts";
+
+type Calls = {
+  readonly get: (key: string) => Promise<string | null | undefined>;
+  /** Resolves to true if the value was stored. */
+  readonly put: (key: string, value: string) => Promise<boolean>;
+  readonly publish: (text: string) => Promise<unknown>;
+};
+
+const ttlMs = 3_600_000;
+/** Reads go to this many of the newest entries, which neither system evicts. */
+const hotEntries = 100;
+const channel = "news";
+
+/** The publishers whose messages have not arrived yet, in the order in which they published. */
+const deliveries: ((text: string) => void)[] = [];
+const onMessage = (text: string): void => deliveries.shift()!(text);
+
+async function openCalls(target: Target): Promise<Calls> {
+  if (target.kind === "valkey") {
+    const { redis } = connectValkey(target);
+    const subscriber = connectValkey(target).redis;
+    await subscriber.on("message", (_: string, text: string) => onMessage(text)).subscribe(channel);
+    return {
+      get: (key) => redis.get(key),
+      put: async (key, value) => (await redis.set(key, value, "PX", ttlMs)) === "OK",
+      publish: (text) => redis.publish(channel, text),
+    };
+  }
+  const boat = await connectBoat(target);
+  const subscriber = await connectBoat(target);
+  await subscriber.subscribe(channel, (message) => onMessage(message.text()), {
+    onMissed() {
+      process.stderr.write("the subscriber has missed messages\n");
+      process.exit(1);
+    },
+  });
+  const cache = boat.cache("pages");
+  return {
+    get: async (key) => (await cache.get(key))?.text(),
+    put: (key, value) => cache.put(key, value, { ttlMs }),
+    publish: (text) => boat.publish(channel, text),
+  };
+}
+
+const calls = await openCalls(JSON.parse(process.argv[2]!));
+const newestKeys: string[] = [];
+let entryCount = 0;
+
+async function writeEntry(value: string): Promise<void> {
+  const at = entryCount++;
+  const key = `page/${at}`;
+  if (!(await calls.put(key, value))) throw new Error(`${key} was not stored`);
+  newestKeys[at % hotEntries] = key;
+}
+
+async function readEntry(at: number): Promise<void> {
+  const key = newestKeys[at % hotEntries]!;
+  if (!(await calls.get(key))) throw new Error(`${key} was not found`);
+}
+
+async function deliver(text: string): Promise<void> {
+  const delivered = new Promise<string>((resolve) => deliveries.push(resolve));
+  await Promise.all([calls.publish(text), delivered]);
+}
+
+async function measureRate(load: Load): Promise<number> {
+  const value = "x".repeat(load.valueBytes);
+  const call = (at: number): Promise<void> => {
+    if (load.kind === "messages") return deliver(value);
+    return (at * load.writePercent) % 100 < load.writePercent ? writeEntry(value) : readEntry(at);
+  };
+  const startedAt = performance.now();
+  let count = 0;
+  const keepCalling = async (): Promise<void> => {
+    while (performance.now() - startedAt < load.durationMs) await call(count++);
+  };
+  await Promise.all(Array.from({ length: load.callers }, keepCalling));
+  return (1000 * count) / (performance.now() - startedAt);
+}
+
+for await (const line of createInterface({ input: process.stdin }))
+  process.stdout.write(`${await measureRate(JSON.parse(line))}\n`);
+process.exit(0);
