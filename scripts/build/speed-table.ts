@@ -32,6 +32,16 @@ const headlines: Readonly<Record<string, Result>> = {
     row: "8 workers with separate connections",
     peer: "BullMQ",
   },
+  "a full cache of 10 kB values, 64 callers": {
+    section: "Caches and messages",
+    row: "cache, nine hits for each put | 64",
+    peer: "Valkey",
+  },
+  "messages of 200 B, 64 publishers": {
+    section: "Caches and messages",
+    row: "messages of 200 B | 64",
+    peer: "Valkey",
+  },
 };
 
 /** Turns a cell such as `1.71 (1.39–2.01)` into `1.39 to 2.01 × etcd`. */

@@ -12,7 +12,7 @@ export type Application<Load> = {
 };
 
 /** Returns the path of Bun or Node.js, or exits if Node.js is missing. */
-export const runtimePath = (runtime: "node" | "bun"): string =>
+export const runtimePath = (runtime: string): string =>
   runtime === "bun"
     ? process.execPath
     : (Bun.which("node") ?? fail("Node.js is not installed; install it, or pass --runtime bun"));

@@ -20,7 +20,6 @@ import {
   runtimePath,
   spawnApplication,
 } from "./application-process.ts";
-import { formatRatio } from "./bench/results.ts";
 import type { Target } from "./bursts/plan.ts";
 import type { Load } from "./cache-messages/plan.ts";
 import { median, summary } from "./statistics.ts";
@@ -115,7 +114,7 @@ for (const [name, load] of workloads) {
     `${load.callers}`,
     number(median(warmTurns.map(({ own }) => own))),
     number(median(warmTurns.map(({ other }) => other))),
-    `${formatRatio(ratio.median)} (${formatRatio(ratio.min)}–${formatRatio(ratio.max)})`,
+    `${ratio.median.toPrecision(2)} (${ratio.min.toPrecision(2)}–${ratio.max.toPrecision(2)})`,
   ];
   say(row.join(" | "));
   rows.push(row);

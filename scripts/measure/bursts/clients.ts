@@ -70,13 +70,15 @@ async function openBoat(target: BoatTarget, { timeoutMs, lockTtlMs }: Plan): Pro
 /** The peer's packages are installed at run time, so they have no types here. */
 type Untyped = ReturnType<NodeJS.Require>;
 
-export function connectValkey({ module, port }: ValkeyTarget): Record<"redis" | "queue", Untyped> {
-  const load = createRequire(module);
-  const { Redis } = load("ioredis");
-  const { Queue } = load("bullmq");
-  const redis = new Redis({ host: "127.0.0.1", port });
+export function connectRedis({ module, port }: ValkeyTarget): Untyped {
+  const { Redis } = createRequire(module)("ioredis");
   // Connecting fails until the server has started, and ioredis retries by itself.
-  redis.on("error", () => {});
+  return new Redis({ host: "127.0.0.1", port }).on("error", () => {});
+}
+
+export function connectValkey(target: ValkeyTarget): Record<"redis" | "queue", Untyped> {
+  const { Queue } = createRequire(target.module)("bullmq");
+  const redis = connectRedis(target);
   return { redis, queue: new Queue("q", { connection: redis }) };
 }
 

@@ -1,6 +1,6 @@
 /** The application of `measure cache-messages`. Its subscriber has a client of its own. */
 import { createInterface } from "node:readline";
-import { connectBoat, connectValkey } from "../bursts/clients.ts";
+import { connectBoat, connectRedis } from "../bursts/clients.ts";
 import type { Target } from "../bursts/plan.ts";
 import type { Load } from "./plan.ts";
 
@@ -22,8 +22,8 @@ const onMessage = (text: string): void => deliveries.shift()!(text);
 
 async function openCalls(target: Target): Promise<Calls> {
   if (target.kind === "valkey") {
-    const { redis } = connectValkey(target);
-    const subscriber = connectValkey(target).redis;
+    const redis = connectRedis(target);
+    const subscriber = connectRedis(target);
     await subscriber.on("message", (_: string, text: string) => onMessage(text)).subscribe(channel);
     return {
       get: (key) => redis.get(key),

@@ -39,7 +39,7 @@ void count(boat.watch({ prefix: "data/", signal }), "watched");
 void count(boat.watch({ prefix: "data/", previous: true, signal }), "previous");
 void count(boat.observe("leader", { signal }), "leaders");
 (await boat.mirror({ prefix: "data/", signal })).onChange(() => (counts.mirrored += 1));
-await boat.subscribe("news", () => void (counts.messages += 1), { signal });
+await boat.subscribe("news", () => (counts.messages += 1), { signal });
 const cache = boat.cache("pages");
 const page = "x".repeat(16 << 10);
 const queue = boat.queue(name);
