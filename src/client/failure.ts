@@ -497,7 +497,7 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
     case "lease-limit":
       return reply.of === "leases"
         ? `the cluster has reached the limit of ${storeLimits.leasesMax} leases`
-        : `at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys totaling ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB, and a cache entry can never have a lease`;
+        : `a cache entry cannot have a lease, and at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys totaling ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB`;
     case "store-full": {
       if (reply.resource === "named-key")
         return `the data under this named key's prefixes would exceed its quota of ${formatBytes(reply.quotaBytes)}`;

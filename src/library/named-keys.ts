@@ -28,7 +28,7 @@ import { warnOnce } from "./recipes/warnings.ts";
 
 /**
  * Options for `createKey` and `childKey`. Access to a prefix also covers any lock, election,
- * semaphore, queue or rate limit whose name starts with that prefix.
+ * semaphore, queue, cache, channel or rate limit whose name starts with that prefix.
  */
 export type KeyOptions = CallOptions & {
   /** The key prefixes that the credential may read and watch. Use `""` for all keys. */

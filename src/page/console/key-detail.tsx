@@ -1,8 +1,10 @@
 /** Detail panel for a single key, with its full value, an editor and its history. */
+
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
+import { isCacheKey } from "../../operations/cache-keys.ts";
 import {
   getOperation,
   type HistoryItem,
@@ -348,7 +350,7 @@ function History(props: {
               <header>
                 <span>
                   <strong>Revision {formatNumber(version.revision)}</strong> {verb}{" "}
-                  <Author version={version} />
+                  <Author version={version} isCacheEntry={isCacheKey(name)} />
                   {version.changedAt === undefined
                     ? null
                     : ` at ${formatDateTime(version.changedAt)}`}
@@ -390,14 +392,16 @@ function History(props: {
 /**
  * Shows who wrote a version. The store records the author only for writes made with a named key.
  */
-function Author({ version: { author, value } }: { readonly version: HistoryItem }) {
+function Author(props: { readonly version: HistoryItem; readonly isCacheEntry: boolean }) {
+  const { author, value } = props.version;
+  const deleters = props.isCacheEntry ? "an eviction, an expiry" : "an expiry";
   if (author === undefined)
     return (
       <span
         class="note"
         title="The secret, an operator key, a client key, or the link printed by cluster up"
       >
-        {value === null ? "by an expiry or a role key" : "by a role key"}
+        {value === null ? `by ${deleters} or a role key` : "by a role key"}
       </span>
     );
   const name = <Name name={toKey(author)} />;

@@ -216,7 +216,7 @@ test.each([
   [
     { kind: "lease-limit", of: "keys" },
     "lease-limit",
-    /^at feature level 1, a lease can have at most \d+ keys/,
+    /^a cache entry cannot have a lease, and at feature level 1, a lease can have at most \d+ keys/,
   ],
   [
     { kind: "store-full", resource: "memory", quotaBytes: 1 << 20 },
