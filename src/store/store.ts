@@ -66,6 +66,7 @@ import {
 import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
+import { compactReservedChanges } from "./caches/reserved-prefix.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
 import { countKeys } from "./keys/count.ts";
 import {
@@ -198,8 +199,10 @@ export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimit
   const { keys, queues, slices } = store;
   const before = keys.sizeRules;
   const after = sizeRulesAt(level);
+  const opensCaches = after.hasCaches && !before.hasCaches;
+  if (opensCaches) compactReservedChanges(store);
   keys.sizeRules = after;
-  if (after.hasCaches && !before.hasCaches) openCaches(store);
+  if (opensCaches) openCaches(store);
   if (after.keyOverheadBytes === before.keyOverheadBytes && after.keyCopies === before.keyCopies)
     return keys.sizes.count(keys, slices);
   keys.sizes.recount(keys, slices);

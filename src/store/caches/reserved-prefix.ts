@@ -2,7 +2,7 @@
  * Keeps a store below feature level 9 while it has keys under the prefixes of caches or channels. At
  * that level, an eviction or a message could delete them, and named keys could read them.
  */
-import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
+import { type FeatureLevel, featureLevel, maxRevision } from "../../base/ids.ts";
 import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";
 import { prefixInterval, reservedPrefixes } from "../../operations/rights.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
@@ -25,6 +25,22 @@ export function highestSafeLevel(store: Keyspace, unapplied: Iterable<Uint8Array
   for (const command of unapplied)
     if (reservedPrefixes.some((prefix) => contains(command, prefix))) return levelBeforeCaches;
   return countReservedKeys(store) > 0 ? levelBeforeCaches : latestLevel;
+}
+
+/**
+ * Compacts the history up to the last change under the prefixes. Call it just before the store gets
+ * caches. Afterward, those changes would be taken for entries and messages, so watches and backups
+ * would skip them without an error, and named keys could read them.
+ */
+export function compactReservedChanges({ keys }: Keyspace): void {
+  let last = keys.compactRevision;
+  for (const prefix of reservedPrefixes)
+    for (const key of keys.readableKeysFrom(prefix)) {
+      if (!key.startsWith(prefix)) break;
+      const [newest] = keys.versionsOf(key, keys.revision);
+      last = maxRevision(last, newest!.revision);
+    }
+  keys.compact(last);
 }
 
 /** A command contains its keys as they are, so one that writes under a prefix contains it. */

@@ -30,10 +30,11 @@ export function readChangePage(
   }
   if (query.from < keys.firstKnownRevision) return { kind: "gone" };
   let to = minRevision(query.to, keys.revision);
-  if (to < query.from) return { kind: "pending" };
+  const omitsCaches = query.kind === "changes-without-caches";
+  // Until this node has applied the raise to level 9, the keys that it would omit are ordinary.
+  if (to < query.from || (omitsCaches && !keys.sizeRules.hasCaches)) return { kind: "pending" };
   const items: KeyVersion[] = [];
   let bytes = 0;
-  const omitsCaches = query.kind === "changes-without-caches";
   const isOmitted = (at: number): boolean => omitsCaches && keys.isCacheKeyAt(at);
   let at = keys.findChange(previousRevision(query.from));
   if (!omitsCaches) at += query.skip;

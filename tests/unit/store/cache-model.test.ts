@@ -5,7 +5,11 @@ import { featureLevel, logIndex, millis, revision, term } from "../../../src/bas
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { cacheLevel } from "../../../src/machine/feature-level.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
-import type { Operation, StoreCommand } from "../../../src/operations/command.ts";
+import {
+  type Operation,
+  putOperation,
+  type StoreCommand,
+} from "../../../src/operations/command.ts";
 import { isReadOperation } from "../../../src/operations/declarations.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { limitsAt } from "../../../src/operations/levels.ts";
@@ -69,6 +73,9 @@ class Run {
       const { operation } = this.#requests.draw();
       if (operation.kind === "access") this.#send(operation);
     }
+    // The history has an ordinary key under the prefix, which was deleted to allow the raise.
+    this.#send(putOperation("~boat-cache/own", new Uint8Array(9)));
+    this.#send({ kind: "delete", key: "~boat-cache/own" });
     this.#raise(cacheLevel);
     this.#changeQuota();
   }

@@ -335,6 +335,42 @@ describe("the history", () => {
     expect(read("changes-without-caches", 6, 6, 1)).toEqual(["6 y 1"]);
   });
 
+  test.each([entry("a"), "~boat-channel/a"])(
+    "the raise compacts the history of %s, which would be misread, and keeps the later history",
+    (key) => {
+      const bench = new Bench(8);
+      const { keys } = bench.store;
+      const log = new ChangeLog(keys, { isNeeded: () => true, keptBytesMax: 1 << 20 });
+      log.need(2);
+      const [{ revision: first }] = [bench.write(put(key, 1)), bench.write(put(key, 2))];
+      bench.write({ kind: "delete", key });
+      const { revision: later } = bench.write(put("~boat-d", 1));
+      const answerTo = (kind, from) =>
+        readChangePage(bench.store, { kind, from, to: later, skip: 0 }).kind;
+      // A node that has not applied the raise cannot tell which changes a backup may leave out.
+      expect(answerTo("changes-without-caches", first)).toBe("pending");
+      bench.setLevel(9);
+      expect([answerTo("changes", later - 1), answerTo("changes", later)]).toEqual([
+        "gone",
+        "data",
+      ]);
+      const part = { position: 0, changesMax: 9, bytesMax: 99 };
+      expect(log.changesAt(first, part, () => true).changes).toMatchObject([{ key }]);
+      bench.restart();
+      expect(bench.store.keys.firstKnownRevision).toBe(later);
+    },
+  );
+
+  test("the raise keeps the history of a store that never used the reserved prefixes", () => {
+    const bench = new Bench(8);
+    for (const key of ["~boat-cache", "~boat-cache0", "~boat-channel0"]) {
+      bench.write(put(key, 1));
+      bench.write({ kind: "delete", key });
+    }
+    bench.setLevel(9);
+    expect(bench.store.keys.compactRevision).toBe(1);
+  });
+
   test("a snapshot keeps the history from before the store had caches", () => {
     const bench = new Bench(8);
     bench.write(put(entry("a"), 5000));

@@ -429,7 +429,12 @@ export class StoreModel {
   }
 
   raiseLevel(at: LogIndex, level: number, limits: StoreLimits): void {
+    const hadCaches = this.hasCaches;
     this.#levels.push({ at, level, limits });
+    if (hadCaches || !this.hasCaches) return;
+    const reserved = this.#changes.findLast(({ key }) => /^~boat-(cache|channel)\//.test(key));
+    if (reserved !== undefined && reserved.revision > this.compactedRevision)
+      this.#compact(at, reserved.revision);
   }
 
   apply(at: CommitPoint, command: StoreCommand): void {
@@ -626,8 +631,10 @@ export class StoreModel {
     const [first, ...raises] = this.#levels;
     const pastModel = new StoreModel(first!.limits);
     const raiseUpTo = (last: number): void => {
-      while (raises[0] !== undefined && raises[0].at <= last)
-        pastModel.#levels.push(raises.shift()!);
+      while (raises[0] !== undefined && raises[0].at <= last) {
+        const { at, level, limits } = raises.shift()!;
+        pastModel.raiseLevel(at, level, limits);
+      }
     };
     for (const { command, at } of this.#outcomes.values()) {
       if (at.index > index) break;
