@@ -185,6 +185,11 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
    * `time` is null while a log entry that sets the state machine's clock is waiting to be applied.
    */
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
+  /**
+   * Like `commandBefore`, but returns a command to append right after `command`, which gets the log
+   * index `index`. It removes state that has already expired when `command` creates it.
+   */
+  commandAfter(command: Command, index: LogIndex, time: Millis | null): Uint8Array | null;
 };
 
 /**

@@ -394,6 +394,16 @@ export function ownExpiryOf(operation: Operation): OwnExpiry | null {
   return expiry?.kind === "ttl" || expiry?.kind === "at" ? expiry : null;
 }
 
+/** Returns true if the operation or one of its steps sets an expiry time of at most `unixMs`. */
+export function setsPastExpiry(operation: Operation, unixMs: number): boolean {
+  if (operation.kind === "txn") {
+    const isPast = (step: Operation): boolean => setsPastExpiry(step, unixMs);
+    return operation.success.some(isPast) || operation.failure.some(isPast);
+  }
+  const expiry = ownExpiryOf(operation);
+  return expiry?.kind === "at" && expiry.expiresAt <= unixMs;
+}
+
 /**
  * The contents of a log entry. `sequence` numbers a session's requests, starting at 1. The client
  * has received all replies with a sequence number below `acknowledged`, so the store can drop them

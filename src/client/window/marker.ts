@@ -9,7 +9,7 @@
  */
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
-import { type GetOperation, type Operation, ownExpiryOf } from "../../operations/command.ts";
+import { type GetOperation, type Operation, setsPastExpiry } from "../../operations/command.ts";
 import { type Call, createCall, isUnsent, type Link } from "../call.ts";
 import { createLink, findLinks, replaceLink, requestOf } from "../link.ts";
 import type { Rejection, RequestResult } from "../request.ts";
@@ -48,18 +48,13 @@ export const writesBefore = (read: Call): readonly Link[] =>
   findLinks(linkOf(read).after, ({ kind, state }) => kind !== "read" && state !== "closed");
 
 /**
- * Returns true if a write before the read sets an expiry time that has already passed. The leader
- * deletes such a key only after it has applied the write, so a marker read would still find it.
+ * Returns true for a transaction behind a write whose expiry time has already passed. A leader of
+ * 0.10.0 deletes such a key only after it has applied the write, so a marker read would still find
+ * it. A `get` has the same fault in that release, and must not become slower than it was there.
  */
 export const followsPastExpiry = (read: Call, unixMs: number): boolean =>
+  read.operation.kind === "txn" &&
   writesBefore(read).some((write) => setsPastExpiry(requestOf(write).operation, unixMs));
-
-function setsPastExpiry(step: Operation, unixMs: number): boolean {
-  if (step.kind === "txn")
-    return [...step.success, ...step.failure].some((inner) => setsPastExpiry(inner, unixMs));
-  const expiry = ownExpiryOf(step);
-  return expiry?.kind === "at" && expiry.expiresAt <= unixMs;
-}
 
 /** Creates the marker for these reads. Whatever had to follow them now follows the marker. */
 export function createMarker(reads: readonly Call[], now: Millis): Call {

@@ -4,12 +4,18 @@
  */
 import type { LogIndex, Millis } from "../../base/ids.ts";
 import type { MachineExpiry } from "../../machine/state-machine.ts";
-import type { LeaseId, ReadOperation, StoreCommand } from "../../operations/command.ts";
+import {
+  type LeaseId,
+  type Operation,
+  type ReadOperation,
+  type StoreCommand,
+  setsPastExpiry,
+} from "../../operations/command.ts";
 import { encodeCommand } from "../../operations/encoding.ts";
 import { expiryTtlsMax } from "../../operations/limits.ts";
 import type { Store } from "../store.ts";
-import { deadlineAt, realTime } from "../time/clock.ts";
-import { expiredLeases } from "./leases.ts";
+import { deadlineAt, realTime, timeOfDay } from "../time/clock.ts";
+import { expiredLeases, unusedLeaseId } from "./leases.ts";
 import { overdueTtls } from "./overdue.ts";
 
 export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
@@ -57,4 +63,26 @@ export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
     if (leases === "many") return "wait";
     return leases.length === 0 ? null : encodeCommand({ kind: "expire", leases });
   }
+
+  /**
+   * Deletes the keys that a write gives an expiry time in the past. The next write may be proposed
+   * before this one is applied, so `commandBefore` would not find them. The IDs of the new TTLs
+   * follow from the log index. Naming too many is harmless, because each deadline is rechecked. If
+   * an entry that is not applied yet takes one of the IDs, the timer deletes the key instead.
+   */
+  commandAfter(command: StoreCommand, index: LogIndex, time: Millis | null): Uint8Array | null {
+    if (command.kind !== "request") return null;
+    const { clock, leases } = this.#store;
+    const unixMs = time === null ? Number.POSITIVE_INFINITY : timeOfDay(clock, time);
+    if (!setsPastExpiry(command.operation, unixMs)) return null;
+    const count = Math.min(countSteps(command.operation), expiryTtlsMax);
+    const ids: LeaseId[] = [];
+    while (ids.length < count) ids.push(unusedLeaseId(leases, index, ids.at(-1)));
+    return encodeCommand({ kind: "expire", leases: ids.sort((a, b) => a - b) });
+  }
 }
+
+const countSteps = (operation: Operation): number =>
+  operation.kind === "txn"
+    ? [...operation.success, ...operation.failure].reduce((sum, step) => sum + countSteps(step), 0)
+    : 1;

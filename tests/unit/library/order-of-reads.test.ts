@@ -1,5 +1,6 @@
 /** Read-only transactions, `ttl` and large values among one client's unawaited writes. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
+import { StoreExpiry } from "../../../src/store/leases/store-expiry.ts";
 import { durationOf } from "../../support/harness/linked-cluster.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
 import {
@@ -135,6 +136,60 @@ describe("a read between two writes", () => {
       expect((await readBetween(cluster.timeOfDay - 1000)).seen).toEqual([null, null]);
     },
   );
+});
+
+describe("behind a write with a past expiry", () => {
+  const past = { expiresAt: 1e12 };
+  const manyTtls = times(3, (at) => ({ put: `other/${at}`, value: "", expiresAt: 4e12 + at }));
+
+  test.each([
+    ["put", (boat, key) => boat.put(key, "7", past)],
+    ["expire", (boat, key) => boat.expire(key, past)],
+    ["txn", (boat, key) => boat.txn({ do: [...manyTtls, { put: key, value: "7", ...past }] })],
+  ])("an unawaited %s leaves no key for the next write", async (_, expire) => {
+    using world = await start();
+    const { boat } = world;
+    const writes = [
+      (key) => boat.expire(key, { ttlMs: 60_000 }),
+      (key) => boat.increment(key),
+      (key) => boat.put(key, "new", { ifAbsent: true }).then(() => "stored"),
+      (key) => boat.delete(key),
+    ];
+    const outcomes = [];
+    for (const [at, write] of writes.entries()) {
+      const key = `k/${at}`;
+      await boat.put(key, "7");
+      const [, result] = await Promise.all([expire(boat, key), write(key)]);
+      outcomes.push([result, await textOf(boat.get(key))]);
+    }
+    expect(outcomes).toEqual([
+      [false, null],
+      [1, "1"],
+      ["stored", "new"],
+      [0, null],
+    ]);
+  });
+
+  test("gets between increments take no round trips in turn", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    await boat.put("k", "0");
+    const reads = times(100, () => {
+      boat.increment("k", 1, past);
+      return textOf(boat.get("k"));
+    });
+    expect(await durationOf(cluster, Promise.all(reads))).toBeLessThan(150);
+    expect(await Promise.all(reads)).toEqual(times(100, (at) => `${at + 1}`));
+  });
+
+  test("a transaction's gets miss the key even under a leader that deletes it later", async () => {
+    using world = await start();
+    using _ = spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null);
+    const { boat } = world;
+    await boat.put("k", "1");
+    const calls = [boat.expire("k", past), textsOf(readAll(boat, ["k"])), boat.put("k", "2")];
+    expect((await Promise.all(calls))[1]).toEqual([null]);
+  });
 });
 
 describe("a write that waits for a read", () => {
