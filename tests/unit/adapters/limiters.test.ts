@@ -1,6 +1,6 @@
 /** Tests the adapters for rate limiting libraries, with the real libraries, on a simulated cluster. */
 import "reflect-metadata";
-import { describe, expect, setSystemTime, test } from "bun:test";
+import { describe, expect, setSystemTime, spyOn, test } from "bun:test";
 import { Reflector } from "@nestjs/core";
 import { ThrottlerGuard } from "@nestjs/throttler";
 import { rateLimit } from "express-rate-limit";
@@ -10,6 +10,8 @@ import * as flexible2 from "rate-limiter-flexible-2";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { BoatThrottlerStorage } from "../../../src/adapters/nestjs-throttler.ts";
 import { RateLimiterBoat } from "../../../src/adapters/rate-limiter-flexible.ts";
+import { Boat } from "../../../src/library/boat.ts";
+import { BoatError } from "../../../src/library/errors.ts";
 import { atLevel, useWarnings } from "../library/jobs/support.ts";
 import { errorOf, requestsOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, restartWithQuota } from "../patterns/support.ts";
@@ -220,6 +222,13 @@ describe.each([
     };
     await Promise.all([first, hits(), hits()]);
     expect((await limiter.get("a")).consumedPoints).toBe(8);
+  });
+
+  test("a counter is not replaced if giving it a duration times out", async () => {
+    await limiterOf({ duration: 0 }).consume("a");
+    const timeout = new BoatError("no response", { code: "timeout", applied: "unknown" });
+    using _ = spyOn(Boat.prototype, "expire").mockRejectedValue(timeout);
+    expect(await errorOf(limiterOf().consume("a"))).toBe(timeout);
   });
 
   test.each([

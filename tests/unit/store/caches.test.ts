@@ -349,6 +349,7 @@ describe("the history", () => {
         readChangePage(bench.store, { kind, from, to: later, skip: 0 }).kind;
       // A node that has not applied the raise cannot tell which changes a backup may leave out.
       expect(answerTo("changes-without-caches", first)).toBe("pending");
+      expect(answerTo("changes", first)).toBe("data");
       bench.setLevel(9);
       expect([answerTo("changes", later - 1), answerTo("changes", later)]).toEqual([
         "gone",

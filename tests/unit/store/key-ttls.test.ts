@@ -179,6 +179,26 @@ test("while many keys are overdue, only requests for those keys wait, and the re
   expect([expire().keys, keys()]).toEqual([1001, [lockEntry]]);
 });
 
+test("only a write with a past expiry is followed by an expire command, which deletes its keys", () => {
+  const { store, machine, state, send, request, keys } = start();
+  const after = (operation, time = millis(0)) =>
+    machine.expiry.commandAfter(request(operation), logIndex(state.index + 1), time);
+  const [past, future] = [epoch, epoch + 1].map((expiresAt) => ({ kind: "at", expiresAt }));
+  expect([put("a"), put("a", ttl(100)), put("a", future)].map((one) => after(one))).toEqual([
+    null,
+    null,
+    null,
+  ]);
+  expect(decodeCommand(after(put("a", future), null)).leases).toHaveLength(1);
+  // More than 256 IDs wrap around, and one command expires at most 4,000.
+  const puts = Array.from({ length: 4001 }, (_, at) => put(`k/${1000 + at}`, past));
+  const write = { ...batch([]), compare: { kind: "or", operands: [] }, failure: puts };
+  const removal = decodeCommand(after(write));
+  send(write);
+  applyCommand(store, { index: logIndex(++state.index), time: millis(0) }, removal);
+  expect(keys()).toEqual(["k/5000"]);
+});
+
 test("`expiresAt` is not sent to clients of earlier releases, which could not decode it", () => {
   const { store, send, read } = start();
   send(put("a", ttl(1000)));
