@@ -15,7 +15,6 @@ import type {
   RegisterAction,
   RegisterOperation,
 } from "../linearizability/model.ts";
-import { incrKeyPrefix } from "../workload/request-generator.ts";
 import type { RequestRecord } from "./oracle.ts";
 
 export function toHistory(requests: readonly RequestRecord[]): readonly HistoryOperation[] {
@@ -26,6 +25,7 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
       one.kind === "update" || (one.kind === "put" && one.expiry !== null) ? [one.key] : [],
     ),
   );
+  const incremented = new Set(operations.flatMap((one) => (one.kind === "incr" ? [one.key] : [])));
   const deletedRanges = operations.filter((one) => one.kind === "delete-range");
   for (const request of requests) {
     const { outcome, client, startedAt, completedAt } = request;
@@ -33,7 +33,8 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
     const returned = outcome === "committed" ? completedAt : null;
     for (const operation of toRegisterOperations(request)) {
       const { key } = operation;
-      if (key.startsWith(incrKeyPrefix)) continue;
+      // A register cannot be incremented. The oracle checks these keys against the model.
+      if (incremented.has(key)) continue;
       // A register cannot be evicted. The oracle checks the reads of cache entries against the model.
       if (isCacheKey(key)) continue;
       // The register model cannot represent a lease, which may delete its keys at any time, or a

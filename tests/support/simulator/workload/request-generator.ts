@@ -52,7 +52,7 @@ export type ClientKnowledge = {
  * The prefix of the keys used for `incr`. Some writes store a non-integer there so that `incr` is
  * rejected. The single-key linearizability checker skips these keys.
  */
-export const incrKeyPrefix = "tally-";
+const incrKeyPrefix = "tally-";
 const incrKeyCount = 3;
 /** Values that are near the limits of the supported integer range, or are not valid integers. */
 const edgeCaseIntegers = ["9007199254740990", "-9007199254740989", "many", "007", ""];
