@@ -1,5 +1,6 @@
 /** Read-only transactions, `ttl` and large values among one client's unawaited writes. */
 import { describe, expect, spyOn, test } from "bun:test";
+import { shortStatus } from "../../../src/protocol/status.ts";
 import { StoreExpiry } from "../../../src/store/leases/store-expiry.ts";
 import { durationOf } from "../../support/harness/linked-cluster.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
@@ -182,9 +183,25 @@ describe("behind a write with a past expiry", () => {
     expect(await Promise.all(reads)).toEqual(times(100, (at) => `${at + 1}`));
   });
 
-  test("a transaction's gets miss the key even under a leader that deletes it later", async () => {
+  test("a transaction's gets miss the key, and take no round trips in turn", async () => {
     using world = await start();
+    const { cluster, boat } = world;
+    const reads = times(100, () => {
+      boat.put("k", "1", past);
+      return textsOf(readAll(boat, ["k"]));
+    });
+    expect(await durationOf(cluster, Promise.all(reads))).toBeLessThan(150);
+    expect(await Promise.all(reads)).toEqual(times(100, () => [null]));
+  });
+
+  test("a transaction's gets miss the key even under a leader that deletes it later", async () => {
+    // Like a leader of 0.10.0, this one does not report its space for replies.
+    const { format } = shortStatus;
+    using _status = spyOn(shortStatus, "format").mockImplementation((fields) =>
+      format({ ...fields, replyBytesMax: undefined }),
+    );
     using _ = spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null);
+    using world = await start();
     const { boat } = world;
     await boat.put("k", "1");
     const calls = [boat.expire("k", past), textsOf(readAll(boat, ["k"])), boat.put("k", "2")];
