@@ -405,8 +405,9 @@ export class Boat {
   }
 
   /**
-   * Returns the cache with this name, which must not contain `/:`. No request is sent. Unlike other
-   * keys, a cache's entries are evicted when the store needs their space. Requires feature level 9.
+   * Returns the cache with this name, which must not be empty or contain `/:`. No request is sent.
+   * Unlike other keys, a cache's entries are evicted when the store needs their space. Requires
+   * feature level 9.
    */
   cache(name: string): Cache {
     const calls = this.#calls;

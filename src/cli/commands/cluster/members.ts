@@ -392,14 +392,19 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
   });
   if (outcome.kind === "done") return patience.restart();
   if (outcome.kind === "timed-out") throw timeoutError(args.timeout, outcome.reason, retryAdvice);
+  const isHeldBack = action.kind === "upgrade" && outcome.reason === "release-too-old";
   throw new OperatorError({
     code: outcome.reason,
     message: "the cluster rejected the change",
-    reason: refusalMessages[outcome.reason],
+    reason: isHeldBack ? heldBackReason : refusalMessages[outcome.reason],
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.negative,
   });
 }
+
+/** The leader refuses a raise in the same way for each of these causes (replica/level-keeper.ts). */
+const heldBackReason =
+  "in the meantime, the store has filled up, a key was written under a reserved prefix, or a node has started an older release";
 
 const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   started: "the change has started",
