@@ -189,7 +189,7 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
    * Like `commandBefore`, but returns a command to append right after `command`, which gets the log
    * index `index`. It removes state that has already expired when `command` creates it.
    */
-  commandAfter(command: Command, index: LogIndex, time: Millis | null): Uint8Array | null;
+  commandAfter?(command: Command, index: LogIndex, time: Millis | null): Uint8Array | null;
 };
 
 /**

@@ -8,7 +8,7 @@ import { Destination, type DestinationOptions } from "../../../../src/backup/des
 import { restoreBackup } from "../../../../src/backup/restore/restore.ts";
 import type { BackupTarget } from "../../../../src/backup/target.ts";
 import type { Clock } from "../../../../src/base/clock.ts";
-import { featureLevel } from "../../../../src/base/ids.ts";
+import { featureLevel, formatHash, noStore } from "../../../../src/base/ids.ts";
 import {
   Client,
   type ClientMachine,
@@ -17,6 +17,7 @@ import {
 import { Connection } from "../../../../src/connection/connection.ts";
 import type { Boat } from "../../../../src/index.ts";
 import { chooseStoreId } from "../../../../src/operations/revision-jump.ts";
+import type { MachineStatus } from "../../../../src/protocol/status.ts";
 import { defaultPacking } from "../../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
@@ -113,6 +114,20 @@ export class Machine {
   }
 }
 
+/**
+ * The status of a released store, which runs inside this build's replica. The store of 0.10.0 returns
+ * it as s-expressions, which the replica would ignore. Clients would then not recognize their store.
+ */
+function describeReleased({ store, access }: StoreMachine): MachineStatus {
+  const { keys, sessions, leases, identity } = store;
+  const counts = { keys: keys.size, sessions: sessions.byId.size, leases: leases.byId.size };
+  return {
+    store: { revision: keys.revision, hash: formatHash(keys.contentHash), ...counts },
+    identity: identity.id === noStore ? null : identity,
+    awaitsRestore: access.awaitsRestore,
+  };
+}
+
 export class Testbed {
   readonly cluster: SimCluster;
   readonly machines: Machine[] = [];
@@ -136,7 +151,7 @@ export class Testbed {
         unixMs: server.unixMs,
       });
       server.changeRelease(releasedBuild().latestLevel);
-      Object.assign(server, { definition });
+      Object.assign(server, { definition: { ...definition, describe: describeReleased } });
     }
     this.cluster.start();
   }

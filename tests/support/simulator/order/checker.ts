@@ -14,6 +14,7 @@ import {
   type Operation,
   type Reply,
 } from "../../../../src/operations/command.ts";
+import { canChangeStore } from "../../../../src/operations/declarations.ts";
 import { decodeCommand } from "../../../../src/operations/encoding.ts";
 import type { Replica } from "../../../../src/replica/replica.ts";
 import type { SimClient } from "../../../../src/simulator/client.ts";
@@ -25,6 +26,7 @@ import { Violation } from "../checkers/invariants.ts";
 type Execution = {
   /** Counts the executions in the order of the log, across all stores. */
   readonly position: number;
+  readonly index: number;
   readonly store: number;
   readonly isCanceled: boolean;
   /** The revision of each watched key after the entry, or 0 if the key does not exist. */
@@ -36,6 +38,8 @@ export class Executions {
   readonly byRequest = new Map<string, Execution>();
   /** Increase it when the store is replaced. */
   store = 0;
+  /** True if a read in the log has run again at a later index, because the client has retried it. */
+  hasRepeatedRead = false;
   readonly keys: readonly string[];
 
   constructor(cluster: SimCluster, watchedKeys: readonly string[]) {
@@ -59,10 +63,16 @@ export class Executions {
       const command = decodeCommand(bytes);
       if (command?.kind !== "request" || reply === null || isUnexecuted(reply)) return reply;
       const id = formatRequestId(command);
-      if (this.byRequest.has(id)) return reply;
+      const first = this.byRequest.get(id);
+      if (first !== undefined) {
+        if (at.index > first.index && !canChangeStore(command.operation))
+          this.hasRepeatedRead = true;
+        return reply;
+      }
       const { keys } = storeOf(replica);
       this.byRequest.set(id, {
         position: this.byRequest.size,
+        index: at.index,
         store: this.store,
         isCanceled: command.operation.kind === "noop" || reply.kind === "denied",
         revisions: new Map(this.keys.map((key) => [key, keys.peek(key)?.revision ?? 0])),

@@ -135,7 +135,9 @@ export class OrderScenario {
     // The leader also refuses a read that follows a denied write, because it comes too early.
     const losesReads =
       faults.includes("loss") || faults.includes("busy") || trouble === "denied-writes";
-    const mayBeOverwritten = losesReads && this.#plan.historyChangesMax === 0;
+    // A slow sync can cause a retry, whose reply can overtake the first one.
+    const retriesReads = faults.includes("slow-disk") && this.#executions.hasRepeatedRead;
+    const mayBeOverwritten = (losesReads || retriesReads) && this.#plan.historyChangesMax === 0;
     for (const call of checker.calls.slice(firstSafe))
       if (hasFailedUnexpectedly(call) && !(mayBeOverwritten && isOverwritten(call)))
         throw new Violation("L11", `${describe(call)} failed: ${JSON.stringify(call.result)}`);
