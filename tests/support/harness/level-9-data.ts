@@ -1,10 +1,12 @@
 /**
  * Extends the sample data in application-data.ts with what level 9 adds: cache entries that are
  * replaced, evicted and refused. The caches are cleared afterward, because backups leave them out.
- * Their changes stay in the log and in the history, as does a message.
+ * Their changes stay in the log and in the history, as does a message. A limiter's counter stays in
+ * the store.
  */
 import { expect } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
+import { counterKeyOf } from "../../../src/operations/counter-keys.ts";
 
 const yearMs = 365 * 86_400_000;
 
@@ -16,6 +18,7 @@ export async function writeLevel9Data(boat: Boat, part: string): Promise<void> {
   await cache.delete("deleted");
   await cache.clear();
   await boat.publish(`${part}-news`, "message");
+  await boat.increment(counterKeyOf(`${part}-visitor`), 3, { ttlMs: 20 * yearMs });
 }
 
 /** `named` must have a quota of `quotaBytes` on the cache `cacheName`, and no other data. */
