@@ -72,6 +72,8 @@ type RunningCheck = {
   isKeyUnknownElsewhere: boolean;
 };
 
+type EndedCheck = Pick<RunningCheck, "isFirst" | "nodes"> & { readonly store: KnownStore | null };
+
 type SplitCheckOptions = {
   readonly nodes: Nodes;
   readonly transport: Pick<
@@ -96,7 +98,7 @@ export class SplitCheck {
   #running: RunningCheck | null = null;
   #hasMemberList = false;
   #endedAt: Millis = distantPast;
-  #lastCheck: (RunningCheck & { readonly store: KnownStore | null }) | null = null;
+  #lastCheck: EndedCheck | null = null;
   #doubtCount = 0;
   /** True if the last check has shown that the client's store is live and the better one. */
   #mustStay = false;
@@ -288,7 +290,7 @@ export class SplitCheck {
     const { transport, mayChooseCluster, current, onEnded } = this.#options;
     this.#running = null;
     if (this.#lastCheck?.store?.isReplaced === true) this.#doubtCount = 0;
-    this.#lastCheck = { ...check, store: current() };
+    this.#lastCheck = { isFirst: check.isFirst, nodes: check.nodes, store: current() };
     this.#endedAt = now;
     if (check.reason === "doubt") this.#doubtCount += 1;
     const stores = findStores([...check.reports.values()].filter((report) => report !== null));
