@@ -31,7 +31,7 @@ const { flags } = parseCommandLine({
   name: "measure cache-messages",
   description: `Measures a full cache, and messages to one subscriber, on three nodes and on one Valkey server that stores nothing
 on disk. Each caller awaits its call, and a publisher also awaits the delivery. The runs are interleaved, in a network
-namespace with an MTU of ${ethernetMtu}. Exit code 1: a new entry was missing, or a message was missed.`,
+namespace with an MTU of ${ethernetMtu}. Exit code 1: a cache has lost many of its newest entries, or a message was missed.`,
   flags: {
     runtime: choice(["node", "bun"], "the application's runtime", "node"),
     turns: integer("runs of each load, after one to warm up", { default: 5 }),

@@ -12,8 +12,10 @@ type Calls = {
 };
 
 const ttlMs = 3_600_000;
-/** Reads go to this many of the newest entries, which neither system evicts. */
+/** Reads go to this many of the newest entries. */
 const hotEntries = 100;
+/** Valkey's LRU is approximate, and evicts a few of them. More misses would distort the result. */
+const missShareMax = 0.05;
 const channel = "news";
 
 /** The publishers whose messages have not arrived yet, in the order in which they published. */
@@ -50,6 +52,7 @@ async function openCalls(target: Target): Promise<Calls> {
 const calls = await openCalls(JSON.parse(process.argv[2]!));
 const newestKeys: string[] = [];
 let entryCount = 0;
+let missCount = 0;
 
 async function writeEntry(value: string): Promise<void> {
   const at = entryCount++;
@@ -59,8 +62,7 @@ async function writeEntry(value: string): Promise<void> {
 }
 
 async function readEntry(at: number): Promise<void> {
-  const key = newestKeys[at % hotEntries]!;
-  if (!(await calls.get(key))) throw new Error(`${key} was not found`);
+  if (!(await calls.get(newestKeys[at % hotEntries]!))) missCount += 1;
 }
 
 async function deliver(text: string): Promise<void> {
@@ -76,10 +78,12 @@ async function measureRate(load: Load): Promise<number> {
   };
   const startedAt = performance.now();
   let count = 0;
+  missCount = 0;
   const keepCalling = async (): Promise<void> => {
     while (performance.now() - startedAt < load.durationMs) await call(count++);
   };
   await Promise.all(Array.from({ length: load.callers }, keepCalling));
+  if (missCount > missShareMax * count) throw new Error(`${missCount} of ${count} calls missed`);
   return (1000 * count) / (performance.now() - startedAt);
 }
 
