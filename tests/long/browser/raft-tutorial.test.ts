@@ -119,6 +119,8 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
   });
 
   await step("a killed leader is replaced before the timeout", async () => {
+    // Until node 1's links have been probed again, the UI warns that the kill breaks the quorum.
+    await page.locator(".link", { hasText: "×" }).first().waitFor({ state: "detached" });
     const leader = await newLeader.getAttribute("data-node");
     await button(page, "Kill the leader").click();
     await button(page, "Kill it").click();
