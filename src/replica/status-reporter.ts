@@ -23,7 +23,7 @@ import {
 import { describeElectionTimer, describeState } from "./raft-status.ts";
 
 /** The rows that only the short status or the status of a repair has. */
-type OtherRow = "isLevelSettled" | "replyBytesMax" | "missing";
+type OtherRow = "isLevelSettled" | "missing";
 
 /** The rows that both the short and the full status get from the replica. */
 type SharedRow =
@@ -33,7 +33,8 @@ type SharedRow =
   | "release"
   | "supportedLevel"
   | "level"
-  | "slowdown";
+  | "slowdown"
+  | "replyBytesMax";
 
 /** Requires a value for every other row, so that the compiler reports a new row here. */
 type FullValues = StatusValues<Exclude<keyof StatusFields, keyof MachineStatus | OtherRow>>;
@@ -124,8 +125,6 @@ export class StatusReporter<Machine extends StateMachine> {
       isLevelSettled:
         nextLevel <= softwareOf(settings).supportedLevel &&
         levels.admitsCommand(nextLevel) === "no",
-      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
-      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
     });
   }
 
@@ -148,6 +147,8 @@ export class StatusReporter<Machine extends StateMachine> {
       ...softwareOf(settings),
       level: applier.level,
       slowdown: snapshots.backlog.slowdown,
+      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
+      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
       ...(applier.isLoading ? {} : definition.describe?.(applier.machine)),
     };
   }

@@ -1,6 +1,7 @@
 /** Read-only transactions, `ttl` and large values among one client's unawaited writes. */
 import { describe, expect, spyOn, test } from "bun:test";
-import { shortStatus } from "../../../src/protocol/status.ts";
+import { clientTiming } from "../../../src/client/timing.ts";
+import { fullStatus, shortStatus } from "../../../src/protocol/status.ts";
 import { StoreExpiry } from "../../../src/store/leases/store-expiry.ts";
 import { durationOf } from "../../support/harness/linked-cluster.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
@@ -194,18 +195,42 @@ describe("behind a write with a past expiry", () => {
     expect(await Promise.all(reads)).toEqual(times(100, () => [null]));
   });
 
-  test("a transaction's gets miss the key even under a leader that deletes it later", async () => {
-    // Like a leader of 0.10.0, this one does not report its space for replies.
-    const { format } = shortStatus;
-    using _status = spyOn(shortStatus, "format").mockImplementation((fields) =>
-      format({ ...fields, replyBytesMax: undefined }),
-    );
-    using _ = spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null);
-    using world = await start();
-    const { boat } = world;
+  /** Like those of 0.10.0, the nodes then report no space for replies, and delete the key later. */
+  function rollBack() {
+    const stubs = new DisposableStack();
+    for (const status of [shortStatus, fullStatus]) {
+      const { format } = status;
+      const formatWithoutSpace = (fields) => format({ ...fields, replyBytesMax: undefined });
+      stubs.use(spyOn(status, "format").mockImplementation(formatWithoutSpace));
+    }
+    stubs.use(spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null));
+    return stubs;
+  }
+
+  async function readBetweenWrites(boat) {
     await boat.put("k", "1");
     const calls = [boat.expire("k", past), textsOf(readAll(boat, ["k"])), boat.put("k", "2")];
-    expect((await Promise.all(calls))[1]).toEqual([null]);
+    return (await Promise.all(calls))[1];
+  }
+
+  test("a transaction's gets miss the key even under a leader that deletes it later", async () => {
+    using _ = rollBack();
+    using world = await start();
+    expect(await readBetweenWrites(world.boat)).toEqual([null]);
+  });
+
+  test("a client notices that its leader has been rolled back", async () => {
+    using world = await start();
+    const { cluster, boat } = world;
+    async function receiveStatus() {
+      await cluster.advance(clientTiming.membersMs);
+      await boat.get("k");
+      await cluster.advance(100);
+    }
+    await receiveStatus();
+    using _ = rollBack();
+    await receiveStatus();
+    expect(await readBetweenWrites(boat)).toEqual([null]);
   });
 });
 
