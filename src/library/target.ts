@@ -176,6 +176,10 @@ function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
 
 const wrongSecretHint = ". Check that the key or secret belongs to this cluster";
 
+/** A client learns the members from responses, so an idle one misses that its cluster has grown. */
+const onlyNodeHint =
+  ". This client knows no other node; if the cluster has more, connect with all their addresses";
+
 function hintFor(
   { source, isDefaultAddress, isLocalCluster, gateways }: FoundCluster,
   keys: RoleKeys | null,
@@ -184,9 +188,10 @@ function hintFor(
   return (nodes) => {
     const kinds = new Set(nodes.map(({ reachability }) => reachability.kind));
     if (kinds.has("other-secret")) return origin + (keys === null ? noSecretHint : wrongSecretHint);
+    if (kinds.has("other-cluster") || isLocalCluster || gateways.length > 0) return origin;
     // A node's ID shows that the client has reached a cluster before.
-    const hasCluster = kinds.has("other-cluster") || nodes.some(({ id }) => id !== null);
-    if (hasCluster || isLocalCluster || gateways.length > 0) return origin;
+    if (nodes.some(({ id }) => id !== null))
+      return new Set(nodes.map(({ id }) => id)).size === 1 ? origin + onlyNodeHint : origin;
     if (!isDefaultAddress)
       return `${origin}. Nodes use UDP; through a TCP tunnel, connect to a node's HTTP server with ws://HOST:PORT`;
     return `${origin}.\nStart a cluster with: npx rusty-boat cluster up 3`;

@@ -62,6 +62,17 @@ test.each([
   },
 );
 
+test("the error hint asks for more addresses if the client has only ever known one node", async () => {
+  const { hint } = await find({ nodes });
+  const origin = "; nodes from the nodes option";
+  const advice = `${origin}. This client knows no other node; if the cluster has more, connect with all their addresses`;
+  expect(hint(reports("refused", 1))).toBe(advice);
+  expect(hint([...reports("refused", 1), ...reports("silent", 1)])).toBe(advice);
+  expect(hint([...reports("refused", 1), ...reports("silent", 2)])).toBe(origin);
+  expect(hint([...reports("refused", 1), ...reports("silent")])).toBe(origin);
+  expect(hint(reports("other-cluster", 1))).toBe(origin);
+});
+
 test("the error hint explains how to start a cluster only if none runs at the default address", async () => {
   for (const name of ["readClusterFile", "findSecretFile"]) stub(environment, name, () => null);
   const { hint } = await find({}, { RUSTY_BOAT_DATA: "" });
