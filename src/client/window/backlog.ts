@@ -11,8 +11,6 @@ export const backlogLimits = {
   bytesMax: 1 << 30,
   /** The same in a lasting backlog, if they use more than this share of the heap or container. */
   memoryShareMax: 1 / 4,
-  /** The part of a container's memory that the runtime needs for itself, but at most half. */
-  runtimeBytes: 128 << 20,
   /** A call with the default timeout waits for at most this long. */
   waitMsMax: 300_000,
 } as const;

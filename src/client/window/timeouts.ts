@@ -26,12 +26,9 @@ export type TimeoutsHost = FlightHost & {
  * it, because a large import can fill most of a container and still finish.
  */
 function backlogHeapBytesMax(host: TimeoutsHost): number {
-  const { bytesMax, memoryShareMax, runtimeBytes } = backlogLimits;
-  const usableContainerBytes = (): number => {
-    const bytes = host.containerMemoryBytes?.() ?? Number.POSITIVE_INFINITY;
-    return Math.max(bytes - runtimeBytes, bytes / 2);
-  };
-  const heapBytes = host.heapBytesMax?.() ?? usableContainerBytes();
+  const { bytesMax, memoryShareMax } = backlogLimits;
+  const heapBytes =
+    host.heapBytesMax?.() ?? host.containerMemoryBytes?.() ?? Number.POSITIVE_INFINITY;
   return Math.min(Math.floor(memoryShareMax * heapBytes), bytesMax);
 }
 

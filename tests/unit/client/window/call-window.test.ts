@@ -211,12 +211,12 @@ test.each([
 });
 
 test.each([
-  ["small calls", { containerMemoryBytes: 16 << 20 }, put, 3000, "limit of 2 MiB"],
-  ["a larger container", { containerMemoryBytes: 272 << 20 }, put, 22_000, "limit of 36 MiB"],
-  ["small calls that fit", { containerMemoryBytes: 512 << 20 }, put, 3000, null],
+  ["small calls", { containerMemoryBytes: 8 << 20 }, put, 3000, "limit of 2 MiB"],
+  ["a larger container", { containerMemoryBytes: 144 << 20 }, put, 22_000, "limit of 36 MiB"],
+  ["small calls that fit", { containerMemoryBytes: 256 << 20 }, put, 22_000, null],
   ["an import of large values", { containerMemoryBytes: 512 << 20 }, largePut, 250, null],
   ["values without a container", {}, largePut, 1000, null],
-  ["a heap limit", { containerMemoryBytes: 16 << 20, heapBytesMax: 1 << 30 }, put, 3000, null],
+  ["a heap limit", { containerMemoryBytes: 8 << 20, heapBytesMax: 1 << 30 }, put, 3000, null],
 ])("a container's limit replaces a missing heap limit: %s", (_, limits, call, count, text) => {
   const { clock, burst, finish } = play({ workMs: call === put ? 10 : 100, ...limits });
   const first = burst(count, call);
