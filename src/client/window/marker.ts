@@ -50,7 +50,10 @@ export const writesBefore = (read: Call): readonly Link[] =>
 /**
  * Returns true for a transaction behind a write whose expiry time has already passed. A leader of
  * 0.10.0 deletes such a key only after it has applied the write, so a marker read would still find
- * it. A `get` has the same fault in that release, and must not become slower than it was there.
+ * it, whereas that release's own transactions do not.
+ *
+ * Under such a leader, an unawaited `get` or write finds the key with any client. Only upgrading the
+ * leader corrects that. Holding back the writes behind a `get` would make calls on a hot key fail.
  */
 export const followsPastExpiry = (read: Call, unixMs: number): boolean =>
   read.operation.kind === "txn" &&

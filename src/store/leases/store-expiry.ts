@@ -67,8 +67,10 @@ export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
   /**
    * Deletes the keys that a write gives an expiry time in the past. The next write may be proposed
    * before this one is applied, so `commandBefore` would not find them. The IDs of the new TTLs
-   * follow from the log index. Naming too many is harmless, because each deadline is rechecked. If
-   * an entry that is not applied yet takes one of the IDs, the timer deletes the key instead.
+   * follow from the log index. Naming too many is harmless, because each deadline is rechecked.
+   *
+   * The timer deletes the key instead if the write has more than `expiryTtlsMax` steps, if an
+   * unapplied entry takes one of the IDs, or if the next leader has the write without this entry.
    */
   commandAfter(command: StoreCommand, index: LogIndex, time: Millis | null): Uint8Array | null {
     if (command.kind !== "request") return null;
