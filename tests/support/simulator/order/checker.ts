@@ -38,8 +38,8 @@ export class Executions {
   readonly byRequest = new Map<string, Execution>();
   /** Increase it when the store is replaced. */
   store = 0;
-  /** True if a read in the log has run again at a later index, because the client has retried it. */
-  hasRepeatedRead = false;
+  /** The keys whose marker read has run again at a later index, because the client has retried it. */
+  readonly rereadKeys = new Set<string | KeyRange>();
   readonly keys: readonly string[];
 
   constructor(cluster: SimCluster, watchedKeys: readonly string[]) {
@@ -66,7 +66,7 @@ export class Executions {
       const first = this.byRequest.get(id);
       if (first !== undefined) {
         if (at.index > first.index && !canChangeStore(command.operation))
-          this.hasRepeatedRead = true;
+          for (const key of keysOfMarkerRead(command.operation)) this.rereadKeys.add(key);
         return reply;
       }
       const { keys } = storeOf(replica);
@@ -248,6 +248,10 @@ function keysOf(operation: Operation, kinds: readonly string[]): (string | KeyRa
   if (!kinds.includes(operation.kind)) return [];
   return "key" in operation ? [operation.key] : [operation as KeyRange];
 }
+
+/** The marker read of a `get` is a list that starts at its key. */
+const keysOfMarkerRead = (operation: Operation): (string | KeyRange)[] =>
+  operation.kind === "list" ? [operation.from] : keysOf(operation, ["get"]);
 
 function comparedKeys(compare: Compare): (string | KeyRange)[] {
   if ("keys" in compare) return [compare.keys];

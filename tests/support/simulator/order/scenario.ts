@@ -2,7 +2,7 @@
  * One client makes random calls on a few keys without awaiting them, while faults occur. The calls
  * must keep their order (I34), and none may wait forever. A call with the default timeout may only
  * fail during a failover, or if its session or its store has ended (L11). If the store keeps no
- * history, a read may also fail once its marker read has been lost or refused.
+ * history, a read may also fail once its marker read has been lost, refused or retried.
  */
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
 import { denialIn } from "../../../../src/client/request.ts";
@@ -136,10 +136,12 @@ export class OrderScenario {
     const losesReads =
       faults.includes("loss") || faults.includes("busy") || trouble === "denied-writes";
     // A slow sync can cause a retry, whose reply can overtake the first one.
-    const retriesReads = faults.includes("slow-disk") && this.#executions.hasRepeatedRead;
-    const mayBeOverwritten = (losesReads || retriesReads) && this.#plan.historyChangesMax === 0;
+    const wasRetried = ({ read }: CheckedCall): boolean =>
+      faults.includes("slow-disk") && read.some((key) => this.#executions.rereadKeys.has(key));
+    const mayBeOverwritten = (call: CheckedCall): boolean =>
+      (losesReads || wasRetried(call)) && this.#plan.historyChangesMax === 0;
     for (const call of checker.calls.slice(firstSafe))
-      if (hasFailedUnexpectedly(call) && !(mayBeOverwritten && isOverwritten(call)))
+      if (hasFailedUnexpectedly(call) && !(mayBeOverwritten(call) && isOverwritten(call)))
         throw new Violation("L11", `${describe(call)} failed: ${JSON.stringify(call.result)}`);
     return checker.calls;
   }
