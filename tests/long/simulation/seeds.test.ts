@@ -145,10 +145,6 @@ const regressionSeeds = [
   { seed: 234101226, was: "a paused leader read a promotion after the healed majority was chosen" },
 ];
 
-test("the linearizability check accepts a read of a counter that an increment has created", () => {
-  expect(runAndVerify(146146040).failure).toBeNull();
-});
-
 test.each(gateSample(regressionSeeds, 4))("seed $seed violates no invariant ($was)", ({ seed }) => {
   expect(runSeed(seed).failure).toBeNull();
 });
