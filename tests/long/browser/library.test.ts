@@ -9,7 +9,12 @@ import type { Page } from "playwright-core";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import type * as Library from "../../../src/index.ts";
 import { freePorts } from "../../support/harness/ports.ts";
-import { buildExecutable, eventually, RealCluster } from "../../support/harness/real-cluster.ts";
+import {
+  buildExecutable,
+  eventually,
+  RealCluster,
+  steadyLeaderFlag,
+} from "../../support/harness/real-cluster.ts";
 import { lacksChromium, TestBrowser } from "./browser.ts";
 
 /** Globals that exist in the browser page. */
@@ -46,7 +51,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
 
   beforeAll(async () => {
     await buildExecutable();
-    cluster = await RealCluster.up({ size: 3, basePort });
+    cluster = await RealCluster.up({ size: 3, basePort, flags: [steadyLeaderFlag] });
     secret = (await cluster.runClusterCommand("client-secret")).stdout;
     const script = await bundleApplication(cluster.folder);
     const html = `<meta charset="utf-8"><script type="module">${script}</script>`;

@@ -133,8 +133,10 @@ describe("the store for express-rate-limit", () => {
     ["5000", 5000],
     [1e15, 9e12],
   ])("a window of %p ms lasts %d ms", async (windowMs, ms) => {
-    const { resetTime } = await storeOf(t.boat, {}, windowMs).increment("a");
-    expect(resetTime - Date.now()).toBeWithin(ms - 90, ms + 1);
+    const store = storeOf(t.boat, {}, windowMs);
+    setSystemTime(0);
+    const { resetTime } = await store.increment("a").finally(setSystemTime);
+    expect(resetTime.getTime()).toBeWithin(ms - 90, ms + 1);
   });
 
   test.each([2, 8])("it works at feature level %d", async (level) => {
