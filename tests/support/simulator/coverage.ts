@@ -230,6 +230,7 @@ const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
   "journal-reads-failed",
   "journal-unreadable",
   "retained-log-dropped",
+  "ttls-converted",
 ]);
 
 export type CoverageName = keyof typeof coverageCounters;
