@@ -187,7 +187,8 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
   /**
    * Like `commandBefore`, but returns a command to append right after `command`, which gets the log
-   * index `index`. It removes state that has already expired when `command` creates it.
+   * index `index`. It removes state that has already expired when `command` creates it. It is
+   * optional because the tests also run the stores of earlier releases, which lack it.
    */
   commandAfter?(command: Command, index: LogIndex, time: Millis | null): Uint8Array | null;
 };

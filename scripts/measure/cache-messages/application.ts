@@ -1,4 +1,4 @@
-/** The application of `measure cache-messages`. Its subscriber has a client of its own. */
+/** The application of `measure cache-messages`. Its subscriber uses a separate client. */
 import { createInterface } from "node:readline";
 import { connectBoat, connectRedis } from "../bursts/clients.ts";
 import type { Target } from "../bursts/plan.ts";

@@ -261,7 +261,7 @@ test("if only large writes get no answer, those that wait fail, and small ones s
   expect(small.filter(({ kind }) => kind !== "committed")).toEqual([]);
 });
 
-test("writes that alternate with gets of their key all take one round trip", () => {
+test("writes that alternate with gets of their key do not wait for those gets", () => {
   const { call, finish, warmUp } = play({ latencyMs: 100 });
   warmUp();
   const pairs = Array.from({ length: 10 }, () => [call(putOf("k")), call(getOperation("k"))]);
