@@ -34,6 +34,12 @@ test("a marker read that has come too early stays ahead of its marker", () => {
   expect(outcomesOf(plan)).not.toContain("overwritten");
 });
 
+test("the calm phase starts only after other clients have stopped evicting sessions", () => {
+  const plan = drawOrderPlan(146284073);
+  expect(plan.faults).toContain("ended-sessions");
+  expect(outcomesOf(plan).slice(-30)).not.toContain("session-expired");
+});
+
 test("the check fails if the leader proposes writes whose predecessors are missing", () => {
   using _ = spyOn(StoreMachine.prototype, "isSettled").mockReturnValue(true);
   expect(() => outcomesOf({ faults: ["busy"], trouble: "none" })).toThrow(

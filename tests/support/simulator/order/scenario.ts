@@ -75,8 +75,8 @@ export class OrderScenario {
   readonly #random: Random;
   readonly #executions: Executions;
   readonly #keys: readonly string[];
-  /** The servers that are down or cut off. */
-  readonly #disturbed = new Set<SimServer>();
+  /** The servers that are down or cut off, and the clients that are still evicting sessions. */
+  readonly #disturbed = new Set<SimServer | SimClient>();
   #isCalm = true;
 
   constructor(plan: OrderPlan) {
@@ -306,7 +306,11 @@ export class OrderScenario {
   #evictSessions(): void {
     for (let count = 0; count <= sessionsMax; count++) {
       const client = this.cluster.client();
-      const onResult = (): void => void this.cluster.clock.after(0, () => client.close());
+      this.#disturbed.add(client);
+      const onResult = (): void => {
+        this.#disturbed.delete(client);
+        this.cluster.clock.after(0, () => client.close());
+      };
       client.submit({ kind: "noop" }, { timeoutMs: 300, onResult });
     }
   }
