@@ -104,8 +104,8 @@ export class Cache {
 
   /**
    * Returns the cached value. After a miss, calls `load`, and stores its result without waiting for
-   * the write. Either way, the result is parsed from JSON, so a Date becomes a string. A result of
-   * `undefined` is returned but not stored.
+   * the write. Either way, the result is parsed from JSON, so a Date becomes a string. The result is
+   * not stored if it is `undefined`, or while the client has a backlog.
    *
    * Concurrent misses of one client share one load. If the client writes the key or clears the cache
    * during a load, the loaded value is not stored. If the read times out, the call emits a warning

@@ -172,6 +172,25 @@ test("the write is skipped while the client has a backlog", async () => {
   expect(await stored()).toBeUndefined();
 });
 
+test("the guide's lock loads once across instances, even during a backlog", async () => {
+  const load = mock(() => ({ id: 7 }));
+  async function loadOnce(boat) {
+    const get = async () => (await boat.cache("c").get("k"))?.json();
+    async function loadAndPut() {
+      const value = load();
+      await boat.cache("c").put("k", value, minute);
+      return value;
+    }
+    return (await get()) ?? boat.lock("c/k", async () => (await get()) ?? loadAndPut());
+  }
+  const boats = [t.boat, await t.cluster.connect()];
+  const values = Promise.all(boats.flatMap((boat) => times(5, () => loadOnce(boat))));
+  const bursts = boats.flatMap((boat) => times(3000, (at) => boat.put(`row/${at}`, "x")));
+  await Promise.all(bursts);
+  expect(await values).toEqual(times(10, () => ({ id: 7 })));
+  expect(load).toHaveBeenCalledTimes(1);
+});
+
 test("a call that only waits for its own key is no backlog", async () => {
   const { result, finish } = await startLoad();
   const calls = Promise.all([t.boat.increment("views"), t.boat.get("views")]);
