@@ -71,6 +71,8 @@ test("the error hint asks for more addresses if the client has only ever known o
   expect(hint([...reports("refused", 1), ...reports("silent", 2)])).toBe(origin);
   expect(hint([...reports("refused", 1), ...reports("silent")])).toBe(origin);
   expect(hint(reports("other-cluster", 1))).toBe(origin);
+  save("1a");
+  expect((await find()).hint(reports("refused", 1))).not.toContain("no other node");
 });
 
 test("the error hint explains how to start a cluster only if none runs at the default address", async () => {
