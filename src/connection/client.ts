@@ -195,6 +195,10 @@ export class Client {
     return this.#core.levelMax;
   }
 
+  get level(): number {
+    return this.#core.level;
+  }
+
   get replyBytesMax(): number | null {
     return this.#core.replyBytesMax;
   }

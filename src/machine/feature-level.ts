@@ -42,5 +42,8 @@ export const cacheLevel: FeatureLevel = featureLevel(9);
 /** The first level at which a store reports the messages of channels to watches. */
 export const channelLevel: FeatureLevel = featureLevel(9);
 
+/** Every release that supports this level deletes a key right behind a write with a past expiry. */
+export const promptExpiryLevel: FeatureLevel = featureLevel(9);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(9);

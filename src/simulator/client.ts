@@ -214,6 +214,9 @@ export class SimClient {
         return core.store;
       },
       unixMs: clock.unixMs,
+      get level() {
+        return core.level;
+      },
       get replyBytesMax() {
         return core.replyBytesMax;
       },

@@ -5,9 +5,13 @@ import { testCluster } from "../../../src/testing.ts";
 
 const isClient = (address: string): boolean => address.startsWith("127.0.1.");
 
-/** Starts a cluster in which only the clients' links are slow. */
-export async function clusterBehindLink(roundTripMs: number, options = {}) {
-  using start = spyOn(SimCluster.prototype, "start");
+/** Starts a cluster in which only the clients' links are slow. `prepare` sets up each server. */
+export async function clusterBehindLink(roundTripMs: number, { prepare, ...options } = {}) {
+  const startServers = SimCluster.prototype.start;
+  using start = spyOn(SimCluster.prototype, "start").mockImplementation(function () {
+    for (const server of this.servers.values()) prepare?.(server);
+    startServers.call(this);
+  });
   const cluster = await testCluster(options);
   const link = { roundTripMs };
   const simulation = start.mock.contexts[0];

@@ -40,6 +40,7 @@ export function play(settings) {
     },
     store: null,
     unixMs: clock.unixMs,
+    level: 9,
     replyBytesMax: 64 << 20,
     heapBytesMax: () => cluster.heapBytesMax,
     containerMemoryBytes: () => cluster.containerMemoryBytes ?? null,

@@ -195,43 +195,37 @@ describe("behind a write with a past expiry", () => {
     expect(await Promise.all(reads)).toEqual(times(100, () => [null]));
   });
 
-  /** Like those of 0.10.0, the nodes then report no space for replies, and delete the key later. */
-  function rollBack() {
-    const stubs = new DisposableStack();
-    for (const status of [shortStatus, fullStatus]) {
-      const { format } = status;
-      const formatWithoutSpace = (fields) => format({ ...fields, replyBytesMax: undefined });
-      stubs.use(spyOn(status, "format").mockImplementation(formatWithoutSpace));
-    }
-    stubs.use(spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null));
-    return stubs;
-  }
-
-  async function readBetweenWrites(boat) {
+  test("below level 9, a transaction's gets miss the key even if a leader of 0.10.0 takes over", async () => {
+    using world = await start({ prepare: (server) => server.id === 1 && server.changeRelease(8) });
+    const { boat, leader } = world;
+    expect(leader.id).not.toBe(1);
     await boat.put("k", "1");
+    using _ = spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null);
     const calls = [boat.expire("k", past), textsOf(readAll(boat, ["k"])), boat.put("k", "2")];
-    return (await Promise.all(calls))[1];
+    expect((await Promise.all(calls))[1]).toEqual([null]);
+  });
+});
+
+test("a client fetches less at a time once its leader has been rolled back to 0.10.0", async () => {
+  using world = await start();
+  const { cluster, boat } = world;
+  await boat.put("k", new Uint8Array(100_000));
+  async function timeReadsBetweenWrites() {
+    // The client asks for the leader's status with its next request.
+    await cluster.advance(clientTiming.membersMs);
+    await boat.get("k");
+    await cluster.advance(100);
+    const calls = times(20, () => [boat.expire("k", { ttlMs: 600_000 }), boat.get("k")]);
+    return durationOf(cluster, Promise.all(calls.flat()));
   }
-
-  test("a transaction's gets miss the key even under a leader that deletes it later", async () => {
-    using _ = rollBack();
-    using world = await start();
-    expect(await readBetweenWrites(world.boat)).toEqual([null]);
-  });
-
-  test("a client notices that its leader has been rolled back", async () => {
-    using world = await start();
-    const { cluster, boat } = world;
-    async function receiveStatus() {
-      await cluster.advance(clientTiming.membersMs);
-      await boat.get("k");
-      await cluster.advance(100);
-    }
-    await receiveStatus();
-    using _ = rollBack();
-    await receiveStatus();
-    expect(await readBetweenWrites(boat)).toEqual([null]);
-  });
+  const beforeMs = await timeReadsBetweenWrites();
+  using stubs = new DisposableStack();
+  for (const status of [shortStatus, fullStatus]) {
+    const { format } = status;
+    const formatWithoutSpace = (fields) => format({ ...fields, replyBytesMax: undefined });
+    stubs.use(spyOn(status, "format").mockImplementation(formatWithoutSpace));
+  }
+  expect(await timeReadsBetweenWrites()).toBeGreaterThan(2 * beforeMs);
 });
 
 describe("a write that waits for a read", () => {
