@@ -359,7 +359,7 @@ const rows = {
   slowdown: nullable("slows-writes", struct({ cause: oneOf("snapshot", "lag"), node: integer })),
   /**
    * The size of the undelivered replies that the node holds for all its clients before it drops some.
-   * Releases up to 0.10.0 omit it.
+   * The full status omits it, and so do releases up to 0.10.0.
    */
   replyBytesMax: optional("reply-bytes", integer),
   /**

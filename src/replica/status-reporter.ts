@@ -23,7 +23,7 @@ import {
 import { describeElectionTimer, describeState } from "./raft-status.ts";
 
 /** The rows that only the short status or the status of a repair has. */
-type OtherRow = "isLevelSettled" | "missing";
+type OtherRow = "isLevelSettled" | "replyBytesMax" | "missing";
 
 /** The rows that both the short and the full status get from the replica. */
 type SharedRow =
@@ -33,8 +33,7 @@ type SharedRow =
   | "release"
   | "supportedLevel"
   | "level"
-  | "slowdown"
-  | "replyBytesMax";
+  | "slowdown";
 
 /** Requires a value for every other row, so that the compiler reports a new row here. */
 type FullValues = StatusValues<Exclude<keyof StatusFields, keyof MachineStatus | OtherRow>>;
@@ -125,6 +124,8 @@ export class StatusReporter<Machine extends StateMachine> {
       isLevelSettled:
         nextLevel <= softwareOf(settings).supportedLevel &&
         levels.admitsCommand(nextLevel) === "no",
+      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
+      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
     });
   }
 
@@ -147,8 +148,6 @@ export class StatusReporter<Machine extends StateMachine> {
       ...softwareOf(settings),
       level: applier.level,
       slowdown: snapshots.backlog.slowdown,
-      // A node gives its clients' streams the same budget as their pending writes (node/budgets.ts).
-      replyBytesMax: settings.pendingBytesMax ?? streamBudgets.clientBytesMax,
       ...(applier.isLoading ? {} : definition.describe?.(applier.machine)),
     };
   }

@@ -1,7 +1,7 @@
 /** Read-only transactions, `ttl` and large values among one client's unawaited writes. */
 import { describe, expect, spyOn, test } from "bun:test";
 import { clientTiming } from "../../../src/client/timing.ts";
-import { fullStatus, shortStatus } from "../../../src/protocol/status.ts";
+import { shortStatus } from "../../../src/protocol/status.ts";
 import { StoreExpiry } from "../../../src/store/leases/store-expiry.ts";
 import { durationOf } from "../../support/harness/linked-cluster.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
@@ -219,12 +219,14 @@ test("a client fetches less at a time once its leader has been rolled back to 0.
     return durationOf(cluster, Promise.all(calls.flat()));
   }
   const beforeMs = await timeReadsBetweenWrites();
-  using stubs = new DisposableStack();
-  for (const status of [shortStatus, fullStatus]) {
-    const { format } = status;
-    const formatWithoutSpace = (fields) => format({ ...fields, replyBytesMax: undefined });
-    stubs.use(spyOn(status, "format").mockImplementation(formatWithoutSpace));
-  }
+  const { format } = shortStatus;
+  using stub = spyOn(shortStatus, "format");
+  // Like the full status, this one omits the space for replies, but comes from the same release.
+  stub.mockImplementation((fields) => format({ ...fields, replyBytesMax: undefined }));
+  expect(await timeReadsBetweenWrites()).toBeLessThan(2 * beforeMs);
+  stub.mockImplementation((fields) =>
+    format({ ...fields, replyBytesMax: undefined, supportedLevel: 8 }),
+  );
   expect(await timeReadsBetweenWrites()).toBeGreaterThan(2 * beforeMs);
 });
 

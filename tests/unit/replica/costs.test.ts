@@ -330,7 +330,7 @@ describe("the steps per call", () => {
     expect(body.length).toBeLessThan(300);
     const { text } = statusResponseSchema.decode(body)!;
     const full = parseStoreStatus(replica!.describe());
-    expect(parseStoreStatus(text)).toEqual(full);
+    expect(parseStoreStatus(text)).toEqual({ ...full, replyBytesMax: 64 << 20 });
     expect(parseStoreStatus(text)?.addresses).toHaveLength(3);
   });
 });
