@@ -2,9 +2,9 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { Nodes } from "../../../src/client/nodes.ts";
-import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { StoreMachine } from "../../../src/store/machine.ts";
 import { clusterBehindLink } from "../../support/harness/linked-cluster.ts";
+import { atLevel } from "./jobs/support.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const tracer = { start: (message) => Object.assign(message, { trace: { traceparent } }) };
@@ -14,12 +14,7 @@ afterEach(() => void adds.unsubscribe(tracer));
 
 /** Starts a cluster that stays at `level`, and a client that does not know this yet. */
 async function start(level) {
-  const { start: startServers } = SimCluster.prototype;
-  using _ = spyOn(SimCluster.prototype, "start").mockImplementation(function () {
-    for (const server of this.servers.values()) server.changeRelease(level);
-    startServers.call(this);
-  });
-  const cluster = await clusterBehindLink(10);
+  const cluster = await clusterBehindLink(10, atLevel(level));
   const boat = await cluster.connect();
   await boat.put("session", "");
   return { cluster, boat, [Symbol.dispose]: () => cluster.close() };
