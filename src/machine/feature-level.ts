@@ -46,4 +46,4 @@ export const channelLevel: FeatureLevel = featureLevel(9);
 export const promptExpiryLevel: FeatureLevel = featureLevel(9);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(9);
+export const latestLevel: FeatureLevel = featureLevel(10);

@@ -28,6 +28,7 @@
  *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
  *    waiting run may use the reserve (keys/reserve.ts). A transaction records a put of a channel's
  *    key even if it deletes the key again (channel-keys.ts), and named keys cover channels too.
+ * 10. "incr" gives its TTL to any key that has neither an expiry nor a lease.
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -69,6 +70,7 @@ export type LevelTable = {
 export const levelTable: LevelTable = {
   limits: [
     firstLevelLimits,
+    secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
