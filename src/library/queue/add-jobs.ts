@@ -30,7 +30,6 @@ import {
   type Producer,
   ruleOptions,
 } from "./jobs.ts";
-import { noteName, warnOfMixedNames } from "./mixed-names.ts";
 import { explainFullStore } from "./queue-groups.ts";
 
 /** Options for `queue`. */
@@ -199,12 +198,9 @@ async function commitJobs(
   options: CallOptions,
 ): Promise<AddedJob[]> {
   const steps = jobs.map(({ step }) => withTrace(keys, step, trace));
-  for (const job of jobs) noteName(host, keys, job);
   try {
     const { results } = await host.root.txn({ do: steps }, options);
-    const committed = jobs.map((job, at) => ({ keys, job, result: results[at] as Scheduled }));
-    if (jobs.some(({ coalesces }) => coalesces)) await warnOfMixedNames(host, committed, options);
-    return committed.map(({ job, result }) => outcomeOfAdd(job, result));
+    return jobs.map((job, at) => outcomeOfAdd(job, results[at] as Scheduled));
   } catch (error) {
     await explainFullStore(host, keys, error);
     throw await explainFullGroup(host, error);

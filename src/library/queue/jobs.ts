@@ -466,7 +466,6 @@ export function withDefaults<Options extends JobOptions>(
  */
 export type CheckedJob = {
   readonly id: string;
-  readonly name: string | undefined;
   readonly step: TxnTimedStep;
   readonly bytes: number;
   readonly coalesces: boolean;
@@ -504,7 +503,7 @@ export function newJob(
   };
   const value = encodeJob(record, checkJobData(keys, data, call), call);
   const step = scheduleStep(keys, record, { value, coalesce: coalescing?.mode, ...time });
-  return { id, name: rules.name, step, bytes: value.length, coalesces: coalescing !== null };
+  return { id, step, bytes: value.length, coalesces: coalescing !== null };
 }
 
 /** @internal Returns whether a job's step added it, and the ID to report to the caller. */

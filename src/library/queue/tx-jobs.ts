@@ -25,7 +25,6 @@ import {
   outcomeOfAdd,
   type QueueKeys,
 } from "./jobs.ts";
-import { type CommittedAdd, noteName, warnOfMixedNames } from "./mixed-names.ts";
 
 /** Options for `tx.add`. */
 export type TxJobOptions = JobOptions & {
@@ -104,7 +103,6 @@ export class TxJobs {
     const job = newJob({ host: this.#host, keys, defaults }, { data, call: "add" }, options);
     const { id, step } = job;
     this.#transaction.reserve([step], call);
-    noteName(this.#host, keys, job);
     const part: Part = { kind: "add", keys, id, steps: [step], job, onDuplicate };
     void traceAdd({ keys, operation: "create", id, name: options.name }, async (trace) => {
       if (trace !== undefined) part.steps = [withTrace(keys, step, trace)];
@@ -211,13 +209,11 @@ export class TxJobs {
    */
   onCommitted(results: AnyTxnResult["results"]): void {
     let at = results.length - this.#parts.reduce((sum, { steps }) => sum + steps.length, 0);
-    const committed: CommittedAdd[] = [];
     for (const part of this.#parts) {
       const result = results[at];
       at += part.steps.length;
       if (part.kind !== "add" || part.steps.length === 0) continue;
       const { keys, job, onDuplicate } = part;
-      committed.push({ keys, job, result: result as Scheduled });
       const { id, added } = outcomeOfAdd(job, result as Scheduled);
       if (added) continue;
       if (onDuplicate !== undefined) notify(() => onDuplicate(id));
@@ -226,7 +222,6 @@ export class TxJobs {
         warnOnce("job-not-added", text);
       }
     }
-    void warnOfMixedNames(this.#host, committed, {});
   }
 }
 
