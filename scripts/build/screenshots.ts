@@ -26,7 +26,7 @@ async function writeExample(secretFile: string): Promise<void> {
   });
   await using billing = await connect({
     nodes,
-    secret: await boat.createKey("billing", { write: "config/billing" }),
+    secret: await boat.createKey("billing", { write: "config/billing", widePrefixes: true }),
   });
   const folders = { features: 24, regions: 6, routes: 318, tenants: 9500 };
   for (const [folder, length] of Object.entries(folders))

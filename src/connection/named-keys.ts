@@ -14,7 +14,7 @@ import {
   type ListedPrincipal,
 } from "../operations/access-commands.ts";
 import type { Operation, Reply } from "../operations/command.ts";
-import { type Grant, namePrefixes } from "../operations/rights.ts";
+import { type Grant, namePrefixes, reservedPrefixes } from "../operations/rights.ts";
 import type { ListedUser } from "../operations/user-commands.ts";
 import { formatSecret } from "../platform/secret-text.ts";
 import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
@@ -82,28 +82,50 @@ export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]
 }
 
 /**
- * Returns a warning if a prefix looks like a pattern, a list or a quoted string, and so probably
- * grants less than intended. Otherwise returns null. Such a prefix is still valid, because keys can
- * contain any bytes.
+ * Returns whether a prefix ends in a letter or digit. Such a prefix also covers its neighbors, as
+ * `tenant/1` covers `tenant/12`. An accent counts as a part of its letter.
+ */
+export const isWidePrefix = (prefix: string): boolean => /[\p{L}\p{M}\p{N}]$/u.test(prefix);
+
+/**
+ * Explains why a prefix looks like a pattern, a list or a quoted string, and so probably grants less
+ * than intended. Returns null for any other prefix.
  */
 export function findPrefixMistake(prefix: string): string | null {
   const literal = `the prefix ${JSON.stringify(prefix)} covers only keys that start with exactly these characters`;
-  if (/[*?{[]|^\^|%$/.test(prefix)) return `${literal}: a prefix is not a pattern`;
-  if (/[,;|\s]/.test(prefix)) return `${literal}: it is not a list`;
+  if (/\*|\{.*,.*\}|^\^|[%?]$/.test(prefix)) return `${literal}: a prefix is not a pattern`;
+  if (/[/:][,;|\s]/.test(prefix)) return `${literal}: it is not a list`;
   return /^["']/.test(prefix) ? `${literal}: the quotes are part of it` : null;
 }
 
+/** Why a prefix needs the caller's consent, and how to proceed. */
+export type PrefixProblem = { readonly reason: string; readonly advice: string };
+
 /**
- * Returns a warning if a prefix probably grants more than intended, and otherwise null. `option` is
- * the caller's way to turn the warning off.
+ * Returns the reason to refuse a new key with this prefix, or null if there is none. `consent` is the
+ * caller's option that accepts any prefix as it is written.
  */
-export function findWidePrefix(prefix: string, option: string): string | null {
+export function findPrefixProblem(prefix: string, consent: string): PrefixProblem | null {
+  const mistake = findPrefixMistake(prefix);
+  if (mistake !== null)
+    return {
+      reason: mistake,
+      advice: `give each prefix separately and without wildcards, such as "billing/", or pass ${consent} if your keys start with these characters`,
+    };
   const subject = `the prefix ${JSON.stringify(prefix)} also covers`;
-  const reserved = namePrefixes.find((one) => prefix !== "" && one.startsWith(prefix));
+  const reserved = [...namePrefixes, ...reservedPrefixes].find(
+    (one) => prefix !== "" && one.startsWith(prefix),
+  );
   if (reserved !== undefined)
-    return `${subject} the keys that rusty-boat keeps under "${reserved}" for all applications; choose another prefix, or pass ${option} if you mean it`;
-  if (!/[\p{L}\p{N}]$/u.test(prefix) || findPrefixMistake(prefix) !== null) return null;
-  return `${subject} ${JSON.stringify(`${prefix}2/`)} and every other key, lock or queue that starts with these characters. To grant only the names below it, use ${JSON.stringify(`${prefix}/`)}, which excludes ${JSON.stringify(prefix)} itself. For a single key, lock or queue, keep the prefix, start no other name with it, and pass ${option}`;
+    return {
+      reason: `${subject} the keys that rusty-boat keeps under "${reserved}" for all applications`,
+      advice: `choose another prefix, or pass ${consent} if you mean it`,
+    };
+  if (!isWidePrefix(prefix)) return null;
+  return {
+    reason: `${subject} ${JSON.stringify(`${prefix}2/`)} and every other key, lock or queue that starts with these characters`,
+    advice: `to grant only the names below it, use ${JSON.stringify(`${prefix}/`)}; for a single key, lock or queue, keep the prefix, start no other name with it, and pass ${consent}`,
+  };
 }
 
 export type NewKey = {
@@ -173,6 +195,9 @@ export function makeChildKey(
   return parents.map(toChild).map(formatSecret).join("\n");
 }
 
-/** The warning for a named key that is created in a store without a secret. */
-export const unprotectedKeyWarning =
-  "the store has no secret, so a named key protects nothing: a client without any key has full access; give the store a secret (`secretFile` in `open`, or `node --secret-file`), then revoke the key and create it again";
+/** The reason to refuse a named key in a store without a secret. */
+export const unprotectedKeyReason =
+  "the store has no secret, so a named key would protect nothing: a client without any key has full access";
+
+export const secretAdvice =
+  "give the store a secret first (`secretFile` in `open`, or `node --secret-file`)";

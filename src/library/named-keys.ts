@@ -24,7 +24,6 @@ import { withStack } from "./call-stack.ts";
 import { type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";
-import { warnOnce } from "./recipes/warnings.ts";
 
 /**
  * Options for `createKey` and `childKey`. Access to a prefix also covers any lock, election,
@@ -37,7 +36,11 @@ export type KeyOptions = CallOptions & {
   readonly write?: string | readonly string[];
   /** Milliseconds until the credential expires. */
   readonly ttlMs?: number;
-  /** If true, a prefix such as `users/1`, which also covers `users/12`, causes no warning. */
+  /**
+   * Accepts every prefix as it is written. By default, the call fails with `invalid-argument` if a
+   * prefix ends in a letter or digit, because `users/1` also covers `users/12`. It also fails for a
+   * pattern such as `users/*`, and for a prefix such as `queue/`, which covers all queues.
+   */
   readonly widePrefixes?: boolean;
 };
 
@@ -120,25 +123,17 @@ function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: st
     call,
   );
   if (!areKeyGrants(grants)) throw invalidOperationError("invalid-access");
-  for (const one of [options.read ?? [], options.write ?? []].flat()) {
-    const mistake = typeof one === "string" ? keys.findPrefixMistake(one) : null;
-    const advice =
-      'pass "billing/" for all keys under that prefix, "" for all keys, or an array of prefixes';
-    if (mistake !== null) warnOnce("literal-prefix", `${call}: ${mistake}; ${advice}`);
-  }
+  if (options.widePrefixes !== true) checkPrefixes(grants, call);
   const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" }) ?? null;
   const { unixMs = Date.now, random } = calls.machine;
   return { grants, ttlMs, unixMs: unixMs(), random: random() };
 }
 
-function warnOfWidePrefixes(grants: readonly Grant[], options: KeyOptions, call: string): void {
-  const [problem] = grants.flatMap(
-    ({ from }) => keys.findWidePrefix(decodeKey(from), "`widePrefixes: true`") ?? [],
-  );
-  if (problem === undefined || options.widePrefixes === true) return;
-  const text = `${call}: ${problem}`;
-  // An application may derive a child key for each of its users.
-  warnOnce("wide-prefix", text, call === "childKey" ? "wide child key" : text);
+function checkPrefixes(grants: readonly Grant[], call: string): void {
+  for (const { from } of grants) {
+    const problem = keys.findPrefixProblem(decodeKey(from), "`widePrefixes: true`");
+    if (problem !== null) throw argumentError(`${problem.reason}; ${problem.advice}`, call);
+  }
 }
 
 function checkName(name: string, call: string): void {
@@ -172,12 +167,14 @@ export async function createKey(
       call,
     );
   }
+  if (lacksSecret(scope.calls))
+    throw argumentError(
+      `${keys.unprotectedKeyReason}; ${keys.secretAdvice}`,
+      call,
+      "not-permitted",
+    );
   const result = await keys.createNamedKey(sender(scope.calls, options), { ...key, quotaBytes });
-  if (result.kind === "created") {
-    if (lacksSecret(scope.calls)) warnOnce("no-secret", `${call}: ${keys.unprotectedKeyWarning}`);
-    warnOfWidePrefixes(key.grants, options, call);
-    return result.text;
-  }
+  if (result.kind === "created") return result.text;
   if (result.kind === "exists")
     throw argumentError(`the key "${name}" already exists; revoke it first`, call, "key-exists");
   const limit = `the cluster has reached the limit of ${accessLimits.principalsMax} named keys`;
@@ -256,6 +253,5 @@ export async function childKey(scope: Scope, options: KeyOptions): Promise<strin
     "the prefixes are too long; their total length is limited to about 350 bytes",
     call,
   );
-  warnOfWidePrefixes(child.grants, options, call);
   return text;
 }

@@ -69,7 +69,7 @@ const cluster: Scenario = {
     ),
     step(
       "create a named key",
-      "(umask 077; rusty-boat cluster key create app --read last > app.key)",
+      "(umask 077; rusty-boat cluster key create app --read last --wide-prefixes > app.key)",
     ),
     fromManual("deploy/backup.md#With systemd", 0),
     step(

@@ -2,14 +2,13 @@
  * Tests the web UI, the WebSocket and the etcd API behind nginx, both with docs/deploy/nginx.conf
  * and with nginx's default settings. Also tests that the web UI's key stays out of Caddy's log.
  */
-import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
-import { testCluster } from "../../../src/testing.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
@@ -268,21 +267,18 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     }
   });
 
-  test("warns of new named keys, which work once the store has been given a secret", async () => {
-    using warnings = spyOn(process, "emitWarning").mockImplementation(() => {});
+  test("gets named keys only once it has been given a secret", async () => {
     const createKey = (name: string) =>
-      Bun.$`${executable} cluster key create ${name} --write v --wide-prefixes --data ${folder}/keys`.quiet();
-    await using simulated = await testCluster({ nodes: 1 });
-    await (await simulated.connect()).createKey("test", { write: "v/" });
-    expect(warnings).not.toHaveBeenCalled();
+      Bun.$`${executable} cluster key create ${name} --write v --wide-prefixes --data ${folder}/keys`
+        .quiet()
+        .nothrow();
     const unprotected = await openStore("keys");
-    await unprotected.createKey("library", { write: "v" });
-    expect(warnings.mock.calls.join()).toContain("protects nothing");
-    expect(`${(await createKey("web")).stderr}`).toContain("protects nothing");
+    await expect(unprotected.createKey("library", { write: "v/" })).rejects.toThrow("no secret");
+    expect(`${(await createKey("web")).stderr}`).toContain("would protect nothing");
+    expect(await unprotected.namedKeys()).toEqual([]);
     await unprotected.dispose();
 
-    await using boat = await openStore("keys", { secretFile });
-    await boat.revokeKey("web");
+    await using _ = await openStore("keys", { secretFile });
     const { stdout, stderr } = await createKey("web");
     await using gateway = await serve("keys", "cluster", "gateway");
     expect(await write(proxied, { secret: `${stdout}`.trim() })).toBe("written");

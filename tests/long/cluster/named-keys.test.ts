@@ -130,14 +130,11 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   expect(await listed()).toBeUndefined();
 });
 
-test("a prefix that contains an asterisk or a comma triggers a warning and is listed in quotes", async () => {
+test("a prefix that contains an asterisk or a comma needs --wide-prefixes, and is listed in quotes", async () => {
   const rights = ["--write", "a/*", "--write", "a/,b/", "--read", "*", "--read", '#x"2a"'];
   const { stderr } = await run("cluster", "key", "create", "glob", ...rights);
-  expect(stderr.match(/(?<=^warning: key "glob": the prefix )\S+/gm)).toEqual([
-    '"a/*"',
-    '"a/,b/"',
-    '"*"',
-  ]);
+  expect(stderr).toContain("error[wide-prefix]");
+  await run("cluster", "key", "create", "glob", ...rights, "--wide-prefixes");
   expect((await run("cluster", "key", "list")).stdout).toMatch(
     /^glob +"a\/\*" "a\/,b\/" +\* "\*" /m,
   );

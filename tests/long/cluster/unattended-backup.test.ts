@@ -195,7 +195,7 @@ test.each([[[1]], [[1, 2, 3]]])(
     const releasedLibrary = require(released.library);
     const running = await client(1, { secretFile }, releasedLibrary);
     await running.put("orders", "40");
-    const secret = await running.createKey("shop", { write: "orders" });
+    const secret = await running.createKey("shop", { write: "orders", widePrefixes: true });
     keepWriting(running);
     await save(running);
     for (const app of lost) await app.stop("SIGTERM");

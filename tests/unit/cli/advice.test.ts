@@ -64,7 +64,8 @@ test("a command warns if a variable selects another cluster than --data, or a pr
 
   const create = (rest: string) => run(`cluster key create ${rest}`, production);
   expect(await create("a --write users/1")).toMatch(/"users\/12\/".*--wide-prefixes/s);
-  expect(await create("b --write users/1 --wide-prefixes")).toBe("");
+  expect(await boat.namedKeys()).toEqual([]);
+  expect(await create("a --write users/1 --wide-prefixes")).toBe("");
   expect(await create("c --write users/1/ --read *")).toBe("");
 });
 

@@ -2,7 +2,7 @@
  * Tests named keys as an application uses them. The cases for each kind of request are in
  * tests/unit/replica/access.test.ts.
  */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
 
@@ -83,7 +83,7 @@ test("a prefix that would accidentally cover all queues or locks is rejected", a
   const { operator } = await setUp();
   for (const read of ["q", "lock"])
     await expect(operator.createKey("short", { read })).rejects.toThrow("a partial prefix of");
-  expect(await operator.createKey("queues", { read: "queue/" })).toBeString();
+  expect(await operator.createKey("queues", { read: "queue/", widePrefixes: true })).toBeString();
 });
 
 test("a lock survives when another client attaches a key to its lease", async () => {
@@ -103,15 +103,23 @@ test("the error for a lease requested with a read-only key names the missing rig
   );
 });
 
-test("a prefix that looks like a pattern or a list causes a warning", async () => {
+test("a pattern, a list or a wide prefix is refused, unless the caller passes `widePrefixes`", async () => {
   const { operator, billing } = await setUp();
-  using warning = spyOn(process, "emitWarning").mockImplementation(() => {});
   const mistakes = ["*", "a/*", "a/**", "^a/", "a/%", "{a,b}/", "a/,b/", "a/ b/", "'a/'"];
-  for (const [at, write] of [...mistakes, "", "a/", "a:b.c-", "é/"].entries())
+  const wide = ["a/1", "a/é", "a/e\u0301", "queue/", "~boat-cache/", "~"];
+  const refused = { code: "invalid-argument", message: expect.stringContaining("widePrefixes") };
+  for (const prefix of [...mistakes, ...wide])
+    for (const options of [{ write: prefix }, { read: ["b/", prefix] }])
+      await expect(operator.createKey("k", options)).rejects.toMatchObject(refused);
+  expect((await operator.namedKeys()).map(({ name }) => name)).toEqual(["billing"]);
+  for (const [at, write] of [...mistakes, ...wide].entries())
+    await operator.createKey(`meant${at}`, { write, widePrefixes: true });
+  for (const [at, write] of ["", "a/", "a:b.c-", "é/", "Ann Lee/", "a|1/", "{a}:"].entries())
     await operator.createKey(`k${at}`, { write });
-  await billing.childKey({ read: ["billing/1/", "billing/*"], ttlMs: 1000 });
-  const named = warning.mock.calls.map(([text]) => /the prefix "(.*?)" covers only/.exec(text)[1]);
-  expect(named).toEqual([...mistakes, "billing/*"]);
+
+  const child = { read: "1", ttlMs: 1000 };
+  await expect(billing.namespace("billing/").childKey(child)).rejects.toMatchObject(refused);
+  await billing.namespace("billing/").childKey({ ...child, widePrefixes: true });
 });
 
 test("calls and watches suggest `key reissue` for a named key derived from another secret", async () => {

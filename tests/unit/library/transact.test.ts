@@ -122,7 +122,7 @@ const slowReads = {
 test.each(Object.keys(slowReads))(
   "a slow transaction is not starved by a fast client with a named key (reading: %s)",
   async (what) => {
-    const secret = await t.boat.createKey("quick", { write: ["app/", "top"] });
+    const secret = await t.boat.createKey("quick", { write: ["app/", "top"], widePrefixes: true });
     const quick = await t.cluster.connect({ secret });
     let [runs, commits, isDone] = [0, 0, false];
     const racing = (async () => {

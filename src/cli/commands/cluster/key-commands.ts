@@ -15,13 +15,13 @@ import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.t
 import { formatSexp } from "../../../base/sexpr.ts";
 import {
   createNamedKey,
-  findPrefixMistake,
-  findWidePrefix,
+  findPrefixProblem,
   readPrincipals,
   readUsers,
   revokeNamedKey,
   type SendAccess,
-  unprotectedKeyWarning,
+  secretAdvice,
+  unprotectedKeyReason,
 } from "../../../connection/named-keys.ts";
 import { hasResponse, queryPatiently } from "../../../connection/node-client.ts";
 import { Patience } from "../../../connection/patience.ts";
@@ -99,7 +99,12 @@ const createCommand = command({
       "Reject the key's writes if its --write prefixes would hold more than this (default: no limit)",
       quotaSize,
     ),
-    "wide-prefixes": flag("Do not warn of a prefix such as users/1, which also covers users/12"),
+    "wide-prefixes": {
+      ...flag(
+        "Accept every prefix as written, even one such as users/1, which also covers users/12",
+      ),
+      hasVariable: false,
+    },
   },
   examples: {
     "(umask 077; rusty-boat cluster key create billing --write billing/ --read config/ --ttl 90d > billing.key)":
@@ -120,8 +125,18 @@ const createCommand = command({
         reason: "a read-only key stores nothing",
         suggestions: ["add --write PREFIX, or omit --quota"],
       });
+    if (call.args["wide-prefixes"] !== true) checkPrefixes(name, grants);
     return withConnection(call, async (scope) => {
       const { secretFile } = await resolveTarget(call.args);
+      if (secretFile === null)
+        throw negativeError(
+          {
+            code: "no-secret",
+            message: `cannot create the key "${name}"`,
+            reason: unprotectedKeyReason,
+          },
+          secretAdvice,
+        );
       const key = {
         name,
         grants,
@@ -133,38 +148,21 @@ const createCommand = command({
       const result = await createNamedKey(sender(scope, `the creation of the key "${name}"`), key);
       if (result.kind !== "created") throw notCreatedError(name, result.kind);
       await printKey(scope, name, result.text);
-      if (secretFile === null)
-        await scope.context.messages.printLine(`warning: ${unprotectedKeyWarning}`);
-      await warnOfPrefixes(scope, name, grants);
-      if (call.args["wide-prefixes"] !== true) await warnOfWidePrefixes(scope, name, grants);
     });
   },
 });
 
-async function warnOfPrefixes(
-  { context: { messages } }: OperationScope,
-  name: string,
-  grants: readonly Grant[],
-): Promise<void> {
-  const mistakes = grants.flatMap(({ from }) => findPrefixMistake(textOf(from)) ?? []);
-  for (const mistake of mistakes) await messages.printLine(`warning: key "${name}": ${mistake}`);
-  if (mistakes.length > 0)
-    await messages.printLine(
-      "  to fix this, revoke the key and create it again with one flag per prefix: --write billing/ --write shop/",
-    );
-}
-
-async function warnOfWidePrefixes(
-  { context: { messages } }: OperationScope,
-  name: string,
-  grants: readonly Grant[],
-): Promise<void> {
-  const problems = new Set(
-    grants.flatMap(({ from }) => findWidePrefix(textOf(from), "--wide-prefixes") ?? []),
-  );
-  for (const problem of problems) await messages.printLine(`warning: key "${name}": ${problem}`);
-  if (problems.size > 0)
-    await messages.printLine("  to change a prefix, revoke the key and create it again");
+function checkPrefixes(name: string, grants: readonly Grant[]): void {
+  for (const { from } of grants) {
+    const problem = findPrefixProblem(textOf(from), "--wide-prefixes");
+    if (problem !== null)
+      throw usageError({
+        code: "wide-prefix",
+        message: `cannot create the key "${name}"`,
+        reason: problem.reason,
+        suggestions: [problem.advice],
+      });
+  }
 }
 
 /**
@@ -244,7 +242,6 @@ const listCommand = command({
           users,
         }),
       });
-      for (const { name, grants } of keys) await warnOfPrefixes(scope, name, grants);
       if (tables.length === 0 && output.format === "text")
         await messages.printLine("the cluster has no named keys");
     }),
@@ -272,7 +269,7 @@ const formatPrefixes = (some: readonly string[]): string => some.map(formatPrefi
  */
 function formatPrefix(prefix: string): string {
   if (prefix === "") return "*";
-  const isAmbiguous = prefix === "-" || findPrefixMistake(textOf(prefix)) !== null;
+  const isAmbiguous = prefix === "-" || /[*,\s]|^["']/.test(textOf(prefix));
   return isAmbiguous ? formatSexp(keyToSexp(prefix)) : formatKey(prefix);
 }
 

@@ -404,5 +404,5 @@ test("childKey rejects prefixes that are too long to fit in the credential", asy
   const read = times(5, (at) => `${at}`.repeat(100));
   const message =
     "childKey: the prefixes are too long; their total length is limited to about 350 bytes";
-  await expectError(() => parent.childKey({ read, ttlMs: 1000 }), message);
+  await expectError(() => parent.childKey({ read, ttlMs: 1000, widePrefixes: true }), message);
 });

@@ -2,23 +2,19 @@
  * Tests named keys with scripted replies: mistakes in prefixes, rejected requests, and the client's
  * cache of its own rights.
  */
-import { afterEach, expect, mock, test } from "bun:test";
-import { findPrefixMistake, findWidePrefix } from "../../../../src/connection/named-keys.ts";
+import { expect, mock, test } from "bun:test";
+import { findPrefixMistake } from "../../../../src/connection/named-keys.ts";
 import {
   childKey,
   createKey,
   namedKeys,
   writablePrefixes,
 } from "../../../../src/library/named-keys.ts";
-import * as warnings from "../../../../src/library/recipes/warnings.ts";
 import { accessLimits } from "../../../../src/operations/access-commands.ts";
 import { prefixGrants } from "../../../../src/operations/rights.ts";
 import { testCluster } from "../../../../src/testing.ts";
-import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { times } from "../recipe-support.ts";
 import { failure, refusalOf } from "./support.ts";
-
-afterEach(restoreStubs);
 
 const answering = (...answers) => ({
   machine: { random: () => ({ below: () => 7 }) },
@@ -30,8 +26,8 @@ const answering = (...answers) => ({
 const self = { kind: "self", name: "app", grants: prefixGrants({ read: ["r/"], write: ["w/"] }) };
 
 test.each([
-  ["a prefix is not a pattern", ["a*", "a?", "{a}", "[a]", "^a", "a%"]],
-  ["it is not a list", ["a,b", "a;b", "a|b", "a b"]],
+  ["a prefix is not a pattern", ["a*", "a?", "{a,b}", "^a", "a%"]],
+  ["it is not a list", ["a/,b/", "a:;b:", "a/|b/", "a/ b/"]],
   ["the quotes are part of it", ['"a"', "'a'"]],
   [null, ["", "a/", "a^", "%a", "a's"]],
 ])("findPrefixMistake reports %p for %j", (mistake, prefixes) => {
@@ -42,25 +38,14 @@ test.each([
     );
 });
 
-test("createKey accepts 64 prefixes or one long prefix, and warns about each likely mistake", async () => {
-  const warn = stub(warnings, "warnOnce", () => {});
-  for (const options of [
-    { read: times(64, (at) => `${at}/`) },
-    { write: "w".repeat(65) },
-    { read: "r*", write: ["w*"] },
-  ]) {
+test("createKey accepts 64 prefixes or one long prefix", async () => {
+  for (const options of [{ read: times(64, (at) => `${at}/`) }, { write: `${"w".repeat(65)}/` }]) {
     const calls = answering({ kind: "issued" }, { kind: "full" });
     expect(await refusalOf(createKey({ calls, prefix: "" }, "a", options))).toBe(
       `BoatError too-many-named-keys no: createKey: the cluster has reached the limit of ${accessLimits.principalsMax} named keys`,
     );
     expect(new Set(calls.send.mock.calls[0][0].query.seed)).toEqual(new Set([7]));
   }
-  expect(warn.mock.calls).toEqual(
-    times(2, () => [
-      "literal-prefix",
-      expect.stringMatching(/^createKey: the prefix .*; pass "billing\/"/),
-    ]),
-  );
 });
 
 test("a child key with more rights than its parent is rejected, and the error names the parent", async () => {
@@ -86,32 +71,12 @@ test("a client requests its writable prefixes until one request succeeds, then c
   expect([await ask(), await ask(), await ask()]).toEqual([[], ["w/"], ["w/"]]);
 });
 
-test("a prefix is wide if it ends within a word, or covers the locks or queues of others", () => {
-  const wide = ["users/1", "é", "queue/", "rate-"];
-  const others = ["", "users/", "user:", "queue/mail/", "a,b"];
-  expect([...wide, ...others].filter((prefix) => findWidePrefix(prefix, ""))).toEqual(wide);
-});
-
-test("createKey and childKey warn of a wide prefix, unless the caller means it", async () => {
-  const warn = stub(warnings, "warnOnce", () => {});
-  await using cluster = await testCluster({ nodes: 1 });
-  const boat = await cluster.connect();
-  await boat.createKey("meant", { read: "a", widePrefixes: true });
-  const parent = await cluster.connect({ secret: await boat.createKey("b", { read: "b" }) });
-  await parent.childKey({ read: "b/1", ttlMs: 1000 });
-  expect(warn.mock.calls.map(([, text]) => text.split(" also")[0])).toEqual([
-    'createKey: the prefix "b"',
-    'childKey: the prefix "b/1"',
-  ]);
-});
-
 test("the advice for a wide prefix works both for the names below it and for a single name", async () => {
-  const warn = stub(warnings, "warnOnce", () => {});
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
-  await boat.createKey("first", { write: "app/a" });
+  const refusal = await refusalOf(boat.createKey("first", { write: "app/a" }));
   const [, below, option] =
-    /below it, use "(.*?)".*single key.*keep the prefix.*`(\w+): true`/.exec(warn.mock.calls[0][1]);
+    /below it, use "(.*?)".*single key.*keep the prefix.*`(\w+): true`/.exec(refusal);
   const connect = async (name, options) =>
     cluster.connect({ secret: await boat.createKey(name, options) });
 
@@ -123,5 +88,4 @@ test("the advice for a wide prefix works both for the names below it and for a s
   await single.put("app/a", "");
   await single.lock("app/a");
   await single.queue("app/a").add(null);
-  expect(warn).toHaveBeenCalledTimes(1);
 });

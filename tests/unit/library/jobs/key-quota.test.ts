@@ -81,7 +81,7 @@ test("a worker can drain a queue even if another client has pushed its named key
 });
 
 test("a typical job takes about 500 bytes, as the manual's table of quotas assumes", async () => {
-  const secret = await t.boat.createKey("app", { write: "hooks", quotaBytes });
+  const secret = await t.boat.createKey("app", { write: "hooks", widePrefixes: true, quotaBytes });
   const queue = (await t.cluster.connect({ secret })).queue("hooks");
   const data = { text: "x".repeat(89) };
   await queue.addMany(times(100, () => ({ data })));
