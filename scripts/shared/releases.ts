@@ -26,6 +26,7 @@ export const releaseNames = [
   "8238368c",
   "af227e35",
   "5338acee",
+  "48e16b34",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -42,6 +43,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   "8238368c": "8238368cf380c1f1dab8593afe8a16aa927c4ada",
   af227e35: "af227e357783cccdf500841d459f58b93a43d607",
   "5338acee": "5338acee11c57ea3bffc95381b3b1947e5d2782f",
+  "48e16b34": "48e16b341bf3d579bab93d608e6563052809c79c",
 };
 
 export type Release = {

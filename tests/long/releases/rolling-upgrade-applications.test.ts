@@ -46,6 +46,7 @@ const releases = [
   { commit: "8238368c", version: "0.8.0", level: 7 },
   { commit: "af227e35", version: "0.9.0", level: 8 },
   { commit: "5338acee", version: "0.10.0", level: 8 },
+  { commit: "48e16b34", version: "0.11.0", level: 9 },
 ] as const;
 
 for (const { commit, version, level } of oldestAndNewest(releases))

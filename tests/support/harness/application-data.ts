@@ -35,6 +35,7 @@ export const recordings: readonly Recording[] = [
   { level: 6, release: "f4ce60a5", folder: join(fixturesFolder, "level-6") },
   { level: 7, release: "b07268c6", folder: join(fixturesFolder, "level-7") },
   { level: 8, release: "af227e35", folder: join(fixturesFolder, "level-8") },
+  { level: 9, release: "48e16b34", folder: join(fixturesFolder, "level-9") },
 ];
 
 /** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */
