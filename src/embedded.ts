@@ -8,7 +8,7 @@ import type { BackupSettings, NodeBackup } from "./embedded/backup/node-backup.t
 import { DirectClients } from "./embedded/direct-route.ts";
 import { toBoatError, withOptionNames } from "./embedded/errors.ts";
 import { describeFailure } from "./embedded/failure.ts";
-import type { Access } from "./embedded/messages.ts";
+import type { Access, Task } from "./embedded/messages.ts";
 import {
   NodeThread,
   printProblems,
@@ -48,8 +48,8 @@ export async function open(options: OpenOptions): Promise<Boat> {
       : await prepareBackup(options.backup, settings.data, options);
   const network = new ClientNetwork();
   const direct = new DirectClients();
-  const { running, access, makesBackup } = await startNode(
-    { settings, backup: describeBackup(backupSettings) },
+  const { running, access, makesBackup } = await startOrRestart(
+    { settings, backupSettings },
     options,
     { network, direct },
   );
@@ -85,17 +85,47 @@ export async function open(options: OpenOptions): Promise<Boat> {
   }
 }
 
-async function startNode(
-  { settings, backup }: { readonly settings: Settings; readonly backup: string | null },
+type StartedNode = {
+  readonly running: RunningNode;
+  readonly access: Access;
+  readonly makesBackup: () => boolean;
+};
+
+/**
+ * A node whose log was deleted starts only if `restoreIfEmpty` has a backup. The target is asked only
+ * after the node has refused, so that an ordinary start does not depend on it.
+ */
+async function startOrRestart(
+  {
+    settings,
+    backupSettings,
+  }: { readonly settings: Settings; readonly backupSettings: BackupSettings | null },
   options: OpenOptions,
   clients: ClientWays,
-): Promise<{ running: RunningNode; access: Access; makesBackup: () => boolean }> {
+): Promise<StartedNode> {
   const awaitsRestore = options.restoreIfEmpty === true;
+  const backup = describeBackup(backupSettings);
+  const task = { call: "open", settings, backup, awaitsRestore } as const;
+  try {
+    return await startNode(task, options, clients);
+  } catch (error) {
+    const isDamaged = error instanceof BoatError && error.code === "log-damaged";
+    if (!isDamaged || backupSettings?.restoresIfEmpty !== true) throw error;
+    const { hasBackup } = await loadBackupCode();
+    if (!(await hasBackup(backupSettings))) throw error;
+    return startNode({ ...task, hasBackup: true }, options, clients);
+  }
+}
+
+async function startNode(
+  task: Task & { readonly call: "open" },
+  options: OpenOptions,
+  clients: ClientWays,
+): Promise<StartedNode> {
   if (options.shared === true) {
-    const running = new SharedNode({ settings, backup, awaitsRestore }, options, clients);
+    const running = new SharedNode(task, options, clients);
     return { running, access: await running.start(), makesBackup: running.makesBackup };
   }
-  const task = { call: "open", settings, backup, awaitsRestore } as const;
   const { thread, result } = await NodeThread.start(task, options, clients.direct);
   assert(result.kind === "serving", "without `shared`, a folder that is held is an error");
   return { running: thread, access: result.access, makesBackup: () => true };

@@ -22,6 +22,7 @@ import { listFolder } from "../platform/disk.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { memoryLimitBytes, visibleMemoryLimitBytes } from "../platform/resources.ts";
 import { createSecretAdvice, findSecretFile, readPeerSecrets } from "../platform/secret-file.ts";
+import { locatedNodes } from "../storage/file-names.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import type { Settings, Uncopyable } from "./options.ts";
 
@@ -199,12 +200,15 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
 /**
  * Returns the default node ID, which is the ID of the node whose files are in the folder. Returns 1
  * if the folder has no node files. If the default were always 1, a folder that belongs to node 2
- * would look empty. If the folder has no log, a node that has saved its store there counts too.
+ * would look empty. If the folder has no log, a node that has lost its log there counts too.
  */
 function idInFolder(folder: string, refuse: Refuse): NodeId {
-  const [first, ...others] = nodesInFolder(listFolder(folder));
-  if (first === undefined)
-    return findRescues(folder).find(({ isDeclined }) => !isDeclined)?.node ?? nodeId(1);
+  const names = listFolder(folder);
+  const [first, ...others] = nodesInFolder(names);
+  if (first === undefined) {
+    const rescued = findRescues(folder).find(({ isDeclined }) => !isDeclined)?.node;
+    return rescued ?? locatedNodes(names)[0] ?? nodeId(1);
+  }
   if (others.length > 0)
     refuse(`\`id\` is required, because ${folder} contains nodes ${[first, ...others].join(", ")}`);
   return first;

@@ -34,6 +34,8 @@ export type Task = {
    * empty, so do the requests of all applications.
    */
   readonly awaitsRestore?: boolean;
+  /** True if `restoreIfEmpty` has a backup, so that the node may start although its log was deleted. */
+  readonly hasBackup?: boolean;
 };
 
 /**

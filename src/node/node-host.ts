@@ -24,4 +24,6 @@ export type NodeHost = {
   readonly claimFolder: (config: NodeConfig, log: Logger) => Promise<NodeClaim>;
   /** Set if the node is embedded. */
   readonly application?: Application;
+  /** True if the application has found a backup, which it restores if the node's store is empty. */
+  readonly hasBackup?: boolean;
 };

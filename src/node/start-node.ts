@@ -22,11 +22,11 @@ import { NodeLifeCycle, StartCanceled, type StopMode } from "./life-cycle.ts";
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
 import type { Logger } from "./logger.ts";
+import { checkLogNotLost } from "./lost-log-guard.ts";
 import type { NodeHost } from "./node-host.ts";
 import { type OpenNode, openNode, type StartingNode } from "./open-node.ts";
 import { pollUntil } from "./poll.ts";
 import { withRescueAdvice } from "./rescue-advice.ts";
-import { checkNoPendingRescue } from "./rescue-guard.ts";
 import { type ServingNode, serveNode } from "./serve-node.ts";
 import { stopGracefully } from "./stop-node.ts";
 import { findBuildOutput } from "./surroundings.ts";
@@ -117,7 +117,7 @@ async function runNode(
       `n${config.id} cannot check that its id matches its address in --peers, because ${obstacle}`,
     );
   using claim = await host.claimFolder(config, log);
-  checkNoPendingRescue(config.dataFolder, [config.id]);
+  checkLogNotLost(config.dataFolder, [config.id], { hasBackup: host.hasBackup });
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)
     log.warn(

@@ -102,6 +102,9 @@ export const truncatedTailName = (node: NodeId, offset: number, copy: number): s
 /** Returns the name of the file that marks a node as rejected (see rejection-mark.ts). */
 export const rejectionMarkName = (node: NodeId): string => `node${node}.rejected`;
 
+/** Returns the name of the file with which an operator lets a node start without its lost log. */
+export const startEmptyName = (node: NodeId): string => `node${node}.start-empty`;
+
 /**
  * The word that identifies a location file in its name, as in `node1.location-7`. Data format 1
  * uses "home" instead.
@@ -119,6 +122,10 @@ export const locationFileName = (node: NodeId, number: number, word = locationWo
 /** Returns the name that a location file has while it is being written. */
 export const temporaryLocationFileName = (node: NodeId, word = locationWord): string =>
   `node${node}.${word}.new`;
+
+/** Returns the IDs of the nodes that have a location file, and so have run on this folder. */
+export const locatedNodes = (names: readonly string[]): readonly NodeId[] =>
+  names.map((name) => Number(/^node(\d+)\.location-\d+$/.exec(name)?.[1])).filter(isNodeId);
 
 /** Returns the numbers of a node's location files, lowest first. */
 export const locationFileNumbers = (

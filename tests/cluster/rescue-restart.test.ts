@@ -1,5 +1,5 @@
 /**
- * Tests that a node does not serve an empty store after it has saved its own. Every command that an
+ * Tests that a node does not serve an empty store after it has lost its log. Every command that an
  * error or the manual suggests is passed to a shell as it is.
  */
 import { afterEach, beforeAll, expect } from "bun:test";
@@ -131,6 +131,75 @@ posixTest("the manual's commands recover an embedded store, or start it empty", 
   await run(`for file in data/rescued/node1.*[dp]; do mv "$file" "$file.damaged-1"; done`);
   await run(renamedInManual);
   expect(await keysIn(join(cwd, "recovered-earlier"))).toEqual(["saved"]);
+});
+
+async function writeAndDeleteLog(data: string, options = {}): Promise<void> {
+  {
+    await using boat = await open({ data, timeoutMs, log() {}, ...options });
+    await boat.put("written", "v");
+  }
+  removeLogs(data);
+}
+
+posixTest("a log that was deleted from a stopped node is given up once per command", async () => {
+  const { data, run, startEmpty } = createPlace();
+  await writeAndDeleteLog(data);
+  const files = readdirSync(data);
+  const refusal = await refusalOf(data);
+  expect(readdirSync(data)).toEqual(files);
+  await startEmpty(refusal);
+  await writeAndDeleteLog(data);
+  expect(await run("rusty-boat node --id 1 --data data --insecure", 6)).toContain("were deleted");
+  await run(blocksIn("operations/lost-files.md#The log of a stopped node was deleted")[0]);
+  expect(await keysIn(data)).toEqual([]);
+});
+
+posixTest(
+  "`restoreIfEmpty` makes up for a deleted log only if it has a backup [slow]",
+  async () => {
+    for (const shared of [false, true]) {
+      const { cwd, data } = createPlace();
+      const options = { backup: join(cwd, "backup"), restoreIfEmpty: true, shared };
+      await writeAndDeleteLog(data, { ...options, id: 2 });
+      await refusalOf(data, { ...options, restoreIfEmpty: false });
+      await refusalOf(data, { ...options, backup: join(cwd, "not mounted") });
+      await refusalOf(data, { ...options, backup: temporaryFolder() });
+      await refusalOf(data);
+      expect(await keysIn(data, options)).toEqual(["written"]);
+    }
+  },
+);
+
+posixTest("giving up a saved store does not give up a later log [slow]", async () => {
+  const { data, startEmpty } = createPlace();
+  await loseEmbedded(data, "saved");
+  await startEmpty(await refusalOf(data));
+  await writeAndDeleteLog(data);
+  await startEmpty(await refusalOf(data));
+  expect(await keysIn(data)).toEqual([]);
+});
+
+posixTest(
+  "a recovered node notices if its log is deleted before its first start [slow]",
+  async () => {
+    const { data, run, recover } = createPlace();
+    await loseEmbedded(data, "saved");
+    const recovered = await recover(await refusalOf(data));
+    removeLogs(recovered, /\.(log|snap)$/);
+    await run("rusty-boat node --id 1 --data recovered --insecure", 6);
+  },
+);
+
+posixTest("`cluster up` refuses if the logs were deleted while it was down [slow]", async () => {
+  const { data, run, startEmpty } = createPlace();
+  const up = `rusty-boat cluster up --base-port ${port} --http off --detach`;
+  cleanUps.push(() => run("rusty-boat cluster down"));
+  await run(`${up} 2 && rusty-boat client --timeout 60s put written v && rusty-boat cluster down`);
+  removeLogs(data);
+  const refusal = await run(up, 6);
+  expect(refusal).toContain("the log of nodes 1 and 2 is missing");
+  await startEmpty(refusal);
+  expect(await run(`${up} && rusty-boat client --timeout 60s list`)).not.toContain("written");
 });
 
 posixTest(

@@ -294,7 +294,6 @@ posixTest(
     expect(await recoverKeys(refusal, 1)).toEqual(keys);
     writeFileSync(join(rescued, "node1.start-empty"), "");
     expect(await startAndListKeys(folder, 1)).toEqual([]);
-    expect(warnings.join()).toContain(advice);
     for (const line of [doctor, "cluster recover --dry-run"]) {
       expect((await run(line)).stdout).toContain(advice);
       const { stdout } = await run(`${line} --json`);

@@ -33,7 +33,7 @@ import type { LogEntry, OpenOptions } from "../options.ts";
 import { BackupDuty } from "./backup-duty.ts";
 import { CheckedStores } from "./checked-stores.ts";
 import { OwnNode } from "./own-node.ts";
-import { restoreIfEmpty } from "./restore-if-empty.ts";
+import { listRestorable, restoreIfEmpty } from "./restore-if-empty.ts";
 import { hasSeveralMembers, removeLoneMark } from "./stray-stores.ts";
 
 const timing = {
@@ -108,6 +108,19 @@ export async function loadKey(
     return { key };
   } catch (error) {
     return describeFailure(error);
+  }
+}
+
+/** Returns true if the target can be read, and has a backup that `restoreIfEmpty` would restore. */
+export async function hasBackup(settings: BackupSettings): Promise<boolean> {
+  const { location, key, timeoutMs, signal, log } = settings;
+  try {
+    const target = new BackupTarget(location, storageAt(location), { key, timeoutMs, signal });
+    return (await listRestorable(target)).some(({ fulls }) => fulls.length > 0);
+  } catch (error) {
+    if (!(error instanceof TargetError && error.isMissing))
+      log({ level: "warn", message: `backup: cannot read ${location}: ${errorMessage(error)}` });
+    return false;
   }
 }
 

@@ -66,6 +66,7 @@ export class SharedNode implements RunningNode {
   #settings: Settings;
   #lastTuning: Tuning = {};
   #awaitsRestore: boolean;
+  readonly #hasBackup: boolean;
   readonly #stopping = new AbortController();
   readonly #failed = deferred<BoatError>();
   /** Whether this process runs the node or is a guest. Null while a takeover is in progress. */
@@ -92,13 +93,15 @@ export class SharedNode implements RunningNode {
       settings,
       backup = null,
       awaitsRestore = false,
-    }: Pick<Task, "settings" | "backup" | "awaitsRestore">,
+      hasBackup = false,
+    }: Pick<Task, "settings" | "backup" | "awaitsRestore" | "hasBackup">,
     listeners: Listeners,
     { network, direct }: ClientWays,
   ) {
     this.#settings = settings;
     this.#backup = backup;
     this.#awaitsRestore = awaitsRestore;
+    this.#hasBackup = hasBackup;
     this.#opener = { tuning: tuningOf(settings), network: networkSettings(settings), backup };
     this.#network = network;
     network.isNodeReplaying = () => this.#isNodeStarting;
@@ -228,6 +231,7 @@ export class SharedNode implements RunningNode {
       cluster: this.#access?.cluster ?? null,
       lastTuning: this.#lastTuning,
       awaitsRestore: this.#awaitsRestore,
+      hasBackup: this.#hasBackup,
     } as const;
     const listeners = { ...this.#listeners, signal: this.#stopping.signal };
     this.#isNodeStarting = true;

@@ -8,6 +8,7 @@ import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { toNodeConfig } from "../../../src/embedded/config.ts";
 import { FolderClaim } from "../../../src/node/data-folder.ts";
 import { executableLocks } from "../../../src/node/executable-claim.ts";
+import { checkLogNotLost } from "../../../src/node/lost-log-guard.ts";
 import { rescueStore } from "../../../src/node/rescue.ts";
 import {
   rescueJson,
@@ -16,7 +17,6 @@ import {
   withRescueAdvice,
 } from "../../../src/node/rescue-advice.ts";
 import { declineRescues, nextRescueFolder } from "../../../src/node/rescue-folders.ts";
-import { checkNoPendingRescue } from "../../../src/node/rescue-guard.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -42,7 +42,7 @@ function folderWith(names: string): string {
 
 function refusalOf(folder: string, nodes = [1]) {
   try {
-    checkNoPendingRescue(folder, nodes);
+    checkLogNotLost(folder, nodes);
     return null;
   } catch (error) {
     expect(error.details).toMatchObject({ code: "log-damaged", exitCode: 6 });

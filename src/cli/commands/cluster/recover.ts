@@ -192,7 +192,8 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
       checkNotCopied(disk, node);
       const identity = { node, cluster, incarnation: randomId() };
       installRepairedJournal(disk, { ...journal, identity });
-      recordLocation(disk, node);
+      // The location file must name a segment, so that the node notices if this log is deleted.
+      recordLocation(disk, node, { segment: 1, bytes: 0 });
     }
     writeClusterFile(claim.folder, file);
   });

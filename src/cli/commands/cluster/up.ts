@@ -29,7 +29,7 @@ import {
 import { convertClusterFiles } from "../../../node/convert-files.ts";
 import { FolderClaim } from "../../../node/data-folder.ts";
 import { executableLocks } from "../../../node/executable-claim.ts";
-import { checkNoPendingRescue } from "../../../node/rescue-guard.ts";
+import { checkLogNotLost } from "../../../node/lost-log-guard.ts";
 import { spawnProgram } from "../../../platform/child-process.ts";
 import { loopbackHost } from "../../../platform/local-hosts.ts";
 import {
@@ -125,7 +125,7 @@ export const upCommand = command({
     if (!plan.isFresh) {
       const members = plan.file.nodes.map(({ id }) => id);
       // Each node checks this too, but its advice would be in its log, and only for itself.
-      checkNoPendingRescue(plan.dataFolder, members);
+      checkLogNotLost(plan.dataFolder, members);
       // Data in an old format is converted before the supervisor moves to the background. This way
       // the user sees the progress, and the conversion does not count against the startup timeout.
       await convertClusterFiles(plan.dataFolder, {

@@ -1,7 +1,9 @@
 /**
- * Keeps a node that has saved its store (rescue.ts) and has no log from starting with an empty one.
- * A process manager restarts a node without asking, and counters and fencing tokens would start again.
+ * Keeps a node that has lost its log from starting with an empty store. A process manager restarts a
+ * node without asking, and counters and fencing tokens would start again. The evidence is a store
+ * that the node has saved (rescue.ts), or else its location file (storage/copy-detection.ts).
  */
+import { statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { shellQuote } from "../base/command-line.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../base/error.ts";
@@ -10,10 +12,12 @@ import { formatNodes } from "../client/status/format-nodes.ts";
 import { listFolder } from "../platform/disk.ts";
 import { isJournalDeleted } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
+import { withOpenErrors } from "../storage/errors.ts";
 import {
   completeSnapshotNames,
   freeDamagedName,
   rescuedSegmentName,
+  startEmptyName,
 } from "../storage/file-names.ts";
 import { isOnlyMember } from "../storage/only-member.ts";
 import { findRemainingSegments, openSegmentFile } from "../storage/segment-files.ts";
@@ -26,21 +30,78 @@ import {
   renamedStoreNote,
   replaceSuggestion,
 } from "./rescue-advice.ts";
-import { type Rescue, readRescues, rescueFolders, startEmptyPath } from "./rescue-folders.ts";
+import {
+  hasRunSince,
+  type Rescue,
+  readRescues,
+  rescueFolders,
+  startEmptyPath,
+} from "./rescue-folders.ts";
 
 /**
- * Throws if none of `nodes` has a log, and one of them has a rescue that the operator has not
- * declined. Changes no file, so the logs can still be moved back.
+ * Throws if none of `nodes` has a log, and one of them has lost a log that the operator has not
+ * given up. Changes no file, so the logs can still be moved back.
+ *
+ * `hasBackup` is true if the empty store will be restored before it is used. That makes up for a
+ * deleted log, but not for a saved store, which is newer than the backup.
  */
-export function checkNoPendingRescue(dataFolder: string, nodes: readonly NodeId[]): void {
-  if (nodesInFolder(listFolder(dataFolder)).some((node) => nodes.includes(node))) return;
+export function checkLogNotLost(
+  dataFolder: string,
+  nodes: readonly NodeId[],
+  { hasBackup = false }: { readonly hasBackup?: boolean | undefined } = {},
+): void {
+  const names = listFolder(dataFolder);
+  if (names.length === 0 || nodesInFolder(names).some((node) => nodes.includes(node))) return;
   const folders = rescueFolders(dataFolder);
-  if (folders.length === 0) return;
   readFolder(dataFolder, (disk) => {
     // After a crash during a rotation, the only segment can still have its temporary name.
     if (nodes.some((node) => findRemainingSegments(disk, node).files.length > 0)) return;
     const pending = folders.flatMap((folder) => pendingRescues(disk, folder, nodes));
     if (pending.length > 0) throw pendingRescueError(disk, pending);
+    const deleted = nodes.filter(
+      (node) => isJournalDeleted(disk, node) && !mayStartEmpty(dataFolder, node),
+    );
+    if (deleted.length > 0 && !hasBackup) throw deletedLogError(dataFolder, deleted);
+  });
+}
+
+/**
+ * Returns true if the operator has given up the log that the node had last. A `start-empty` file
+ * beside a saved store stays there for good, so it does not apply to a log that was written later.
+ */
+function mayStartEmpty(dataFolder: string, node: NodeId): boolean {
+  if (listFolder(dataFolder).includes(startEmptyName(node))) return true;
+  return rescueFolders(dataFolder).some((folder) => {
+    const mark = statSync(startEmptyPath(folder, node), { throwIfNoEntry: false });
+    return mark !== undefined && !hasRunSince(dataFolder, node, mark.mtimeMs);
+  });
+}
+
+/** Removes the data folder's `start-empty` file once the node has a log, so that it works only once. */
+export function removeStartEmptyFile(disk: Disk, node: NodeId): void {
+  withOpenErrors(disk, () => {
+    if (!disk.list().includes(startEmptyName(node))) return;
+    disk.remove(startEmptyName(node));
+    disk.syncFolder();
+  });
+}
+
+const quotePath = (path: string): string => shellQuote(resolve(path));
+
+function deletedLogError(dataFolder: string, nodes: readonly NodeId[]): OperatorError {
+  const marks = nodes.map((node) => quotePath(startEmptyPath(dataFolder, node)));
+  return new OperatorError({
+    code: "log-damaged",
+    message: `the log of ${formatNodes(nodes)} is missing from ${dataFolder}`,
+    reason:
+      "the log files were deleted, perhaps by a cleanup job; an empty store would restart counters and fencing tokens",
+    suggestions: [
+      "if the log files were only moved, move them back",
+      replaceSuggestion(nodes[0]!),
+      `to start with an empty store, into which you can restore a backup, run this and start again: touch ${marks.join(" ")}`,
+    ],
+    exitCode: exitCodes.dataDamaged,
+    effect: "nothing was changed",
   });
 }
 
@@ -106,15 +167,14 @@ function waysToRecover({ folder, node, rescue }: Pending): readonly Suggestion[]
 
 /** Returns a shell command that declines the rescues. It deletes and overwrites nothing. */
 function startEmptyCommand(disk: Disk, pending: readonly Pending[]): string {
-  const quote = (path: string): string => shellQuote(resolve(path));
-  const marks = pending.map(({ folder, node }) => quote(startEmptyPath(folder, node)));
+  const marks = pending.map(({ folder, node }) => quotePath(startEmptyPath(folder, node)));
   const names = disk.list();
   // A node does not create a journal beside a snapshot either.
   const moves = [...new Set(pending.map(({ node }) => node))]
     .flatMap((node) => completeSnapshotNames(node, names))
     .map((name) => {
       const paths = [name, freeDamagedName(name, names)].map((one) => join(disk.folder, one));
-      return `mv ${paths.map(quote).join(" ")}`;
+      return `mv ${paths.map(quotePath).join(" ")}`;
     });
   return [`touch ${marks.join(" ")}`, ...moves].join(" && ");
 }
