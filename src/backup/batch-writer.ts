@@ -68,7 +68,7 @@ export class BatchWriter {
   readonly jobKeys: JobKeys;
 
   /**
-   * If `onlyAdds` is set, existing keys are never overwritten, and all changes must be puts. Pass
+   * If `onlyAdds` is set, existing keys are never overwritten or deleted. Pass
    * `live` to protect keys that belong to running applications, such as lock entries and queues.
    */
   constructor(
@@ -163,7 +163,8 @@ export class BatchWriter {
       nameOf,
       isOwn: () => this.leases.isOwn(cluster),
     });
-    const changes = (sorted?.rest ?? all).map((change) =>
+    const wanted = (sorted?.rest ?? all).filter(({ exists }) => !(this.#onlyAdds && exists));
+    const changes = wanted.map((change) =>
       names.has(change.key) ? { ...change, key: nameOf(change.key) } : change,
     );
     this.jobKeys.onWritten([...(sorted?.written ?? []), ...changes]);

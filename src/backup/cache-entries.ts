@@ -1,8 +1,7 @@
 /**
- * Leaves the caches' entries out of backups, exports, restores and imports. Below feature level 9,
- * the keys under the caches' prefix are ordinary data, so only the cluster's level can tell.
+ * Leaves the caches' entries out of backups and exports. Below feature level 9, the keys under the
+ * caches' prefix are ordinary data, so only the cluster's level can tell.
  */
-import { pluralize } from "../base/plural.ts";
 import type { ListedReply } from "../client/pages.ts";
 import type { ReadPage } from "../connection/pages.ts";
 import { cachesPrefix, isCacheKey } from "../operations/cache-keys.ts";
@@ -41,35 +40,4 @@ export function skippingEntries<Listed extends ListedReply>(
 function askingOnce(hasCaches: HasCaches): HasCaches {
   let answer: Promise<boolean> | undefined;
   return () => (answer ??= hasCaches());
-}
-
-/**
- * Drops the entries from the input of a restore or an import. The input does not say which level
- * its store had, so they are counted for a warning.
- */
-export class SkippedEntries {
-  #count = 0;
-  readonly #hasCaches: HasCaches;
-
-  constructor(hasCaches: HasCaches) {
-    this.#hasCaches = askingOnce(hasCaches);
-  }
-
-  get count(): number {
-    return this.#count;
-  }
-
-  async filter<Item extends Keyed>(items: readonly Item[]): Promise<readonly Item[]> {
-    const rest = await withoutEntries(items, this.#hasCaches);
-    this.#count += items.length - rest.length;
-    return rest;
-  }
-
-  get warnings(): readonly string[] {
-    if (this.#count === 0) return [];
-    return [
-      `skipped ${pluralize(this.#count, "key")} under ${cachesPrefix}, which is reserved for the entries of caches; ` +
-        "if they are an application's own data, load them into a cluster that runs release 0.10.0, and move them to another prefix there",
-    ];
-  }
 }

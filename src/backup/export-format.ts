@@ -21,7 +21,7 @@
  * (see source.ts).
  *
  * A file without the first and last lines is also valid. Keys can be in any order, and empty lines
- * and unknown fields are ignored. A value can also be a number, boolean, array or object, in which
+ * and most unknown fields are ignored (see import-parser.ts). A value can also be a number, boolean, array or object, in which
  * case its JSON text is stored.
  *
  * The checksum is a sum of CRC-32s: one for each key with its value and lease, and one for the
@@ -31,7 +31,7 @@
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
-import { explainDuration, parseDuration } from "../base/duration.ts";
+import { explainDuration, formatDuration, parseDuration } from "../base/duration.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
 import { parseTimestamp } from "../base/timestamp.ts";
@@ -155,7 +155,7 @@ export type ExportLine =
   /** The last line. Exports from older releases have no checksum. */
   | ({ readonly kind: "last"; readonly keys: number } & Checksums)
   /** An invalid line. `reason` completes a sentence about the line, as in "has no version". */
-  | { readonly kind: "malformed"; readonly reason: string; readonly isNotBase64?: true };
+  | { readonly kind: "malformed"; readonly reason: string; readonly advice?: readonly string[] };
 
 /**
  * Parses one line of an export. A caller that has already parsed the JSON can pass it as `value`.
@@ -223,17 +223,25 @@ function parseTtl(field: unknown): number | undefined | string {
   );
 }
 
+export const meansNoExpiry = (field: unknown): boolean =>
+  field === null ||
+  (typeof field !== "object" && /^(|0|-1|false|none|never)$/i.test(String(field ?? "")));
+
+/** A smaller Unix time would be before 1974 in milliseconds, so it must be in seconds. */
+const unixMsMin = 1e11;
+
 /**
  * Parses the TTL field of a record that has no lease. Such a record comes from another system. That
  * system may allow a different range of TTLs and may write "no expiry" as -1, "never" or a similar
  * value.
  */
 function parseForeignTtl(field: unknown): number | undefined | string {
-  if (field === false || (typeof field === "string" && /^(|-1|none|never)$/i.test(field)))
-    return undefined;
+  if (meansNoExpiry(field)) return undefined;
   const ttlMs = parseTtl(field);
   if (typeof ttlMs !== "number") return ttlMs;
-  if (ttlMs <= 0 || ttlMs > storeLimits.leaseMsMax) return undefined;
+  if (ttlMs < 0) return "it is negative; for a key that does not expire, omit the field";
+  if (ttlMs > storeLimits.leaseMsMax)
+    return `it exceeds ${formatDuration(storeLimits.leaseMsMax)}; for a key that does not expire, omit the field`;
   return Math.max(Math.ceil(ttlMs), storeLimits.leaseMsMin);
 }
 
@@ -242,14 +250,16 @@ function parseForeignTtl(field: unknown): number | undefined | string {
  * error message if it is invalid.
  */
 function parseExpiresAt(field: unknown): number | undefined | string {
-  if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
+  if (field === undefined || field === null) return undefined;
   const advice = 'use a Unix timestamp in milliseconds or a time like "2030-01-31T17:00:00Z"';
+  if (typeof field === "number") return field < unixMsMin ? advice : field;
   if (typeof field !== "string") return advice;
   const moment = parseTimestamp(field, null);
   return moment.kind === "time" ? moment.timeMs : (moment.problem ?? advice);
 }
 
-export const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });
+export const malformed = (reason: string, ...advice: readonly string[]): ExportLine =>
+  advice.length === 0 ? { kind: "malformed", reason } : { kind: "malformed", reason, advice };
 
 export type JsonFields = Readonly<Record<string, unknown>>;
 

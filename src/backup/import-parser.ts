@@ -10,8 +10,11 @@
  *   Consul's HTTP API
  *     {"LockIndex":0,"Key":"color","Flags":0,"Value":"Ymx1ZQ==","ModifyIndex":7}
  * ```
+ *
+ * A tool such as `jq` may have decoded these records, and text such as `8080` is also valid base64.
+ * The parser therefore decodes only inside etcd's response object, or if the user names the format.
  */
-import { decodeUtf8, toBinaryString } from "../base/bytes.ts";
+import { toBinaryString } from "../base/bytes.ts";
 import { isUint48 } from "../base/ids.ts";
 import {
   bytesFromJson,
@@ -20,6 +23,7 @@ import {
   isRecord,
   type JsonFields,
   malformed,
+  meansNoExpiry,
   parseExportLine,
   parseObject,
 } from "./export-format.ts";
@@ -37,67 +41,29 @@ export type ImportRecord =
   | (ExportLine & { readonly isSkipped?: true })
   | { readonly kind: "response" };
 
-/**
- * Record counts for an import's notes and warnings. There is one count for each foreign format
- * (etcd or Consul), and one for each kind of data that is dropped or cannot be interpreted
- * reliably.
- */
-export type ImportRemarks = Record<
-  | ForeignFormat
-  | "leases"
-  | "unknownExpiries"
-  | "withoutValue"
-  | "partialResponses"
-  | "flags"
-  | "sessions"
-  | "namespaces"
-  | "readAsText",
-  number
->;
+/** Record counts for the checks and warnings about an import as a whole. */
+export type ImportRemarks = Record<"etcd" | "withoutValue" | "flags", number>;
 
-type Look = "base64" | "text" | "unknown";
-
-const permanentKeysMax = 3;
+/** Matches the names under which other systems export a key's expiry. */
+const expiryField = /^(p?ttl|p?expir|exp$|time_?to_?live|max_?age)/i;
 
 export class ImportParser {
-  readonly remarks: ImportRemarks = {
-    etcd: 0,
-    consul: 0,
-    leases: 0,
-    unknownExpiries: 0,
-    withoutValue: 0,
-    partialResponses: 0,
-    flags: 0,
-    sessions: 0,
-    namespaces: 0,
-    readAsText: 0,
-  };
+  readonly remarks: ImportRemarks = { etcd: 0, withoutValue: 0, flags: 0 };
   /** The highest revision of the source store that any record has mentioned so far. */
   knownRevision = 0;
   /** The number of keys that were skipped because of their lease. */
   skippedKeys = 0;
-  /** The first few keys that lose their lease or session in the import. */
-  readonly permanentKeys: string[] = [];
+  /** Whether etcd's latest response says that it has more keys than it contains. */
+  isPartial = false;
   readonly #skipsLeased: boolean;
-  /** What the keys and values look like in records that do not reveal their format. */
-  readonly #looks = { key: new Set<Look>(), value: new Set<Look>() };
-  readonly #format: ImportFormat | undefined;
-  /**
-   * If true, records outside of arrays are parsed in our own format, regardless of their fields.
-   */
-  #hasOwnLines = false;
+  /** The format that the user has named, or that the first line of an export has declared. */
+  #format: ImportFormat | undefined;
+  /** The Consul partition and namespace of the first key. */
+  #namespace: string | undefined;
 
-  /** If `format` is omitted, it is detected from the fields of each record. */
   constructor(format?: ImportFormat, { skipsLeased = false } = {}) {
     this.#format = format;
     this.#skipsLeased = skipsLeased;
-  }
-
-  /** The format that would decode the values, if they were read as text but all look like base64. */
-  get likelyFormat(): ForeignFormat | null {
-    const isEncoded = (looks: Set<Look>): boolean => looks.has("base64") && !looks.has("text");
-    if (!isEncoded(this.#looks.value)) return null;
-    return isEncoded(this.#looks.key) ? "etcd" : "consul";
   }
 
   parse({ text, list }: JsonRecord): ImportRecord {
@@ -108,88 +74,75 @@ export class ImportParser {
     }
     if (isEtcdResponse(fields)) {
       const isCountOnly = fields["kvs"] === undefined && isSet(fields["count"]);
-      if (fields["more"] === true || isCountOnly) this.remarks.partialResponses += 1;
+      this.isPartial = fields["more"] === true || isCountOnly;
       if (isRecord(fields["header"])) this.#noteRevision(fields["header"]["revision"]);
       return { kind: "response" };
     }
-    const format = this.#format ?? this.#recognise(fields, list);
-    const parseForeign = format === "etcd" ? parseEtcdKey : parseConsulKey;
-    const parsed = format === "rusty-boat" ? parseExportLine(text, fields) : parseForeign(fields);
-    this.#hasOwnLines ||= parsed.kind === "first";
-    if (parsed.kind === "first") this.#noteRevision(parsed.revision);
-    if (format === "etcd") this.#noteRevision(fields["mod_revision"] ?? fields["modRevision"]);
-    if (format !== "rusty-boat") this.remarks[format] += 1;
+    const format = this.#format ?? (list?.kind === "kvs" ? "etcd" : undefined);
+    const foreign = format === undefined ? foreignFormatOf(fields) : null;
+    if (foreign !== null) return undeclaredFormat(foreign);
+    const parsed = parsers[format ?? "rusty-boat"](fields, text);
+    if (parsed.kind === "first") {
+      this.#format = "rusty-boat";
+      this.#noteRevision(parsed.revision);
+    }
     if (parsed.kind !== "key") return parsed;
+    if (format === "etcd") this.#noteRevision(fields["mod_revision"] ?? fields["modRevision"]);
+    const isLeased = isSet(fields["lease"]) || isSet(fields["Session"]);
     // In an export, `expiresAt` marks a key that has a TTL and no holder.
-    if (isSet(fields[format === "consul" ? "Session" : "lease"]) && !isSet(fields["expiresAt"])) {
-      if (this.#skipsLeased) {
-        this.skippedKeys += 1;
-        return { ...parsed, isSkipped: true };
-      }
-      if (parsed.lease === undefined && this.permanentKeys.length < permanentKeysMax)
-        this.permanentKeys.push(parsed.key);
+    if (isLeased && this.#skipsLeased && parsed.lease?.expiresAt === undefined) {
+      this.skippedKeys += 1;
+      return { ...parsed, isSkipped: true };
     }
-    if (format !== "rusty-boat") this.#count(format, fields);
-    else {
-      if (parsed.lease === undefined) this.#countLostExpiry(fields);
-      this.#noteLooks(fields);
+    if (format === "etcd") {
+      this.remarks.etcd += 1;
+      this.remarks.withoutValue += Number(fields["value"] === undefined);
     }
-    return parsed;
+    const lostExpiry = parsed.lease === undefined ? findLostExpiry(fields, isLeased) : null;
+    return lostExpiry ?? (format === "consul" ? this.#checkConsulKey(fields) : null) ?? parsed;
   }
 
-  #noteLooks(fields: JsonFields): void {
-    if (this.#format !== undefined || this.#hasOwnLines || this.#looks.value.has("text")) return;
-    for (const name of ["key", "value"] as const) {
-      const field = fields[name] ?? "";
-      const isDecodable = typeof field === "string" && decodeBase64(field) !== null;
-      this.#looks[name].add(isDecodable ? classify(field) : "text");
-    }
-  }
-
-  /**
-   * Determines a record's format.
-   *
-   * etcd and Consul use base64, but a tool such as `jq` may already have decoded their records. If
-   * the first etcd or Consul line contains plain text, that line and all later lines are parsed in
-   * our own format. Our format expects plain text and ignores unknown fields.
-   */
-  #recognise(fields: JsonFields, list: JsonRecord["list"]): ImportFormat {
-    if (list !== null) return list.kind === "kvs" ? "etcd" : detectFormat(fields);
-    const format = this.#hasOwnLines ? "rusty-boat" : detectFormat(fields);
-    if (format === "rusty-boat" || this.remarks[format] > 0 || !isDecoded(format, fields))
-      return format;
-    this.remarks.readAsText += 1;
-    this.#hasOwnLines = true;
-    return "rusty-boat";
+  #checkConsulKey(fields: JsonFields): ExportLine | null {
+    this.remarks.flags += Number(isSet(fields["flags"] ?? fields["Flags"]));
+    const namespace = [
+      fields["partition"] ?? fields["Partition"],
+      fields["namespace"] ?? fields["Namespace"],
+    ]
+      .map((name) => (isSet(name) ? scalarText(name) : "default"))
+      .join("/");
+    this.#namespace ??= namespace;
+    if (namespace === this.#namespace) return null;
+    return malformed(
+      "belongs to a second Consul namespace or partition, whose keys could replace those of the first",
+      "give the keys of each namespace a prefix of their own, and remove the namespace and partition fields",
+    );
   }
 
   #noteRevision(field: unknown): void {
     const revision = Number(scalarText(field));
     if (isUint48(revision)) this.knownRevision = Math.max(this.knownRevision, revision);
   }
+}
 
-  /**
-   * Counts records that appear to have a lease or an expiry field but are imported without an
-   * expiry.
-   */
-  #countLostExpiry(fields: JsonFields): void {
-    const names = Object.keys(fields).filter((name) => isSet(fields[name]));
-    this.remarks.leases += Number(names.includes("lease"));
-    this.remarks.unknownExpiries += Number(names.some((name) => /^(p?ttl|expir)/i.test(name)));
-  }
-
-  #count(format: ForeignFormat, fields: JsonFields): void {
-    const { remarks } = this;
-    const has = (...names: string[]) => Number(names.some((name) => isSet(fields[name])));
-    if (format === "etcd") {
-      remarks.leases += has("lease");
-      remarks.withoutValue += Number(fields["value"] === undefined);
-    } else {
-      remarks.flags += has("flags", "Flags");
-      remarks.sessions += has("Session");
-      remarks.namespaces += has("namespace", "partition", "Namespace", "Partition");
-    }
-  }
+/** Rejects a record that is meant to expire, but whose key would be permanent. */
+function findLostExpiry(fields: JsonFields, isLeased: boolean): ExportLine | null {
+  const setExpiry =
+    'only "ttlMs" (milliseconds) and "expiresAt" (a time) set an expiry, in records like {"key":"k","value":"v","ttlMs":60000}';
+  if (isLeased)
+    return malformed(
+      "has a lease or a session that cannot be imported, so its key would never expire",
+      "to leave out such keys, pass --skip-leased",
+      'to import the key as a permanent one, remove its "lease" or "Session" field',
+    );
+  const name = Object.keys(fields).find(
+    (one) => expiryField.test(one) && !meansNoExpiry(fields[one]),
+  );
+  if (name === undefined) return null;
+  return malformed(
+    `has the field ${JSON.stringify(name)}, but its key would never expire`,
+    setExpiry,
+    "to import the key as a permanent one, remove the field",
+  );
 }
 
 /**
@@ -222,43 +175,32 @@ function isEtcdResponse(fields: JsonFields): boolean {
 
 const etcdRevisions = ["create_revision", "mod_revision", "createRevision", "modRevision"];
 
-function detectFormat(fields: JsonFields): ImportFormat {
+/** Returns the store that a record comes from according to its fields, or null for our own format. */
+function foreignFormatOf(fields: JsonFields): ForeignFormat | null {
   const { key, value, flags } = fields;
   if (key === undefined && typeof fields["Key"] === "string" && "Flags" in fields) return "consul";
-  if (typeof key !== "string" || typeof (value ?? "") !== "string") return "rusty-boat";
+  if (typeof key !== "string" || typeof (value ?? "") !== "string") return null;
   if (etcdRevisions.some((name) => name in fields)) return "etcd";
   const isConsul = hasOnly(fields, ["key", "flags", "value", "namespace", "partition"]);
-  return isConsul && /^(\d+|null)$/.test(scalarText(flags)) ? "consul" : "rusty-boat";
+  return isConsul && /^(\d+|null)$/.test(scalarText(flags)) ? "consul" : null;
 }
 
-const notBase64 = (reason: string): ExportLine => ({
-  kind: "malformed",
-  reason,
-  isNotBase64: true,
-});
+const plainTextAdvice = "if keys and values are plain text: --format rusty-boat";
 
-/**
- * Returns whether a record's base64 fields appear to have been decoded already. The fields count as
- * decoded if at least one field is plain text and no field looks like base64.
- */
-function isDecoded(format: ForeignFormat, { key, value }: JsonFields): boolean {
-  if (typeof key !== "string" || typeof value !== "string") return false;
-  const kinds = (format === "etcd" ? [key, value] : [value]).map(classify);
-  return kinds.includes("text") && !kinds.includes("base64");
-}
+const undeclaredFormat = (format: ForeignFormat): ExportLine =>
+  malformed(
+    `has fields of ${format === "etcd" ? "etcd" : "Consul"}, so its value could be base64 or plain text`,
+    `if the records are as ${format === "etcd" ? "etcd" : "Consul"} printed them: --format ${format}`,
+    plainTextAdvice,
+  );
 
-/**
- * Guesses whether a field is base64 or plain text. Strings such as `port` and `8080` are valid
- * base64, but they count as text because they do not decode to valid UTF-8.
- */
-function classify(field: string): Look {
-  if (field === "") return "unknown";
-  if (/^\S{3,}=$/.test(field)) return "base64";
-  const bytes = decodeBase64(field);
-  if (bytes === null) return "text";
-  if (decodeUtf8(bytes) !== null) return "base64";
-  return /^\/?[A-Za-z\d][a-z\d/]*$/.test(field) ? "text" : "unknown";
-}
+const notBase64 = (reason: string): ExportLine => malformed(reason, plainTextAdvice);
+
+const parsers: Record<ImportFormat, (fields: JsonFields, text: string) => ExportLine> = {
+  "rusty-boat": (fields, text) => parseExportLine(text, fields),
+  etcd: parseEtcdKey,
+  consul: parseConsulKey,
+};
 
 /** Parses a key in etcd's JSON format, which omits `value` if it is empty. */
 function parseEtcdKey(fields: JsonFields): ExportLine {

@@ -68,8 +68,6 @@ export class KeyCopy implements Disposable {
   revision: Revision = noRevision;
   /** Whether a key with the caches' prefix has been added. */
   hasCacheKeys = false;
-  /** Set it to make `pages` skip those keys. */
-  omitsCacheKeys = false;
   readonly ttls = new LeaseTtls();
   readonly #spool = new Spool();
   readonly #length = new Uint8Array(lengthBytes);
@@ -120,7 +118,7 @@ export class KeyCopy implements Disposable {
     let page: KeyVersion[] = [];
     let bytes = 0;
     for (const version of this.#versions()) {
-      if (version.value === null || (this.omitsCacheKeys && isCacheKey(version.key))) continue;
+      if (version.value === null) continue;
       page.push(version);
       bytes += version.key.length + version.value.length;
       if (bytes < pageLimits.bytesMax && page.length < pageLimits.keysMax) continue;

@@ -5,7 +5,8 @@
  * - Lock entries are never written or deleted, because only the process that created an entry can
  *   renew the entry.
  * - A queue is written only if the store has no keys for that queue. Restoring an earlier state of
- *   an existing queue would run completed jobs again.
+ *   an existing queue would run completed jobs again. If saved jobs are left out for this reason,
+ *   `checkQueues` fails the command.
  * - A rate limit is never written back to its original store, where the saved time window has
  *   already passed. Another store receives the rate limit only if that store does not have it yet.
  *
@@ -18,6 +19,7 @@
  */
 
 import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
 import { pluralize } from "../base/plural.ts";
 import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
 import {
@@ -32,7 +34,12 @@ import {
 } from "../operations/command.ts";
 import { isCounterKey } from "../operations/counter-keys.ts";
 import { splitLeaseId } from "../operations/lease-tags.ts";
-import { parseQueueKey, queueKeysOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
+import {
+  parseQueueKey,
+  type QueueKeyKind,
+  queueKeysOf,
+  queuesPrefix,
+} from "../operations/queues/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { tryGuardedWrite } from "./older-levels.ts";
@@ -46,6 +53,8 @@ export type KeyChange = {
   readonly key: string;
   readonly value: Uint8Array | null;
   readonly lease?: SavedLease | undefined;
+  /** True if the key is known to exist in the destination store. */
+  readonly exists?: boolean;
 };
 
 /** Describes the saved store that the keys come from. */
@@ -100,6 +109,28 @@ const distinctDigitsMin = 8;
 const ratePrefix = "rate-limit/";
 const shownNamesMax = 3;
 
+/** The keys that a queue writes for its own use. Nothing is lost if the store keeps its own ones. */
+const bookkeepingKinds: readonly QueueKeyKind[] = [
+  "clock",
+  "signal",
+  "restored",
+  "wake",
+  "reserved",
+  "limit",
+  "moments",
+  "lastTurns",
+  "totals",
+  "crashes",
+];
+
+const holdsQueueData = ({ key, value }: KeyChange): boolean =>
+  value !== null && !bookkeepingKinds.includes(parseQueueKey(key)!.kind);
+
+function formatNames(names: ReadonlySet<string>): string {
+  const shown = [...names].slice(0, shownNamesMax).join(", ");
+  return names.size > shownNamesMax ? `${shown} and others` : shown;
+}
+
 const queuePrefix = (name: string): string => queueKeysOf(name).all;
 const markKey = (name: string): string => queueKeysOf(name).import;
 const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
@@ -115,6 +146,8 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
    */
   readonly #queues = new Map<string, OwnQueue | null>();
   readonly #leftOut = new Map<Kind, { keys: number; readonly names: Set<string> }>();
+  /** The first few queues whose saved jobs, schedules or settings were left out. */
+  readonly #droppedQueues = new Set<string>();
   #leases: Promise<ReadonlyMap<LeaseId, ListedLease>> | null = null;
 
   constructor(destination: Destination, options: LiveKeysOptions<Item> = {}) {
@@ -133,13 +166,27 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       "rate-limit": "of rate limits that are in use",
     };
     return Array.from(this.#leftOut, ([kind, { keys, names }]) => {
-      const shown = [...names].slice(0, shownNamesMax).join(", ");
-      const list = names.size > shownNamesMax ? `${shown} and others` : shown;
       const advice =
         kind === "queue"
           ? "; to replace a queue, first delete it with `rusty-boat client queue remove NAME`"
           : "";
-      return `${this.#destination.name} skips ${pluralize(keys, "key")} ${reasons[kind]}: ${list}${advice}`;
+      return `${this.#destination.name} skips ${pluralize(keys, "key")} ${reasons[kind]}: ${formatNames(names)}${advice}`;
+    });
+  }
+
+  /** Throws if saved jobs, schedules or settings were left out because their queue exists. */
+  checkQueues(): void {
+    if (this.#droppedQueues.size === 0) return;
+    throw new OperatorError({
+      code: "queue-exists",
+      message: `cannot write the saved jobs of queues that exist in this store: ${formatNames(this.#droppedQueues)}`,
+      reason: "merging two states of a queue could run completed jobs again",
+      suggestions: [
+        "to replace a queue, stop the applications that use it, and delete it with `rusty-boat client queue remove NAME`",
+        "to write everything except these queues, pass --skip-existing-queues",
+      ],
+      exitCode: exitCodes.negative,
+      effect: "nothing was written",
     });
   }
 
@@ -297,6 +344,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     leftOut.keys += changes.length;
     if (leftOut.names.size <= shownNamesMax)
       leftOut.names.add(kind === "lock" ? name : JSON.stringify(textOf(name)));
+    const isDropped = kind === "queue" && changes.some(holdsQueueData);
+    if (isDropped && this.#droppedQueues.size <= shownNamesMax)
+      this.#droppedQueues.add(JSON.stringify(textOf(name)));
     for (const change of changes) this.#options.onLeftOut?.(change);
   }
 }

@@ -13,7 +13,7 @@ import {
   formatTime,
 } from "./backup-file.ts";
 import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
-import { BackupKeyError } from "./encryption/errors.ts";
+import { BackupKeyError, notEncryptedError } from "./encryption/errors.ts";
 import {
   type Encryption,
   encryptionFor,
@@ -33,6 +33,12 @@ type ReadOptions = {
   /** Called after each page. Throw from it to cancel the read. */
   readonly onProgress?: (bytes: number, totalBytes: number) => void;
 };
+
+/** The keys to restore: all keys with the prefix or, with `isOneKey`, only the key that equals it. */
+export type Selection = { readonly prefix: string; readonly isOneKey?: boolean };
+
+export const isSelected = ({ prefix, isOneKey }: Selection, key: string): boolean =>
+  isOneKey === true ? key === prefix : key.startsWith(prefix);
 
 export type Loaded = {
   /** The keys at the restored revision. The caller must dispose of this copy. */
@@ -74,7 +80,7 @@ const unchangedRevisionsMax = storeLimits.historyChangesMax;
 
 const isVanished = (error: unknown): boolean => error instanceof TargetError && error.isMissing;
 
-const isUnreadable = (error: unknown): error is OperatorError =>
+export const isUnreadable = (error: unknown): error is OperatorError =>
   error instanceof DamagedBackupError || error instanceof BackupKeyError;
 
 /**
@@ -100,22 +106,26 @@ class FileNotes {
     return Number.isFinite(fewest) ? encryptionFor(fewest) : { encrypted: true, recipientCount: 0 };
   }
 
-  /** Returns the warnings about a restore that reads these files and the access file. */
-  warningsFor(target: BackupTarget, { access }: Catalog, files: readonly BackupFile[]): string[] {
+  /** Returns the warnings about a restore that reads these files. */
+  warningsFor(files: readonly BackupFile[]): string[] {
     const warnings: string[] = [];
     const [skipped] = this.unreadable.values();
     if (skipped !== undefined)
       warnings.push(`${skipped.message}; the restore does not need that file`);
-    // An unencrypted file may predate the encryption, but it could also have been planted.
-    const plain = [...files, ...access.slice(-1)].find((file) => !file.isEncrypted);
-    if (target.key !== undefined && plain !== undefined)
-      warnings.push(
-        `${target.pathOf(plain.name)} is not encrypted, so anyone with write access to the target could have written it`,
-      );
     if (files.flatMap(({ name }) => this.recipients.get(name) ?? []).some(mixesKeyTypes))
       warnings.push(mixedKeyTypesWarning);
     return warnings;
   }
+}
+
+/** If the target has a key, returns the path of an unencrypted file among these and the access file. */
+function findPlainFile(
+  target: BackupTarget,
+  { access }: Catalog,
+  files: readonly BackupFile[],
+): string | null {
+  const plain = [...files, ...access.slice(-1)].find((file) => !file.isEncrypted);
+  return target.key === undefined || plain === undefined ? null : target.pathOf(plain.name);
 }
 
 /** Returns the full copy and the changes that restore a revision, or null if they are incomplete. */
@@ -129,7 +139,7 @@ function filesFor(catalog: Catalog, revision: Revision): readonly BackupFile[] |
 /** Reads and verifies everything that is needed to restore to `options.moment`. */
 export async function loadBackup(
   location: BackupTarget,
-  options: ReadOptions & { readonly moment: RestorePoint; readonly prefix: string },
+  options: ReadOptions & Selection & { readonly moment: RestorePoint },
 ): Promise<Loaded> {
   let target = location;
   let found: Found | null = null;
@@ -152,7 +162,13 @@ export async function loadBackup(
       found ??= await findRevision(target, catalog, options.moment);
       const wanted = { ...options, revision: found.revision, notes };
       const { files, ...loaded } = await loadFromNewestCopy(target, catalog, wanted);
-      const warnings = [found.warning, ...notes.warningsFor(target, catalog, files)];
+      const warnings = [found.warning, ...notes.warningsFor(files)];
+      // An unencrypted file may predate the encryption, but it could also have been planted.
+      const plain = findPlainFile(target, catalog, files);
+      if (plain !== null)
+        warnings.push(
+          `${plain} is not encrypted, so anyone with write access to the target could have written it`,
+        );
       return {
         ...loaded,
         encryption: notes.encryptionOf(files),
@@ -284,11 +300,11 @@ function missingFileError(
   );
 }
 
-type Wanted = ReadOptions & {
-  readonly revision: Revision;
-  readonly prefix: string;
-  readonly notes: FileNotes;
-};
+type Wanted = ReadOptions &
+  Selection & {
+    readonly revision: Revision;
+    readonly notes: FileNotes;
+  };
 
 type LoadedRevision = Pick<Loaded, "copy" | "cluster" | "timeMs" | "leadMs"> & {
   readonly files: readonly BackupFile[];
@@ -321,7 +337,7 @@ async function loadFromNewestCopy(
 async function loadRevision(
   target: BackupTarget,
   { catalog, full }: { readonly catalog: Catalog; readonly full: BackupFile },
-  { revision, prefix, onProgress, notes }: Wanted,
+  { revision, onProgress, notes, ...selection }: Wanted,
 ): Promise<LoadedRevision> {
   const used: BackupFile[] = [];
   const isNeeded = ({ from, to }: BackupFile): boolean => to > full.to && from <= revision;
@@ -374,7 +390,7 @@ async function loadRevision(
           noteRevision(item.revision - 1);
           noteRevision(item.revision);
           const isWanted = item.revision > reached && item.revision <= revision;
-          if (isWanted && item.key.startsWith(prefix)) copy.add(item);
+          if (isWanted && isSelected(selection, item.key)) copy.add(item);
         }
         onProgress?.(Math.min(bytes, totalBytes), totalBytes);
         if (file === full || reached >= revision || block.to <= reached) continue;
@@ -499,10 +515,12 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
   const problems = errors.filter(
     (error) => !isKeyError(error) || error === errors.find(isKeyError),
   );
+  const plain = findPlainFile(target, catalog, needed ?? []);
+  if (plain !== null) problems.push(notEncryptedError(plain));
   const plainCount = catalog.files.filter(({ isEncrypted }) => !isEncrypted).length;
   const warnings = [
     isUnreadable(latest) ? null : latest.warning,
-    ...(needed === null ? [] : notes.warningsFor(target, catalog, needed)),
+    ...(needed === null ? [] : notes.warningsFor(needed)),
     isUnreadable(access) ? null : missingAccessWarning(access),
     plainCount > 0 && needed?.every(({ isEncrypted }) => isEncrypted)
       ? `the target still has ${pluralize(plainCount, "unencrypted file")}, which you can delete or leave to --keep`

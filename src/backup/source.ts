@@ -31,7 +31,7 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import type { StoreIdentity } from "../operations/identity.ts";
-import { changePageSchema } from "../operations/watch-messages.ts";
+import { type ChangePage, changePageSchema } from "../operations/watch-messages.ts";
 import { applicationGarbage } from "../platform/application-garbage.ts";
 import {
   type BackupAnswer,
@@ -44,6 +44,7 @@ import { type SectionVisitor, visitSections } from "../store/snapshot-sections.t
 import { skippingEntries } from "./cache-entries.ts";
 import { KeyCopy } from "./key-copy.ts";
 import type { LeaseTtls } from "./lease-ttls.ts";
+import { MessageFilter } from "./messages.ts";
 import {
   hasCaches,
   knowsEndedLeases,
@@ -432,8 +433,8 @@ export class BackupSource {
    * Fetches the changes starting at revision `from`. Returns the changes as encoded pages, together
    * with the last revision in those pages. That revision may be less than the requested `to`. A
    * revision with many changes can span several pages. Returns null if the changes have been
-   * compacted. Each page is passed through `keep` as soon as it arrives. The entries of caches are
-   * left out, and `isEmpty` is true if no other key has changed.
+   * compacted. Each page is passed through `keep` as soon as it arrives. Messages and the entries of
+   * caches are left out, and `isEmpty` is true if no other key has changed.
    */
   async changes<Page = Uint8Array>(
     revisions: { readonly from: Revision; readonly to: Revision },
@@ -441,16 +442,25 @@ export class BackupSource {
   ): Promise<Changes<Page> | null> {
     const pages: Page[] = [];
     const kind = this.#hasSeenCaches ? "changes-without-caches" : "changes";
+    const messages = new MessageFilter();
+    let isEmpty = true;
     for (let skip = 0; ; ) {
       const read = await this.#changePage({ kind, ...revisions, skip });
       if (read === null) return null;
-      // The level may have risen since the nodes last sent their status.
-      if (read.hasCacheKeys) this.#serving = await this.servingNodes();
-      if (read.hasCacheKeys && this.#hasSeenCaches) return await this.changes(revisions, keep);
-      pages.push(keep(read.bytes));
-      applicationGarbage.onWork(read.length, read.changes);
-      skip += read.changes;
-      if (read.to >= revisions.from) return { to: read.to, pages, isEmpty: skip === 0 };
+      const { page, bytes } = read;
+      if (page.items.some(({ key }) => isCacheKey(key))) {
+        // The level may have risen since the nodes last sent their status.
+        this.#serving = await this.servingNodes();
+        if (this.#hasSeenCaches) return await this.changes(revisions, keep);
+      }
+      const { length } = bytes;
+      const isPartial = page.to < revisions.from;
+      const items = messages.filter(page.items, isPartial);
+      pages.push(keep(items === page.items ? bytes : changePageSchema.encode({ ...page, items })));
+      applicationGarbage.onWork(length, page.items.length);
+      skip += page.items.length;
+      isEmpty &&= items.length === 0;
+      if (!isPartial) return { to: page.to, pages, isEmpty };
     }
   }
 
@@ -466,10 +476,10 @@ export class BackupSource {
         this.throwIfAborted();
         if (answer?.kind === "gone") return null;
         if (answer?.kind !== "data") continue;
-        const page = describePage(answer.bytes);
+        const page = changePageSchema.decode(answer.bytes);
         if (page === null) continue;
         this.#serving = [node, ...this.#serving.filter((other) => other !== node)];
-        return page;
+        return { page, bytes: answer.bytes };
       }
     }
     throw new OperatorError({
@@ -561,21 +571,7 @@ type Changes<Page> = {
   readonly isEmpty: boolean;
 };
 
-type FetchedPage = {
-  readonly bytes: Uint8Array;
-  readonly length: number;
-  readonly to: Revision;
-  readonly changes: number;
-  readonly hasCacheKeys: boolean;
-};
-
-/** Returns null if the page is malformed. The decoded changes are not kept. */
-function describePage(bytes: Uint8Array): FetchedPage | null {
-  const page = changePageSchema.decode(bytes);
-  if (page === null) return null;
-  const hasCacheKeys = page.items.some(({ key }) => isCacheKey(key));
-  return { bytes, length: bytes.length, to: page.to, changes: page.items.length, hasCacheKeys };
-}
+type FetchedPage = { readonly page: ChangePage; readonly bytes: Uint8Array };
 
 type AskedNodes = readonly Promise<Node | null>[];
 

@@ -1,9 +1,10 @@
-/** Backups leave out the entries of caches, but not the same keys below feature level 9. */
+/** Backups leave out messages and the entries of caches, but not the same keys below feature level 9. */
 
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
 import { Destination } from "../../src/backup/destination.ts";
 import { loadBackup } from "../../src/backup/load.ts";
+import { MessageFilter } from "../../src/backup/messages.ts";
 import { BackupSource, CompactedError } from "../../src/backup/source.ts";
 import type { BackupTarget } from "../../src/backup/target.ts";
 import { machineOf } from "../../src/connection/client.ts";
@@ -182,7 +183,7 @@ test("a dry run and the restore of a prefix leave the caches alone", async () =>
   expect(site.content()).toHaveLength(4);
 });
 
-test("keys under the prefix are restored below level 9, and otherwise skipped with a warning", async () => {
+test("keys under the prefix are restored below level 9, and otherwise renamed", async () => {
   const [saved, { target }] = [await createFilled(8), memoryTarget()];
   await saved.backUp(target);
   expect(await saved.restore(target, { overwrites: true })).toMatchObject({
@@ -192,8 +193,61 @@ test("keys under the prefix are restored below level 9, and otherwise skipped wi
   expect(saved.content()).toHaveLength(4);
   const site = await createEmpty();
   const { counts, warnings } = await site.restore(target);
-  expect([site.content(), counts.added]).toEqual([["a=1", "~z=1"], 2]);
-  expect(warnings).toEqual([
-    expect.stringMatching(/^skipped 2 keys under ~boat-cache\/, .*0\.10\.0/),
-  ]);
+  const renamed = ["a=1", "~boat-cache_c/:1=1", "~boat-cache_c/:2=1", "~z=1"];
+  expect([site.content(), counts.added]).toEqual([renamed, 4]);
+  expect(warnings).toEqual([expect.stringMatching(/~boat-cache_ replaces that prefix in 2 keys$/)]);
+  for (const selection of [{ key: entry(1) }, { prefix: "~boat-cache/c" }, { prefix: "~boat-c" }]) {
+    await site.put("~boat-cache_c/:1", "2");
+    expect((await site.restore(target, selection)).counts).toMatchObject({ added: 0, changed: 1 });
+    expect(site.content()).toEqual(renamed);
+  }
+});
+
+test("a renamed key never replaces another saved key", async () => {
+  const [saved, site, { target }] = [await createFilled(8), await createEmpty(), memoryTarget()];
+  await saved.put("~boat-cache_c/:1", "2");
+  await saved.backUp(target);
+  const refusal = await site.restore(target).catch(({ details }) => details.code);
+  expect([refusal, site.content()]).toEqual(["reserved-keys", []]);
+  await site.restore(target, { prefix: "~boat-cache/" });
+  expect(site.content()).toHaveLength(2);
+});
+
+test("old keys under the channels' prefix are restored, and stay in later backups", async () => {
+  const [saved, site] = [await createEmpty(8), await createEmpty()];
+  const [old, later] = [memoryTarget().target, memoryTarget().target];
+  await saved.put("~boat-channel/a/", "1");
+  await saved.put("~boat-channel/b", "1", { kind: "ttl", ttlMs: 60_000 });
+  await saved.backUp(old);
+  await site.restore(old);
+  await site.backUp(later);
+  await site.put("~boat-channel/c/", "1");
+  await site.backUp(later);
+  expect(await keysIn(later)).toEqual(["~boat-channel/a/", "~boat-channel/b", "~boat-channel/c/"]);
+  // A message deletes its channel's key.
+  await site.boat.publish("a", "text");
+  await site.backUp(later);
+  expect(await keysIn(later)).toEqual(["~boat-channel/b", "~boat-channel/c/"]);
+});
+
+test("a backup has no trace of a message, even of one that fills a page", async () => {
+  const [site, { target, files }] = [await createFilled(), memoryTarget()];
+  await site.backUp(target);
+  for (const length of [1, 1 << 20]) await site.boat.publish("chat", "private".padEnd(length));
+  await site.put("b", "1");
+  await site.backUp(target);
+  expect(await keysIn(target)).toEqual(["a", "b", "~z"]);
+  expect(Buffer.concat([...files.values()]).toString("latin1")).not.toMatch(/private|chat/);
+});
+
+test("a backup that has messages, as earlier releases wrote it, is restored without them", async () => {
+  const [saved, site] = [await createFilled(), await createEmpty()];
+  const { target, files } = memoryTarget();
+  await saved.backUp(target);
+  await saved.boat.publish("chat", "private");
+  using _ = spyOn(MessageFilter.prototype, "filter").mockImplementation((changes) => changes);
+  await saved.backUp(target);
+  expect(Buffer.concat([...files.values()]).includes("private")).toBe(true);
+  await site.restore(target);
+  expect(site.content()).toEqual(["a=1", "~z=1"]);
 });

@@ -108,7 +108,13 @@ test("an import or a prefix restore into the same store leaves its locks, queues
   ]);
   for (const prefix of ["lock/", "semaphore/", "queue/", "rate-limit/"]) {
     for (const dryRun of [() => expect.unreachable(), undefined]) {
-      const { counts, warnings } = await restoreBackup({ ...options, target, prefix, dryRun });
+      const how = {
+        prefix,
+        dryRun,
+        skipsExistingQueues: true,
+        confirm: () => expect.unreachable(),
+      };
+      const { counts, warnings } = await restoreBackup({ ...options, target, ...how });
       expect([counts, warnings.length]).toMatchObject([{ added: 0, changed: 0, deleted: 0 }, 1]);
     }
   }
@@ -119,6 +125,31 @@ test("an import or a prefix restore into the same store leaves its locks, queues
     false,
     false,
   ]);
+});
+
+test("a prefix restore that would leave out saved jobs fails before it writes", async () => {
+  const [old, { boat, options, versions, work }] = [await start(), await start()];
+  await old.boat.put("q", "1");
+  await old.boat.queue("q").add(1);
+  const restore = { ...options, target: await old.backUp(), prefix: "q" };
+  await boat.queue("q").repeat("yearly", 0, { cron: "0 0 1 12 *" });
+  const before = await versions();
+  await expect(restoreBackup(restore)).rejects.toMatchObject({ details: { code: "queue-exists" } });
+  expect(await versions()).toEqual(before);
+  for (const { key } of await boat.list()) await boat.delete(key);
+  await restoreBackup(restore);
+  expect(await work()).toEqual([1]);
+});
+
+test("a prefix restore fails if an application creates one of its queues after the check", async () => {
+  const [old, { boat, options }] = [await start(), await start()];
+  await old.boat.put("q", "saved");
+  await old.boat.queue("q").add(1);
+  await boat.put("q", "new");
+  const confirm = async () => void (await boat.queue("q").add(2));
+  await expect(
+    restoreBackup({ ...options, target: await old.backUp(), prefix: "q", confirm }),
+  ).rejects.toMatchObject({ details: { code: "queue-exists", applied: "yes" } });
 });
 
 test("a restore does not rewind a limiter's counter, but another store receives it", async () => {

@@ -653,13 +653,14 @@ test("a restore keeps a cluster's existing named keys, and leaves access unchang
     for (const name of ["worker", "extra"]) await site.boat.createKey(name, { read: ["x/"] });
     const own = site.store().access.byName.get("worker");
     if (isInUse) await site.put("a", "1");
-    const { warnings } = await site.restore(target, { overwrites: true });
+    if (isInUse) {
+      const refused = await failureOf(site.restore(target, { overwrites: true }));
+      expect([refused?.code, site.content()]).toEqual(["access-not-restored", ["a=1"]]);
+    }
+    const { warnings } = await site.restore(target, { overwrites: true, withoutAuth: isInUse });
     expect(warnings).toEqual(
       (isInUse
-        ? [
-            "3 users, 2 roles and 1 named key in the backup were not restored",
-            "was enabled and is now disabled, so",
-          ]
+        ? ["3 users, 2 roles and 1 named key in the backup were not restored"]
         : ['another user or key: "worker"', 'and were kept: "extra"']
       ).map((text) => expect.stringContaining(text)),
     );
@@ -698,7 +699,7 @@ test("a damaged access file stops a restore before its first write, and the next
   expect((await site.restore(target)).warnings).toEqual([]);
 });
 
-test("without an operator key, a backup omits the users and a restore cannot protect the keys, and both problems are reported", async () => {
+test("without an operator key, a backup omits the users and a restore cannot protect the keys, so it needs consent", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -723,11 +724,27 @@ test("without an operator key, a backup omits the users and a restore cannot pro
   });
   expect(site.content()).toEqual([]);
   await old.backUp(target);
-  expect((await site.restore(target)).warnings).toEqual(
-    ["it ran without an operator key", "was enabled and is now disabled, so"].map((text) =>
-      expect.stringContaining(text),
-    ),
-  );
+  expect((await failureOf(site.restore(target)))?.code).toBe("access-not-restored");
+  expect(site.content()).toEqual([]);
+  expect((await site.restore(target, { withoutAuth: true })).warnings).toEqual([
+    expect.stringContaining("it ran without an operator key"),
+  ]);
+});
+
+test("restoring some protected keys into another cluster needs authentication there, or consent", async () => {
+  const [old, open, guarded] = [await createSite(), await createSite(), await createSite()];
+  const { target } = memoryTarget();
+  await old.put("card", "4111");
+  for (const site of [old, guarded]) await protect(site);
+  await old.backUp(target);
+  for (const selection of [{ key: "card" }, { prefix: "c" }])
+    expect((await failureOf(open.restore(target, selection)))?.code).toBe("access-not-restored");
+  expect(open.content()).toEqual([]);
+  await open.restore(target, { key: "card", withoutAuth: true });
+  await guarded.restore(target, { key: "card" });
+  for (const site of [open, guarded]) expect(site.content()).toEqual(["card=4111"]);
+  await old.users({ kind: "disable-auth" });
+  expect((await old.restore(target, { key: "card" })).counts.unchanged).toBe(1);
 });
 
 test.each([

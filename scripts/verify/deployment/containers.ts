@@ -133,6 +133,12 @@ const cluster: Scenario = {
       eventually "rusty_boat_backup_lag_seconds 0" curl -fsS \\
         "http://$(docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' deploy-backup-1):7099/metrics"`,
     ),
+    step(
+      "the nodes' earlier files have been kept",
+      `prints node1.log docker compose exec node1 sh -c 'ls /data/old-*'
+      prints node4.log docker compose exec node2 sh -c 'ls /data/old-*'`,
+    ),
+    guide("backup.md#With Compose", 2),
   ],
 };
 

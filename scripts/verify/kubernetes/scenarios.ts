@@ -126,7 +126,18 @@ const webUi: readonly Step[] = [
 
 const restore: readonly Step[] = [
   step("count the writes that the backup must contain", "saved=$(audit | cut -d' ' -f1)\nsleep 5"),
+  step(
+    "note the volumes",
+    `old_volumes=$(kubectl get persistentvolumeclaim --selector app=rusty-boat --output jsonpath='{.items[*].spec.volumeName}')`,
+  ),
   guide("backup.md#Restoring on Kubernetes"),
+  step(
+    "the earlier volumes have been kept, and can be deleted",
+    `for volume in $old_volumes; do
+      eventually Released kubectl get persistentvolume $volume --output jsonpath='{.status.phase}'
+      kubectl patch persistentvolume $volume --patch '{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}'
+    done`,
+  ),
   step(
     "the clients continue with the restored data",
     `eventually "$saved writes: missing=0" audit $saved

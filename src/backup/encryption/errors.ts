@@ -1,4 +1,4 @@
-/** The errors for a backup that cannot be read with the given key, or without a key. */
+/** The errors for a backup whose encryption does not match the given key, or the lack of one. */
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import type { Recipients } from "./recipients.ts";
 
@@ -31,4 +31,16 @@ export const wrongKeyError = (path: string, keySource: string): BackupKeyError =
       "`cluster restore TARGET --verify` lists the revisions that this key can restore",
     ],
     exitCode: exitCodes.usage,
+  });
+
+export const notEncryptedError = (path: string): OperatorError =>
+  new OperatorError({
+    code: "backup-not-encrypted",
+    message: `${path} is not encrypted`,
+    reason: "a key was given, but anyone who can read this file can do so without the key",
+    suggestions: [
+      "give the key to the process that writes the backup, and delete the unencrypted files once it has taken a new full copy",
+      "to verify an unencrypted backup, omit --backup-key-file and unset RUSTY_BOAT_BACKUP_KEY",
+    ],
+    exitCode: exitCodes.negative,
   });

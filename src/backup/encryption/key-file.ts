@@ -43,13 +43,13 @@ export type KeySources = {
   readonly variables: Readonly<Record<string, string | undefined>>;
   /** Additional public keys to encrypt for. */
   readonly recipients?: readonly string[] | undefined;
-  /** The places where a key file must not be. See `keyFileWarnings`. */
-  readonly places: Parameters<typeof keyFileWarnings>[1];
+  /** The target that will be written, and the data folder of an embedded node. */
+  readonly places: { readonly target?: string; readonly data?: string };
 };
 
 /**
- * Returns the key from the first source that is given: the file, the text or the variable. A bad
- * file or text is an error. A bad variable only causes a warning, because earlier releases ignored it.
+ * Returns the key from the first source that is given: the file, the text or the variable. If that
+ * source holds no valid key, this is an error, because the user expects encryption.
  */
 export async function findBackupKey({
   file,
@@ -63,6 +63,7 @@ export async function findBackupKey({
     value ? [`${name} is ignored, because ${winner} is given`] : [];
   if (file !== undefined) {
     const key = await readBackupKey(file, recipients);
+    if (isInFolder(file, places.target)) throw keyInTargetError(file);
     const others = [
       ...ignored("`backupKey`", text, "a key file"),
       ...ignored(keyVariable, variable, "a key file"),
@@ -78,20 +79,25 @@ export async function findBackupKey({
     return { key, warnings: [...other, ...key.warnings] };
   }
   if (variable === undefined) return { warnings: [] };
-  if (variable.trim() === "")
-    return { warnings: [`${keyVariable} is ignored, because it is empty`] };
+  if (variable.trim() === "") throw emptyVariableError(keyVariable);
   const parsed = await parseKeyText(variable, await loadAge());
-  const { identities, problem } = parsed;
-  if (identities.length === 0)
-    return {
-      warnings: [
-        `${keyVariable} is ignored, because it is not the text of a backup key: ${problem}`,
-      ],
-    };
+  if (parsed.problem !== null)
+    throw badKeyError(
+      `${keyVariable} is not the text of a backup key`,
+      parsed.problem,
+      `set ${keyVariable} to the key file's last line, which starts with AGE-SECRET-KEY-`,
+      `to run without a key, unset ${keyVariable}`,
+    );
   const key = await createKey(keyVariable, parsed, recipients);
-  const partly = problem === null ? [] : [`a part of ${keyVariable} is ignored: ${problem}`];
-  return { key, warnings: [...partly, ...key.warnings] };
+  return { key, warnings: key.warnings };
 }
+
+export const emptyVariableError = (name: string): OperatorError =>
+  badKeyError(
+    `${name} is empty`,
+    "it is set, so its value has probably been lost on the way to this process",
+    `give ${name} its value, or unset it if you do not need it`,
+  );
 
 export async function readBackupKey(
   path: string,
@@ -164,21 +170,16 @@ async function checkRecipient(age: Age, recipient: string): Promise<void> {
   }
 }
 
+const isInFolder = (path: string, folder: string | undefined): boolean =>
+  folder !== undefined && resolve(path).startsWith(resolve(folder) + sep);
+
 /**
  * Returns warnings about a key file that would be lost or stolen together with the data. `data` is
  * the data folder of an embedded node.
  */
-export function keyFileWarnings(
-  path: string,
-  { target, data }: { readonly target?: string; readonly data?: string },
-): readonly string[] {
-  const isIn = (folder: string): boolean => resolve(path).startsWith(resolve(folder) + sep);
+export function keyFileWarnings(path: string, { data }: KeySources["places"]): readonly string[] {
   const warnings: string[] = [];
-  if (target !== undefined && isIn(target))
-    warnings.push(
-      `the key file ${path} is in the backup folder, so it does not protect the backup`,
-    );
-  if (data !== undefined && isIn(data))
+  if (isInFolder(path, data))
     warnings.push(
       `the key file ${path} is in the data folder; keep a copy elsewhere, or you cannot restore the backup after losing this disk`,
     );
@@ -224,11 +225,22 @@ const unreadableError = (
     exitCode: exitCodes.environment,
   });
 
-const badKeyError = (message: string, reason: string): OperatorError =>
+const keyInTargetError = (path: string): OperatorError =>
+  badKeyError(
+    `the key file ${path} is in the backup folder`,
+    "anyone who can read the backup could also decrypt it",
+    "move the key file out of that folder",
+  );
+
+export const badKeyError = (
+  message: string,
+  reason: string,
+  ...suggestions: readonly string[]
+): OperatorError =>
   new OperatorError({
     code: "backup-key-invalid",
     message,
     reason,
-    suggestions: [useKeyFile],
+    suggestions: suggestions.length > 0 ? suggestions : [useKeyFile],
     exitCode: exitCodes.usage,
   });

@@ -3,7 +3,7 @@
  * run again after an interruption.
  */
 
-import { exitCodes, OperatorError } from "../../base/error.ts";
+import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
 import { pluralize } from "../../base/plural.ts";
 import type { Relation } from "../../client/restore-mark.ts";
 import type { AccessChange } from "../../operations/access-commands.ts";
@@ -35,24 +35,20 @@ export type AccessSummary = Readonly<Record<"users" | "roles" | "namedKeys", num
   readonly isAuthEnabled: boolean;
 };
 
-const open =
-  "etcd authentication was enabled and is now disabled, so every client of the etcd API can read all keys";
-
 const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
   roles.length + users.length + keys.length === 0;
 
 /**
  * Plans the changes to users, roles and named keys, without writing anything.
  *
- * Throws if the backup has authentication enabled and the destination does not, but the feature
- * level is too low or the caller lacks permission to restore the access rules. Restoring anyway
- * would leave the data unprotected. If the rules are not restored for another reason, such as an
- * incomplete access file, the plan only contains a warning.
+ * Throws if the restored keys would lose the protection of etcd's authentication, or if the feature
+ * level or the caller's role keeps the saved rules from being restored. With `withoutAuth`, the user
+ * has accepted that.
  */
 export async function planAccess(
   destination: Destination,
   saved: SavedAccess | null,
-  relation: Relation,
+  { relation, withoutAuth }: { readonly relation: Relation; readonly withoutAuth: boolean },
 ): Promise<AccessPlan> {
   const nothing = (...warnings: readonly string[]): AccessPlan => ({
     relation,
@@ -65,20 +61,33 @@ export async function planAccess(
   if (saved.isComplete && isEmpty(saved) && relation !== "blank") return nothing();
   const current = await new AccessReader((operation) => destination.send(operation)).read();
   const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
-  const ifOpened = isOpened ? [open] : [];
+  const leaveUnchanged = (reason: string, ...warnings: readonly string[]): AccessPlan => {
+    if (isOpened && !withoutAuth) throw unprotectedError(reason);
+    return nothing(...warnings);
+  };
   // The backup comes from this store, so the store's current access rules are newer. Restoring the
   // saved rules could bring back a revoked user or key.
-  if (relation === "own") return nothing(...ifOpened);
-  if (missing !== null) return nothing(missing, ...ifOpened);
+  if (relation === "own")
+    return leaveUnchanged("a restore does not change the users of the store that was backed up");
+  if (missing !== null)
+    return leaveUnchanged(
+      "the backup has no users, because it ran without an operator key",
+      missing,
+    );
   const lost = `${formatAccess(summaryOf(saved))} in the backup were not restored`;
   if (current?.isComplete !== true || !canAddPrincipals(destination)) {
     const isPermitted = current === null || current.isComplete;
     const reason = isPermitted ? "this requires feature level 2" : "this requires an operator key";
-    if (isOpened) throw unprotectedError(reason, isPermitted);
+    if (!withoutAuth && !isEmpty(saved)) throw notRestorableError(reason, isPermitted);
     return nothing(`${lost}: ${reason}`);
   }
   if (relation === "other" && !isEmpty(current))
-    return nothing(`${lost}, because the cluster has its own`, ...ifOpened);
+    return leaveUnchanged(
+      "the cluster keeps its own users and named keys",
+      `${lost}, because the cluster has its own`,
+    );
+  if (relation === "blank" && current.isAuthEnabled && !saved.isAuthEnabled && !withoutAuth)
+    throw disablingError();
   const secrets = (await destination.source.statuses()).flatMap((status) => status.secrets);
   const hasQuotas = hasKeyQuotas(destination);
   return planChanges(saved, current, {
@@ -254,15 +263,45 @@ export async function writeAccess(destination: Destination, { groups }: AccessPl
   }
 }
 
-const unprotectedError = (reason: string, isPermitted: boolean): OperatorError =>
+const accessError = (
+  message: string,
+  reason: string,
+  ...suggestions: readonly Suggestion[]
+): OperatorError =>
   new OperatorError({
     code: "access-not-restored",
-    message:
-      "cannot restore etcd authentication, and without it every client of the etcd API could read all keys",
+    message,
     reason,
-    suggestions: [
-      isPermitted ? { command: "cluster upgrade" } : "pass the cluster secret: --secret-file FILE",
-    ],
+    suggestions,
     exitCode: exitCodes.negative,
     effect: "nothing was written",
   });
+
+const passWithoutAuth = (purpose: string): Suggestion => ({
+  commandLine: `${purpose}, pass --without-auth`,
+  embedded: `${purpose}, open the folder without \`backup\` and \`restoreIfEmpty\`, and run \`rusty-boat cluster restore TARGET --without-auth\` while it is open`,
+});
+
+/** The error for saved keys that etcd's authentication has protected, but would no longer protect. */
+export const unprotectedError = (reason: string): OperatorError =>
+  accessError(
+    "etcd authentication protected the saved keys, but every client of this cluster's etcd API could read them",
+    reason,
+    "first add the users to this cluster, and run `etcdctl auth enable`",
+    passWithoutAuth("to write the keys anyway"),
+  );
+
+const notRestorableError = (reason: string, isPermitted: boolean): OperatorError =>
+  accessError(
+    "cannot restore the etcd users and named keys",
+    reason,
+    isPermitted ? { command: "cluster upgrade" } : "pass the cluster secret: --secret-file FILE",
+    passWithoutAuth("to restore the keys without them, and without etcd authentication"),
+  );
+
+const disablingError = (): OperatorError =>
+  accessError(
+    "the restore would disable etcd authentication",
+    "it is enabled in this cluster, but disabled in the backup",
+    passWithoutAuth("to disable it"),
+  );

@@ -1,6 +1,6 @@
 /**
- * Restores all keys of a cluster, or the keys under a prefix, to their state at one point in a
- * backup.
+ * Restores all keys of a cluster, the keys under a prefix, or one key, to their state at one point
+ * in a backup.
  *
  * All possible checks run before the first write. A restore of all keys then sets the restore mark,
  * a flag in the store that locks out other clients and backups. Next, the restore writes the users
@@ -16,6 +16,7 @@ import { appliedState, exitCodes, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
 import { pluralize } from "../../base/plural.ts";
 import type { Random } from "../../base/random.ts";
+import { formatInterval } from "../../client/denial.ts";
 import {
   formatRestoreMark,
   parseRestoreMark,
@@ -27,27 +28,40 @@ import {
 import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import { joinPages } from "../../connection/pages.ts";
 import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
-import { cachesPrefix } from "../../operations/cache-keys.ts";
+import { cachesPrefix, isCacheKey } from "../../operations/cache-keys.ts";
 import { type KeyVersion, type LeaseId, listAllKeys, noLease } from "../../operations/command.ts";
 import type { StoreIdentity } from "../../operations/identity.ts";
 import { isTurnKey, queuesPrefix } from "../../operations/queues/queue-keys.ts";
 import { chooseSuccessor } from "../../operations/revision-jump.ts";
+import { keyInterval } from "../../operations/rights.ts";
 import { systemRandom } from "../../platform/system.ts";
 import { BatchWriter } from "../batch-writer.ts";
 import { Batches } from "../batches.ts";
-import { SkippedEntries } from "../cache-entries.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference, type Page } from "../difference.ts";
 import { savedLeaseOf } from "../export-format.ts";
-import type { KeyCopy } from "../key-copy.ts";
-import { UnknownTtls } from "../key-copy.ts";
+import { type KeyCopy, KeyExamples, UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, type KeyChange, LiveKeys } from "../live-keys.ts";
-import { type Loaded, loadAccess, loadBackup } from "../load.ts";
+import {
+  isSelected,
+  isUnreadable,
+  type Loaded,
+  loadAccess,
+  loadBackup,
+  type Selection,
+} from "../load.ts";
 import { enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
+import { ReservedKeys, renamedKey } from "../reserved-keys.ts";
 import type { RestorePoint } from "../restore-point.ts";
 import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
-import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
+import {
+  type AccessPlan,
+  type AccessSummary,
+  planAccess,
+  unprotectedError,
+  writeAccess,
+} from "./access.ts";
 import { awaitQuota, fallbackSpace } from "./fallback-space.ts";
 import { couldHaveHeld, type Fit, predictFit, Size } from "./fit.ts";
 
@@ -69,6 +83,17 @@ export type RestoreOptions = DestinationOptions & {
   readonly choiceFlags?: CommandOptions;
   /** Restore only the keys with this prefix. Defaults to all keys. */
   readonly prefix?: string | undefined;
+  /** Restore only this key. It must be in the backup. */
+  readonly key?: string | undefined;
+  /**
+   * Called before a restore with a `prefix` changes or deletes existing keys. It throws to refuse.
+   * If it is set and there are no such keys, the restore also spares keys that appear later.
+   */
+  readonly confirm?: ((affected: AffectedKeys) => Promise<void>) | undefined;
+  /** Leave out the saved jobs of queues that exist in the store, instead of failing. */
+  readonly skipsExistingQueues?: boolean | undefined;
+  /** Write the keys even if etcd's authentication or the access rules do not come back with them. */
+  readonly withoutAuth?: boolean | undefined;
   /** Restore all keys even if the store is not empty or another restore is unfinished. */
   readonly overwrites?: boolean | undefined;
   /** If set, nothing is written, and each difference is passed to this callback instead. */
@@ -80,6 +105,8 @@ export type RestoreOptions = DestinationOptions & {
   /** Called with each warning as soon as it occurs. */
   readonly onWarning?: (warning: string) => unknown;
 };
+
+export type AffectedKeys = Readonly<Record<"changed" | "deleted", KeyExamples>>;
 
 export type Restored = {
   readonly revision: Revision;
@@ -93,7 +120,7 @@ export type Restored = {
 
 /**
  * Restores a backup. Throws an `OperatorError` with code "no-backup" if the target contains no
- * backup. Unless `prefix`, `overwrites` or `dryRun` is set, throws "cluster-not-empty" if the
+ * backup. Unless `prefix`, `key`, `overwrites` or `dryRun` is set, throws "cluster-not-empty" if the
  * cluster already has keys and there is no interrupted restore to finish.
  */
 export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
@@ -117,12 +144,20 @@ type StoreState = {
   readonly hasKeys: boolean;
 };
 
-type Pass = "all" | "freeing" | "growing";
+type Pass = "preview" | "all" | "freeing" | "growing";
+
+const noCounts = (): Record<Difference["kind"], number> => ({
+  added: 0,
+  changed: 0,
+  deleted: 0,
+  unchanged: 0,
+});
 
 class Restore {
   readonly #options: RestoreOptions;
   readonly #destination: Destination;
-  readonly #prefix: string;
+  /** The keys to restore, under the names that they have in the store. */
+  #selection: Selection;
   /** The cluster's feature level, once the check of its quota has read it. */
   #level: number = latestLevel;
   /**
@@ -130,13 +165,18 @@ class Restore {
    * with `refusal` if it cannot set the mark.
    */
   #fallback: { readonly quotaBytes: number; readonly refusal: OperatorError } | null = null;
-  readonly #counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
+  #counts = noCounts();
   readonly #warnings: string[] = [];
 
   constructor(options: RestoreOptions) {
     this.#options = options;
     this.#destination = new Destination("the restore", options);
-    this.#prefix = options.prefix ?? "";
+    const { key, prefix = "" } = options;
+    this.#selection = key === undefined ? { prefix } : { prefix: key, isOneKey: true };
+  }
+
+  get #isWhole(): boolean {
+    return this.#selection.prefix === "";
   }
 
   async run(): Promise<Restored> {
@@ -145,7 +185,7 @@ class Restore {
     const before = await this.#readStore();
     const loaded = await this.#load(before.identity);
     using _ = loaded.copy;
-    await this.#skipEntries(loaded.copy);
+    await this.#renameReservedKeys(loaded.copy);
     const store = await this.#readStore();
     try {
       return await this.#restore(loaded, store);
@@ -159,7 +199,7 @@ class Restore {
   }
 
   async #restore(loaded: Loaded, store: StoreState): Promise<Restored> {
-    const { target, overwrites = false, dryRun } = this.#options;
+    const { target, overwrites = false, withoutAuth = false, dryRun } = this.#options;
     const { copy } = loaded;
     const { restoreMark } = store.identity;
     const resumed = this.#markOf(store.identity, loaded.store);
@@ -171,41 +211,22 @@ class Restore {
         `this finishes the restore of revision ${copy.revision}; the backup has since reached revision ${loaded.lastRevision}, which you can restore afterwards with --overwrite`,
       );
     const relation = resumed?.relation ?? (await this.#relationOf(store, loaded));
-    const isWhole = this.#prefix === "";
+    const isWhole = this.#isWhole;
     const access = isWhole
-      ? await planAccess(this.#destination, await loadAccess(target), relation)
+      ? await planAccess(this.#destination, await loadAccess(target), { relation, withoutAuth })
       : null;
-    const onlyAdds =
-      isWhole && !overwrites && dryRun === undefined && !(isResumed && resumed.overwrites);
-    const live =
-      isWhole && (onlyAdds || !store.hasKeys)
-        ? undefined
-        : new LiveKeys(this.#destination, {
-            sparesOnlyLocks: isWhole,
-            isDryRun: dryRun !== undefined,
-            onLeftOut: (change) => this.#onLeftOut(change as RestoredChange),
-          });
-    const writer = new BatchWriter(this.#destination, { onlyAdds, live });
-    const work = {
-      live,
-      loaded,
-      writer,
-      store,
-      onlyAdds,
-      cluster: relation === "own" ? loaded.cluster : null,
-    };
+    if (!isWhole && relation !== "own" && !withoutAuth) await this.#checkAuth();
+    const base = { loaded, store, cluster: relation === "own" ? loaded.cluster : null };
+    const isDryRun = dryRun !== undefined;
+    const onlyAdds = isWhole && !overwrites && !isDryRun && !(isResumed && resumed.overwrites);
+    let work = this.#createWork(base, { onlyAdds, isDryRun });
     const suspendsQuota = await this.#checkFit(work);
     await this.#warn(...(access?.warnings ?? []));
     if (dryRun !== undefined) {
-      const origin = { revision: copy.revision, isOwn: async () => relation === "own" };
-      for await (const group of this.#differences(work, "all")) {
-        const changes = group.map((difference) => toChange(difference, loaded));
-        await live?.sort(changes, origin);
-        for (const [at, difference] of group.entries())
-          if (!changes[at]!.isLeftOut) await dryRun(difference);
-      }
-      await this.#warn(...(live?.warnings ?? []), ...writer.expiry.warnings);
+      await this.#preview(work, dryRun);
+      await this.#warn(...(work.live?.warnings ?? []), ...work.writer.expiry.warnings);
     } else {
+      if (!isWhole) work = await this.#checkPartial(base);
       const how = { onlyAdds, relation: access?.relation ?? relation, suspendsQuota };
       const continuedMark = (): string =>
         suspendsQuota ? formatRestoreMark({ ...resumed!, suspendsQuota }) : restoreMark!;
@@ -225,13 +246,85 @@ class Restore {
     };
   }
 
-  /** A backup has the entries of caches if an earlier release has made it. */
-  async #skipEntries(copy: KeyCopy): Promise<void> {
-    if (!copy.hasCacheKeys) return;
-    const skipped = new SkippedEntries(this.#destination.source.hasCaches);
-    for (const page of copy.pages()) await skipped.filter(page);
-    copy.omitsCacheKeys = skipped.count > 0;
-    await this.#warn(...skipped.warnings);
+  #createWork(
+    base: WorkBase,
+    { onlyAdds, isDryRun }: { readonly onlyAdds: boolean; readonly isDryRun: boolean },
+  ): Work {
+    const live =
+      this.#isWhole && (onlyAdds || !base.store.hasKeys)
+        ? undefined
+        : new LiveKeys(this.#destination, {
+            sparesOnlyLocks: this.#isWhole,
+            isDryRun,
+            onLeftOut: (change) => this.#onLeftOut(change as RestoredChange),
+          });
+    const writer = new BatchWriter(this.#destination, { onlyAdds, live });
+    return { ...base, live, writer, onlyAdds };
+  }
+
+  /** Reports and counts the differences that the restore would write. */
+  async #preview(work: Work, report: (difference: Difference) => unknown): Promise<void> {
+    const { loaded, live, cluster } = work;
+    const origin = { revision: loaded.copy.revision, isOwn: async () => cluster !== null };
+    for await (const group of this.#differences(work, "preview")) {
+      const changes = group.map((difference) => toChange(difference, loaded));
+      await live?.sort(changes, origin);
+      for (const [at, difference] of group.entries())
+        if (!changes[at]!.isLeftOut) await report(difference);
+    }
+    const { added, changed, unchanged } = this.#counts;
+    if (this.#selection.isOneKey === true && added + changed + unchanged === 0) {
+      const [skipped] = [...(live?.warnings ?? []), ...work.writer.expiry.warnings];
+      throw keyNotRestoredError(loaded, this.#selection.prefix, skipped);
+    }
+  }
+
+  /**
+   * Previews the restore of a prefix or a key, and throws if it would drop jobs or touch keys
+   * without the user's consent. Returns the work that the user has agreed to.
+   */
+  async #checkPartial(base: WorkBase): Promise<Work> {
+    const { confirm, skipsExistingQueues } = this.#options;
+    const preview = this.#createWork(base, { onlyAdds: false, isDryRun: true });
+    const affected = { changed: new KeyExamples(), deleted: new KeyExamples() };
+    await this.#preview(preview, ({ kind, version }) => {
+      if (kind === "changed" || kind === "deleted") affected[kind].add(version.key);
+    });
+    this.#counts = noCounts();
+    if (skipsExistingQueues !== true) preview.live?.checkQueues();
+    const isHarmless = affected.changed.count + affected.deleted.count === 0;
+    if (!isHarmless) await confirm?.(affected);
+    const onlyAdds = isHarmless && confirm !== undefined;
+    return this.#createWork(base, { onlyAdds, isDryRun: false });
+  }
+
+  /** Throws if some of another store's keys would lose the protection of etcd's authentication. */
+  async #checkAuth(): Promise<void> {
+    // Restoring a prefix is the way to get at the keys if the access file cannot be read.
+    const saved = await loadAccess(this.#options.target).catch((error: unknown) => {
+      if (isUnreadable(error)) return null;
+      throw error;
+    });
+    if (saved?.isAuthEnabled === true && !(await this.#destination.source.hasEtcdAuth()))
+      throw unprotectedError(
+        "a restore of some keys does not restore the users, and authentication is disabled here or hidden from a named key",
+      );
+  }
+
+  async #renameReservedKeys(copy: KeyCopy): Promise<void> {
+    if (!copy.hasCacheKeys || !(await this.#destination.source.hasCaches())) return;
+    const reserved = new ReservedKeys();
+    for (const page of copy.pages()) for (const { key } of page) reserved.note(key);
+    if (reserved.count === 0) return;
+    reserved.checkNames();
+    for (const page of copy.pages()) {
+      for (const version of page.filter(({ key }) => isCacheKey(key))) {
+        copy.add({ ...version, key: renamedKey(version.key) });
+        copy.add({ ...version, value: null });
+      }
+    }
+    this.#selection = { ...this.#selection, prefix: renamedKey(this.#selection.prefix) };
+    await this.#warn(reserved.warning);
   }
 
   /** The caches' values were derived from the data that the restore replaces. */
@@ -262,7 +355,7 @@ class Restore {
   async #readStore(): Promise<StoreState> {
     const { overwrites, dryRun } = this.#options;
     const destination = this.#destination;
-    const prefix = this.#prefix;
+    const { prefix } = this.#selection;
     const identity = await destination.source.identity();
     const { restoreMark } = identity;
     if (restoreMark !== null && prefix !== "") throw otherRestoreError(restoreMark);
@@ -297,7 +390,7 @@ class Restore {
       moment = { kind: "revision", revision: mark.revision };
     const loaded = await loadBackup(target, {
       moment,
-      prefix: this.#prefix,
+      ...this.#selection,
       onProgress: (bytes, totalBytes) => {
         this.#destination.throwIfAborted();
         onProgress?.({ stage: "read", bytes, totalBytes });
@@ -352,12 +445,16 @@ class Restore {
     return hasKeys ? "other" : "new";
   }
 
-  #listCurrent({ store }: Work): AsyncIterable<Page> | [] {
-    return store.hasKeys ? this.#list(this.#prefix) : [];
+  async *#listCurrent({ store }: Work): AsyncGenerator<Page> {
+    if (!store.hasKeys) return;
+    const selection = this.#selection;
+    // A key sorts before all other keys that start with it.
+    for await (const { items } of this.#list(selection.prefix, selection.isOneKey ? 1 : undefined))
+      yield { items: items.filter(({ key }) => isSelected(selection, key)) };
   }
 
-  #list(prefix: string): AsyncIterable<Page> {
-    return this.#destination.listData({ ...listAllKeys, prefix, includeValues: true });
+  #list(prefix: string, keysMax?: number): AsyncIterable<Page> {
+    return this.#destination.listData({ ...listAllKeys, prefix, includeValues: true }, keysMax);
   }
 
   /**
@@ -385,7 +482,7 @@ class Restore {
     const { fit, remaining } = await this.#predict(work, space, level);
     const { currentBytes, neededBytes, neededBytesMin } = fit;
     if (neededBytes <= space.quotaBytes) return false;
-    const maySuspend = this.#prefix === "" && remaining.rules.restoresBeyondQuota;
+    const maySuspend = this.#isWhole && remaining.rules.restoresBeyondQuota;
     if (maySuspend && couldHaveHeld(space, remaining, fit)) {
       await this.#warn(
         `the restored store takes ${formatBytes(neededBytes)}, which exceeds its quota of ${formatBytes(space.quotaBytes)}; writes that add data can fail until jobs finish, keys are deleted or the nodes get more ${space.resource}`,
@@ -402,7 +499,7 @@ class Restore {
       return false;
     }
     const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
-    const fallback = this.#prefix === "" ? fallbackSpace(statuses) : null;
+    const fallback = this.#isWhole ? fallbackSpace(statuses) : null;
     if (fallback !== null && enforcesQuota(statuses)) {
       const { fit: larger } = await this.#predict(work, fallback, level);
       const isHeld = maySuspend && couldHaveHeld(fallback, remaining, larger);
@@ -455,8 +552,7 @@ class Restore {
   async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Difference[]> {
     const { loaded, writer, store, cluster } = work;
     const { copy } = loaded;
-    const stage =
-      pass === "freeing" || this.#options.dryRun !== undefined ? "compared" : "restored";
+    const stage = pass === "freeing" || pass === "preview" ? "compared" : "restored";
     const adopts = store.hasKeys ? await writer.leases.matcher(cluster) : null;
     const isSameLease = ({ lease: id, expiresAt }: KeyVersion, current: KeyVersion): boolean => {
       if (id === noLease || current.lease === noLease) return id === current.lease;
@@ -476,11 +572,10 @@ class Restore {
       // `LiveKeys` must receive a queue's keys in sorted order, so write all queue keys in the same
       // pass.
       const isLate = ({ grows, version }: Difference): boolean =>
-        grows || (this.#prefix !== "" && isQueueKey(version.key));
-      yield group.filter(
-        (one) =>
-          one.kind !== "unchanged" && (pass === "all" || isLate(one) === (pass === "growing")),
-      );
+        grows || (!this.#isWhole && isQueueKey(version.key));
+      const isInPass = (one: Difference): boolean =>
+        pass === "all" || pass === "preview" || isLate(one) === (pass === "growing");
+      yield group.filter((one) => one.kind !== "unchanged" && isInPass(one));
       this.#options.onProgress?.({ stage, bytes, totalBytes: copy.bytes });
     }
   }
@@ -501,6 +596,8 @@ class Restore {
       await writer.jumpOver(loaded.lastRevision);
       if (isMarked) await this.#emptyCaches();
       await this.#writeKeys(work);
+      // An application can have created a queue since the preview.
+      if (this.#options.skipsExistingQueues !== true) work.live?.checkQueues();
       if (isMarked) await this.#end(mark, access.relation === "own" ? null : loaded.store);
     } catch (error) {
       await writer.settle();
@@ -585,13 +682,15 @@ class Restore {
     // Apply the changes that free space first. The store then never grows beyond
     // `max(initial size, final size)`, so the restore cannot hit the quota halfway through.
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
-    const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
+    // `LiveKeys` reports the existing keys that it protects, so it must see them.
+    const isWanted = ({ kind }: Difference): boolean =>
+      !onlyAdds || kind === "added" || work.live !== undefined;
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
     // Write the saved turn numbers last. At feature level 4, a queue serves its job groups
     // round-robin, and a group's turn number is its position in the rotation. The store assigned
     // new turn numbers while the jobs were being restored. If we kept those, a group whose number
     // exceeds the queue's restored turn counter would be stuck until the counter caught up.
-    if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
+    if (this.#isWhole && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
       await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
     }
@@ -634,7 +733,8 @@ function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChan
   // The expiry time is irrelevant for a key that is being deleted.
   const saved = kind === "deleted" ? { ...version, expiresAt: undefined } : version;
   const lease = savedLeaseOf(saved, (id) => copy.ttlOf(id));
-  return { kind, key, value: kind === "deleted" ? null : version.value, lease, isLeftOut: false };
+  const value = kind === "deleted" ? null : version.value;
+  return { kind, key, value, lease, exists: kind !== "added", isLeftOut: false };
 }
 
 /**
@@ -660,6 +760,8 @@ async function withoutExpired(
   }
   return remaining;
 }
+
+type WorkBase = Pick<Work, "loaded" | "store" | "cluster">;
 
 type Work = {
   /**
@@ -698,6 +800,22 @@ const notEmptyError = ({ target, choiceFlags }: RestoreOptions): OperatorError =
     exitCode: exitCodes.negative,
     effect: "nothing was written",
   });
+
+/** `skipped` is the reason why a key that is in the backup cannot be written. */
+function keyNotRestoredError({ copy }: Loaded, key: string, skipped?: string): OperatorError {
+  const isSaved = copy.pages().next().done !== true;
+  return new OperatorError({
+    code: "not-in-backup",
+    message: `cannot restore the key ${formatInterval(keyInterval(key))}`,
+    reason: (isSaved ? skipped : undefined) ?? `it did not exist at revision ${copy.revision}`,
+    suggestions: [
+      "choose a time at which the key existed with --at",
+      "`rusty-boat inspect TARGET/* --key KEY` prints the key's saved versions",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+}
 
 function otherRestoreError(mark: string): OperatorError {
   const store = parseRestoreMark(mark)?.store;

@@ -25,7 +25,7 @@ export type QueuedPage = PageTimes & {
   readonly from: Revision;
   readonly to: Revision;
   readonly parts: readonly HeldPage[];
-  /** True if the revisions contain nothing to restore, usually because only caches have changed. */
+  /** True if the revisions contain nothing to restore, such as only messages or writes to caches. */
   readonly isEmpty?: boolean;
 };
 

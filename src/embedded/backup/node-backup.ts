@@ -10,7 +10,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
-import { type BackupKey, findBackupKey } from "../../backup/encryption/key-file.ts";
+import { type BackupKey, badKeyError, findBackupKey } from "../../backup/encryption/key-file.ts";
 import { encryptionFor, formatEncryption } from "../../backup/encryption/recipients.ts";
 import { BackupTarget, storageAt, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
@@ -94,17 +94,12 @@ export async function loadKey(
   try {
     const places = { target: location, data: folder };
     const { key, warnings } = await findBackupKey({ file, text, variables, recipients, places });
+    if (key === undefined) checkNoKeyIsMeant(options, variables);
     const encryption = formatEncryption(encryptionFor(key?.recipients.length));
     log({ level: "info", message: `backup: ${location} is ${encryption}` });
     for (const warning of warnings) warn(warning);
     if (file === undefined && variables["RUSTY_BOAT_BACKUP_KEY_FILE"] !== undefined)
       warn("`open` ignores RUSTY_BOAT_BACKUP_KEY_FILE; pass the path as `backupKeyFile`");
-    // Such an option usually comes from an environment variable that is not set.
-    const unset = encryptionOptions.find((name) => name in options && options[name] === undefined);
-    if (key === undefined && unset !== undefined)
-      warn(
-        `${location} is not encrypted, because \`${unset}\` is undefined; give the option a value, or omit it`,
-      );
     return { key };
   } catch (error) {
     return describeFailure(error);
@@ -122,6 +117,25 @@ export async function hasBackup(settings: BackupSettings): Promise<boolean> {
       log({ level: "warn", message: `backup: cannot read ${location}: ${errorMessage(error)}` });
     return false;
   }
+}
+
+/** Throws if the options or the environment ask for encryption, although they provide no key. */
+function checkNoKeyIsMeant(options: OpenOptions, variables: NodeJS.ProcessEnv): void {
+  const message = "the backup would not be encrypted";
+  if (variables["RUSTY_BOAT_BACKUP_KEY_FILE"] !== undefined)
+    throw badKeyError(
+      message,
+      "RUSTY_BOAT_BACKUP_KEY_FILE is set, but `open` does not read that variable",
+      "pass the path as `backupKeyFile`, or unset the variable",
+    );
+  // Such an option usually comes from an environment variable that is not set.
+  const unset = encryptionOptions.find((name) => name in options && options[name] === undefined);
+  if (unset !== undefined)
+    throw badKeyError(
+      message,
+      `\`${unset}\` is undefined`,
+      "give the option a value, or omit it for an unencrypted backup",
+    );
 }
 
 type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };

@@ -226,7 +226,10 @@ test("a prefix can be restored into a running cluster, and fencing tokens keep i
   );
   expect((await attempt(source, "cluster restore once")).stderr).toContain("cluster-not-empty");
   const tokens = [await tokenOf(source)];
-  await run(source, "cluster restore once --prefix user/");
+  expect((await attempt(source, "cluster restore once --prefix user/")).stderr).toContain(
+    "not-confirmed",
+  );
+  await run(source, "cluster restore once --prefix user/ --overwrite");
   expect(JSON.parse(await run(source, "client ls user/ --json")).items).toMatchObject([
     { key: "user/1", lease },
     { key: "user/2" },

@@ -125,6 +125,7 @@ test("the pods reserve their memory, listen on IPv4 and IPv6, and are restarted 
 });
 
 const restoreManifest = "restore/kubernetes-restore.yaml";
+const verifyManifest = "restore/kubernetes-verify.yaml";
 const podOf = (file: string) => [Bun.YAML.parse(read(file))].flat().at(-1).spec.template.spec;
 
 test("applying the whole folder starts no restore", () => {
@@ -132,17 +133,21 @@ test("applying the whole folder starts no restore", () => {
     if (file.endsWith(".yaml")) expect(read(file)).not.toContain("--overwrite");
 });
 
-test.each(["kubernetes-backup.yaml", restoreManifest])("%s has a writable home folder", (file) => {
-  const { containers, volumes } = podOf(file);
-  const [{ env, volumeMounts }] = containers;
-  const home = env.find(({ name }) => name === "HOME").value;
-  const { name } = volumeMounts.find(({ mountPath }) => mountPath === home);
-  expect(volumes).toContainEqual({ name, emptyDir: {} });
-});
+test.each(["kubernetes-backup.yaml", restoreManifest, verifyManifest])(
+  "%s has a writable home folder",
+  (file) => {
+    const { containers, volumes } = podOf(file);
+    const [{ env, volumeMounts }] = containers;
+    const home = env.find(({ name }) => name === "HOME").value;
+    const { name } = volumeMounts.find(({ mountPath }) => mountPath === home);
+    expect(volumes).toContainEqual({ name, emptyDir: {} });
+  },
+);
 
 test.each([
   ...["", "-app", "-backup", "-embedded"].map((suffix) => `kubernetes${suffix}.yaml`),
   restoreManifest,
+  verifyManifest,
   "upgrade/kubernetes-upgrade.yaml",
 ])("%s has the settings of the restricted level, and patient probes", (file) => {
   const spec = podOf(file);

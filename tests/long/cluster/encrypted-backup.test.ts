@@ -96,7 +96,7 @@ test.skipIf(lacksProgram("age"))(
     await run(`cluster restore ${bucket} --backup-key-file recovery`, fresh);
     expect(await run("client get color", fresh)).toBe("green");
     const full = [...s3.objects.keys()].find((name) => name.endsWith(".full.age"))!;
-    await run(`cluster restore ${bucket} --backup-key-file key --prefix color --at ${full}`, fresh);
+    await run(`cluster restore ${bucket} --backup-key-file key --key color --at ${full}`, fresh);
     expect(await run("client get color", fresh)).toBe("blue");
 
     for (const name of ["downloaded", "decrypted"]) mkdirSync(join(folder, name));
@@ -171,14 +171,8 @@ test("the key can come from a variable, and every output says how the backup is 
   ]);
   await run("client del extra", source);
 
-  const empty = {
-    RUSTY_BOAT_BACKUP_KEY: "",
-    RUSTY_BOAT_BACKUP_KEY_FILE: "",
-    RUSTY_BOAT_BACKUP_RECIPIENT: "",
-  };
-  const plain = await startWith(empty, "cluster backup plain").result;
-  expect([plain.exit, plain.stdout]).toEqual([0, expect.stringContaining("not encrypted")]);
-  for (const name of Object.keys(empty)) expect(plain.stderr).toContain(`${name} is ignored`);
+  const plain = await startWith({ RUSTY_BOAT_BACKUP_KEY: "" }, "cluster backup plain").result;
+  expect([plain.exit, readdirSync(folder).includes("plain")]).toEqual([2, false]);
 });
 
 test.skipIf(lacksProgram("age"))(

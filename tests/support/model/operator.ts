@@ -185,6 +185,7 @@ export class Operator {
       ...this.#options,
       target: this.#target,
       prefix,
+      skipsExistingQueues: true,
       random,
       batchKeysMax: 2,
     });

@@ -31,13 +31,17 @@ const role = (name, ...keys) => ({
  * Plans a restore of `saved` onto `current`. The result has one line in `changes` for each planned
  * change, in group order.
  */
-async function plan(saved, current, { relation = "blank", lacks = "", secrets = [] } = {}) {
+async function plan(
+  saved,
+  current,
+  { relation = "blank", lacks = "", secrets = [], withoutAuth = false } = {},
+) {
   using _read = spyOn(AccessReader.prototype, "read").mockResolvedValue(current);
   const destination = {
     connection: { supports: (feature) => feature !== lacks },
     source: { statuses: async () => [{ secrets }] },
   };
-  const planned = await planAccess(destination, saved, relation);
+  const planned = await planAccess(destination, saved, { relation, withoutAuth });
   const changes = planned.groups.flat().map((outer) => {
     const { kind, name, role, key, permission, passwordHash } = outer.change ?? outer;
     const words = [kind, name, role, key?.id ?? key, permission?.key, passwordHash];
@@ -74,7 +78,7 @@ const toSaved = [
 ];
 
 test("a blank store ends up with exactly the saved users and named keys, and removals come first", async () => {
-  expect(await plan(saved, current)).toEqual({
+  expect(await plan(saved, current, { withoutAuth: true })).toEqual({
     changes: [
       "revoke-key reissued",
       "revoke-key extra-key",
@@ -153,7 +157,6 @@ test("warnings list the users and named keys that are only partly restored, up t
 const one = access({ users: [user("a")] });
 const guarded = { ...one, isAuthEnabled: true };
 const notRestored = "1 user, 0 roles and 0 named keys in the backup were not restored";
-const opened = expect.stringMatching(/^etcd authentication was enabled and is now disabled, so/);
 const unread = access({ isComplete: false });
 
 test.each([
@@ -162,12 +165,9 @@ test.each([
   [access(), one, "other", []],
   [one, access(), "own", []],
   [guarded, guarded, "own", []],
-  [guarded, null, "own", [opened]],
   [unread, one, "other", [expect.stringContaining("it ran without an operator key")]],
-  [{ ...unread, isAuthEnabled: true }, one, "blank", [expect.any(String), opened]],
-  [one, null, "blank", [`${notRestored}: this requires feature level 2`]],
-  [one, unread, "blank", [`${notRestored}: this requires an operator key`]],
-  [guarded, one, "other", [`${notRestored}, because the cluster has its own`, opened]],
+  [{ ...unread, isAuthEnabled: true }, guarded, "new", [expect.stringContaining("operator key")]],
+  [guarded, guarded, "other", [`${notRestored}, because the cluster has its own`]],
 ])(
   "users and named keys are left unchanged, with a warning where one is needed (case %#)",
   async (saved, current, relation, warnings) => {
@@ -180,21 +180,34 @@ test.each([
 );
 
 test.each([
-  [access(), "principals", "this requires feature level 2", { command: "cluster upgrade" }],
-  [unread, "", "this requires an operator key", "pass the cluster secret: --secret-file FILE"],
+  [guarded, null, "own", "does not change the users"],
+  [{ ...unread, isAuthEnabled: true }, one, "blank", "ran without an operator key"],
+  [guarded, one, "other", "keeps its own users"],
+  [one, null, "blank", "requires feature level 2"],
+  [one, unread, "blank", "requires an operator key"],
+  [guarded, unread, "blank", "requires an operator key"],
+  [one, guarded, "blank", "enabled in this cluster, but disabled in the backup"],
 ])(
-  "a restore fails before writing anything if it cannot restore authentication (case %#)",
-  async (current, lacks, reason, advice) => {
-    const { details } = await plan(guarded, current, { lacks }).catch((error) => error);
+  "a restore that would lose authentication or users needs the user's consent (case %#)",
+  async (saved, current, relation, reason) => {
+    const { details } = await plan(saved, current, { relation }).catch((error) => error);
     expect(details).toMatchObject({
       code: "access-not-restored",
-      message: expect.stringMatching(/^cannot restore etcd authentication/),
-      reason,
-      suggestions: [advice],
+      reason: expect.stringContaining(reason),
       effect: "nothing was written",
     });
+    expect(details.suggestions.at(-1).commandLine).toEndWith("pass --without-auth");
+    await plan(saved, current, { relation, withoutAuth: true });
   },
 );
+
+test.each([
+  [access(), "principals", { command: "cluster upgrade" }],
+  [unread, "", "pass the cluster secret: --secret-file FILE"],
+])("the error says how to restore the users too (case %#)", async (current, lacks, advice) => {
+  const { details } = await plan(guarded, current, { lacks }).catch((error) => error);
+  expect(details.suggestions[0]).toEqual(advice);
+});
 
 test.each([
   [{ kind: "create-key" }, { kind: "exists" }, '"create-key": exists'],
@@ -233,7 +246,7 @@ test.each([one, access({ roles: [role("r")] }), access({ keys: [key("k")], users
   async (saved) => {
     using _ = spyOn(AccessReader.prototype, "read").mockResolvedValue(access());
     const destination = { connection: { supports: () => true }, source: { statuses: () => [] } };
-    const { relation, warnings } = await planAccess(destination, saved, "other");
+    const { relation, warnings } = await planAccess(destination, saved, { relation: "other" });
     expect([relation, warnings]).toEqual(["blank", []]);
   },
 );

@@ -127,7 +127,7 @@ test("a key in a comment never replaces the key that encrypted before", async ()
   });
 });
 
-test("a key file wins over the text, the text over the variable, and only a bad variable is no error", async () => {
+test("a key file wins over the text, the text over the variable, and a bad one is an error", async () => {
   const find = async (variable, { file, text } = {}) => {
     const variables = { RUSTY_BOAT_BACKUP_KEY: variable };
     const { key, warnings } = await findBackupKey({ file, text, variables, places: {} });
@@ -149,14 +149,17 @@ test("a key file wins over the text, the text over the variable, and only a bad 
     saying("KEY is ignored"),
   ]);
   expect(await find(textOf("b"), { text: textOf("b") })).toEqual([publicB]);
-  expect(await find(`${textOf("a")}rest`)).toEqual([publicA, saying("line 4 is not a valid key")]);
   for (const [variable, reason] of [
-    [" ", "it is empty"],
+    ["", "has probably been lost"],
+    [" ", "has probably been lost"],
+    [`${textOf("a")}rest`, "line 4 is not a valid key"],
     [publicA, "is a public key"],
     [file, "not a valid key"],
     [a.identities[0].slice(0, -1), "not a valid key"],
   ]) {
-    expect(await find(variable)).toEqual([undefined, saying(reason)]);
+    const failure = await failureOf(find(variable));
+    expect(failure).toMatchObject({ code: "backup-key-invalid", reason: saying(reason) });
+    expect(JSON.stringify(failure)).not.toContain(a.identities[0].slice(20, 40));
     expect(await codeOf(find(undefined, { text: variable }))).toBe("backup-key-invalid");
   }
 });
@@ -173,8 +176,13 @@ posixTest(
     expect(textOf("a")).toBe(before);
     const warningsOf = (places) =>
       keyFileWarnings(pathOf("b"), { target: "s3://b", ...places }).join();
-    expect(warningsOf({ target: pathOf("b").slice(0, -3), data: "elsewhere" })).toBe("");
-    expect(warningsOf({ target: folder })).toContain("is in the backup folder");
+    expect(warningsOf({ data: pathOf("b").slice(0, -3) })).toBe("");
+    const inTarget = findBackupKey({
+      file: pathOf("b"),
+      variables: {},
+      places: { target: folder },
+    });
+    expect((await failureOf(inTarget)).message).toContain("is in the backup folder");
     expect(warningsOf({ data: folder })).toContain("is in the data folder");
     chmodSync(pathOf("b"), 0o604);
     expect(warningsOf({})).toContain("chmod 600");
@@ -623,7 +631,7 @@ test("a new store does not add files for a different key", async () => {
 });
 
 for (const ending of [".changes.age", ".access.age"]) {
-  test(`a restore warns if a ${ending} file has been replaced with an unencrypted one`, async () => {
+  test(`a restore warns, and a verification fails, if a ${ending} file has been replaced with an unencrypted one`, async () => {
     const { put, run, restore, names, files, keyed } = await keyedWorld();
     await run("once", a);
     await put("k", "1");
@@ -634,7 +642,7 @@ for (const ending of [".changes.age", ".access.age"]) {
     expect(await restore(a)).toBe("k=1 (warning)");
     expect(await verifyBackup(keyed(a), {})).toMatchObject({
       encryption: { encrypted: ending === ".access.age" },
-      warnings: [expect.stringContaining("is not encrypted")],
+      problems: [{ details: { code: "backup-not-encrypted" } }],
     });
   });
 }

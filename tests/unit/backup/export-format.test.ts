@@ -41,7 +41,7 @@ test.each([
     { lease: 5, ttlMs: "30s" },
     { id: 5, ttlMs: 30_000 },
   ],
-  [{ expiresAt: 7 }, { id: 0, ttlMs: 0, expiresAt: 7 }],
+  [{ expiresAt: 1e11 }, { id: 0, ttlMs: 0, expiresAt: 1e11 }],
   [{ expiresAt: "2030-01-01T00:00:00Z" }, { id: 0, ttlMs: 0, expiresAt: Date.UTC(2030, 0) }],
 ])("a key line with %j is parsed with the lease %j", (fields, lease) => {
   const value = encodeUtf8("v");

@@ -1,4 +1,4 @@
-/** Tests how an import detects the format of each record, and what it warns about. */
+/** Tests how an import recognizes the records of other stores, and what it learns from them. */
 import { expect, test } from "bun:test";
 import { ImportParser } from "../../../src/backup/import-parser.ts";
 
@@ -10,89 +10,54 @@ const own = { key: "a", value: "b" };
 const first = { export: "rusty-boat", version: 1, revision: 9 };
 
 test.each([
-  [[etcd, etcd], { etcd: 2 }],
-  ...["mod_revision", "modRevision"].map((name) => [
-    [{ key: "YQ==", [name]: "7" }],
-    { etcd: 1, withoutValue: 1, knownRevision: 7 },
+  ...["create_revision", "mod_revision", "createRevision", "modRevision"].map((name) => [
+    { key: "YQ==", [name]: "7" },
+    "etcd",
   ]),
-  [[{ key: "YQ==", value: "", createRevision: 2, lease: "5" }], { etcd: 1, leases: 1 }],
-  [[null, 0, "0", "", "default"].map((namespace) => ({ ...consul, namespace })), { consul: 5 }],
-  [
-    [
-      { ...consul, flags: 12 },
-      { ...http, Flags: 1 },
-      { ...consul, flags: null },
-    ],
-    { consul: 3, flags: 2 },
-  ],
-  [
-    ["namespace", "partition"].map((name) => ({ ...consul, [name]: "n" })),
-    { consul: 2, namespaces: 2 },
-  ],
-  [
-    ["Namespace", "Partition", "Session"].map((name) => ({ ...http, [name]: "n" })),
-    { consul: 3, namespaces: 2, sessions: 1 },
-  ],
-  [["1x", "x1", [1]].map((flags) => ({ ...consul, flags })), {}],
-  [
-    [
-      { ...http, ...own },
-      { ...http, Key: 1 },
-      { Key: "a" },
-      { ...etcd, key: 1 },
-      { ...etcd, value: 1 },
-    ],
-    {},
-  ],
-  [[first, own, etcd], { knownRevision: 9 }],
-  [[own, etcd], { etcd: 1 }],
-  [[{ ...consul, value: "a b" }, etcd], { readAsText: 1 }],
-  [[consul, { ...consul, value: "a b" }], { consul: 2 }],
-  [
-    ["lease", "TTL", "pttl", "expiry", "bottle"].map((name) => ({ ...own, [name]: 5 })),
-    { leases: 1, unknownExpiries: 3 },
-  ],
-  [[{ ...own, lease: 5, ttlMs: 5 }, { ...own, ttl: 0 }, { lease: 5 }], {}],
-  [[8, 3, "x"].map((revision) => ({ header: { revision }, count: "0" })), { knownRevision: 8 }],
-  [
-    [
-      { kvs: [], more: true },
-      { header: {}, count: 1 },
-      { kvs: [], count: 1, more: false },
-    ],
-    { partialResponses: 2 },
-  ],
-  [
-    [{ kvs: [1] }, { kvs: 1, header: {} }, {}, { kvs: [], other: 1 }].map((one) => ({
-      ...one,
-      more: true,
-    })),
-    {},
-  ],
-])("parsing the records %j results in the counters %j", (records, expected) => {
+  ...[0, "12", null].map((flags) => [{ ...consul, flags }, "Consul"]),
+  [{ ...consul, namespace: "n", partition: "p" }, "Consul"],
+  [http, "Consul"],
+  ...["1x", "x1", [1]].map((flags) => [{ ...consul, flags }, undefined]),
+  [{ ...http, ...own }, undefined],
+  [{ ...http, Key: 1 }, undefined],
+  [{ Key: "a" }, undefined],
+  [{ ...etcd, key: 1 }, undefined],
+  [{ ...etcd, value: 1 }, undefined],
+])("without a format, %j is rejected as a record of %s", (record, store) => {
+  const { reason = "" } = parse(new ImportParser(), record);
+  expect(/^has fields of (\w+)/.exec(reason)?.[1]).toBe(store);
+});
+
+test("the records of an export are in our own format, whatever their fields", () => {
   const parser = new ImportParser();
-  for (const record of records) parse(parser, record);
-  const all = Object.entries({ ...parser.remarks, knownRevision: parser.knownRevision });
-  expect(Object.fromEntries(all.filter(([, count]) => count !== 0))).toEqual(expected);
+  parse(parser, first);
+  expect([parse(parser, etcd).key, parser.knownRevision]).toEqual(["YQ==", 9]);
 });
 
 test.each([
-  ...["a b", "port", "/app", "8080", "Port", "a/b/", "ab=", "a bcd=", "abc=d"].map((key) => [
-    key,
-    "",
-    true,
+  [[{ key: "YQ==", mod_revision: 7 }], 7],
+  [[{ key: "YQ==", modRevision: "7" }], 7],
+  [[8, 3, "x"].map((revision) => ({ header: { revision }, count: "0" })), 8],
+])("etcd's records %j reveal the revision %d", (records, revision) => {
+  const parser = new ImportParser("etcd");
+  for (const record of records) parse(parser, record);
+  expect(parser.knownRevision).toBe(revision);
+});
+
+test.each([
+  [{ kvs: [], more: true }, true],
+  [{ header: {}, count: 1 }, true],
+  [{ header: {}, count: "0" }, false],
+  [{ kvs: [], count: 1, more: false }, false],
+  ...[{ kvs: [1] }, { kvs: 1, header: {} }, {}, { kvs: [], other: 1 }].map((fields) => [
+    { ...fields, more: true },
+    false,
   ]),
-  ...["", "Zm9v", "/wD+", "poRt", "+abc"].map((key) => [key, "", false]),
-  ["a b", "/wD+", true],
-  ...["Zm9v", "/w==", "a-b_c=", undefined].map((value) => ["a b", value, false]),
-])(
-  "detects whether an etcd record with the key %j and the value %j is plain text instead of base64: %p",
-  (key, value, isText) => {
-    const parser = new ImportParser();
-    parse(parser, { ...etcd, key, value });
-    expect(parser.remarks.readAsText).toBe(Number(isText));
-  },
-);
+])("%j is a partial response of etcd: %p", (record, isPartial) => {
+  const parser = new ImportParser();
+  parse(parser, record);
+  expect(parser.isPartial).toBe(isPartial);
+});
 
 test.each([
   [undefined, own, 'is an etcd record, but its "key" is not base64'],
@@ -105,16 +70,9 @@ test.each([
     expect(parse(new ImportParser(format), fields, { kind: "kvs" })).toEqual({
       kind: "malformed",
       reason,
-      ...(reason.endsWith("base64") && { isNotBase64: true }),
+      ...(reason.endsWith("base64") && {
+        advice: [expect.stringContaining("--format rusty-boat")],
+      }),
     });
   },
 );
-
-test("dropped leases and sessions are counted across all records", () => {
-  const parser = new ImportParser();
-  for (const _ of [1, 2]) {
-    parse(parser, { ...etcd, lease: 7 });
-    parse(parser, { ...http, Session: "s" });
-  }
-  expect(parser.remarks).toMatchObject({ leases: 2, sessions: 2 });
-});

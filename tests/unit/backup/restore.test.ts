@@ -389,7 +389,7 @@ test.each([
       { onWarning: undefined, onProgress: undefined },
     );
     expect([sent, result]).toMatchObject([expected, { access: "users", warnings: ["lost"] }]);
-    expect(planned.mock.calls[0][2]).toBe(given.identity ? "other" : "new");
+    expect(planned.mock.calls[0][2].relation).toBe(given.identity ? "other" : "new");
     if (mark !== null) expect(mark.relation).toBe(given.identity ? "other" : "blank");
   },
 );

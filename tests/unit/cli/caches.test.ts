@@ -69,12 +69,14 @@ test.each([
 
 const input = '{"key":"a","value":"1"}\n{"key":"~boat-cache/c/:k","value":"1"}\n';
 
-test("`import` skips the keys under the caches' prefix, and says so", async () => {
+test("`import` renames the keys under the caches' prefix, and says so", async () => {
   const { boat, run } = await start();
   const { stdout, stderr } = await run(["import", "-", "--json"], { stdin: input });
-  expect(JSON.parse(stdout)).toMatchObject({ keys: 1, leftOut: 1 });
-  expect(stderr).toStartWith("warning: skipped 1 key under ~boat-cache/");
-  expect(await boat.count()).toBe(1);
+  expect(JSON.parse(stdout)).toMatchObject({ keys: 2 });
+  expect(stderr).toContain("~boat-cache_ replaces that prefix in 1 key");
+  expect((await boat.list()).map(({ key }) => key)).toEqual(["a", "~boat-cache_c/:k"]);
+  const stdin = `${input}{"key":"~boat-cache_c/:k","value":"2"}`;
+  expect((await run(["import", "-"], { stdin })).stderr).toContain("error[reserved-keys]");
 });
 
 test("below feature level 9, there are no metrics for caches", async () => {

@@ -193,7 +193,7 @@ describe("client import", () => {
     }
   });
 
-  test("warns about a modified export, rejects it with --require-checksum, and accepts reordered keys", async () => {
+  test("rejects a modified export unless its first and last lines are removed, and accepts reordered keys", async () => {
     const source = await clusterWith({ a: "one", b: "two" });
     await client(["put", "c", "3", "--ttl", "1m"], { cluster: source });
     const exported = (await client(["export"], { cluster: source })).stdout;
@@ -202,23 +202,22 @@ describe("client import", () => {
       ['"a"', '"d"'],
       ["one", "onf"],
       ["60000", "70000"],
-      ["ttlMs", "ttlMr"],
+      [/"lease":\d+,"ttlMs"/, '"other"'],
       ['"revision":', '"revision":1'],
       ['"revision":4', '"revision":4,"cluster":"00000007"'],
     ] as const) {
       const stdin = exported.replace(from, to);
       const cluster = new FakeCluster();
       for (const words of [[fileOf(stdin)], ["-"], ["-", "--check"]]) {
-        const { exit, stderr } = await client([...strict, ...words], { cluster, stdin, aliases });
+        const { exit, stderr } = await client(["import", ...words], { cluster, stdin, aliases });
         expect([exit, stderr]).toEqual([2, expect.stringContaining("error[import-damaged]")]);
       }
       expect(cluster.requests).toEqual([]);
-      for (const words of [["-", "--check"], ["-"]]) {
-        const { exit, stderr } = await client(["import", ...words], { cluster, stdin, aliases });
-        expect([exit, stderr]).toEqual([0, expect.stringContaining("warning: the checksum")]);
-      }
-      expect(cluster.store.keys.size).toBe(3);
     }
+    const edited = exported.replace("one", "1").split("\n").slice(1, -2).join("\n");
+    const other = new FakeCluster();
+    await client(["import", "-"], { cluster: other, stdin: edited });
+    expect(contents(other)).toBe("a=1 b=two c=3");
     expect((await client([...strict, "-"], { stdin: lines })).stderr).toContain("no checksum");
     const [first, a, b, ...rest] = exported.split("\n");
     const cluster = new FakeCluster();
@@ -235,17 +234,58 @@ describe("client import", () => {
     const sound = [exported.first({ prefix: "", revision, cluster: null }), exported.last()]
       .map((line) => JSON.stringify(line))
       .join("\n");
-    for (const stdin of [sound, sound.replace(`${revision}`, `${revision + 1}`)]) {
+    for (const stdin of [sound, sound.replace(/"checksum":"\w+",/, "")]) {
       for (const file of ["-", fileOf(stdin)]) {
         const cluster = new FakeCluster();
-        const { stderr } = await client(["import", file], { cluster, stdin });
+        const { exit } = await client(["import", file], { cluster, stdin });
         const hasJumped = cluster.store.keys.revision > revision;
-        expect([hasJumped, stderr.includes("ignoring revision")]).toEqual([
-          stdin === sound,
-          stdin !== sound,
-        ]);
+        expect([hasJumped, exit]).toEqual(stdin === sound ? [true, 0] : [false, 2]);
       }
     }
+  });
+
+  test("writes nothing from a pipe whose last line is invalid", async () => {
+    const many = Array.from({ length: 600 }, (_, at) => `{"key":"k${at}","value":""}\n`).join("");
+    const cluster = new FakeCluster();
+    const { exit } = await client(["import", "-"], { cluster, stdin: `${many}{"key":1}` });
+    expect([exit, cluster.requests]).toEqual([2, []]);
+  });
+
+  test("fails before it writes if it would leave out jobs, unless the user accepts that", async () => {
+    const [from, cluster] = [await clusterWith({ a: "1" }), new FakeCluster()];
+    await client(["queue", "add", "mail", "1"], { cluster: from });
+    const stdin = (await client(["export"], { cluster: from })).stdout;
+    await client(["queue", "add", "mail", "2"], { cluster });
+    const { revision } = cluster.store.keys;
+    const { exit, stderr } = await client(["import", "-"], { cluster, stdin });
+    expect([exit, cluster.store.keys.revision]).toEqual([1, revision]);
+    expect(stderr).toMatch(/error\[queue-exists\].*"mail".*--skip-existing-queues/s);
+    const skipped = await client(["import", "-", "--skip-existing-queues"], { cluster, stdin });
+    expect([skipped.exit, contents(cluster)]).toEqual([0, expect.stringMatching(/^a=1 /)]);
+    const clock = '{"key":"queue/mail/:clock","value":"1"}';
+    expect((await client(["import", "-"], { cluster, stdin: clock })).exit).toBe(0);
+  });
+
+  test("fails if an application creates one of its queues after the check", async () => {
+    const cluster = new FakeCluster();
+    const { submit } = cluster;
+    cluster.submit = (request, done) => {
+      if (request.operation.kind === "jump") cluster.write("queue/mail/:repeat/b", "");
+      submit.call(cluster, request, done);
+    };
+    const stdin = `${lines}{"key":"queue/mail/:repeat/a","value":""}`;
+    const { exit, stderr } = await client(["import", "-"], { cluster, stdin });
+    expect([exit, stderr]).toEqual([1, expect.stringMatching(/queue-exists.*is incomplete/)]);
+  });
+
+  test("does not expose the keys of a cluster that used etcd authentication, unless asked to", async () => {
+    const stdin = `{"export":"rusty-boat","version":1,"etcdAuth":true}\n${lines}{"end":"rusty-boat","keys":2}`;
+    const cluster = new FakeCluster();
+    const { exit, stderr } = await client(["import", "-"], { cluster, stdin });
+    expect([exit, contents(cluster)]).toEqual([1, ""]);
+    expect(stderr).toMatch(/error\[access-not-restored\].*--without-auth/s);
+    const accepted = await client(["import", "-", "--without-auth"], { cluster, stdin });
+    expect([accepted.exit, accepted.stderr, cluster.store.keys.size]).toEqual([0, "", 2]);
   });
 
   test("keeps the last value of a key even if batches are reordered in flight", async () => {

@@ -13,6 +13,8 @@ async function importText(stdin: string, flags: readonly string[] = []) {
   return { exit, stderr, keys: Object.fromEntries(entries) };
 }
 
+const rejected = (text: string) => ({ exit: 2, stderr: expect.stringContaining(text), keys: {} });
+
 const byLines = (records: readonly object[]): string =>
   records.map((record) => `${JSON.stringify(record)}\n`).join("");
 
@@ -58,30 +60,31 @@ describe("importing from etcd", () => {
     { key: "/wD+", ...revisions, value: "/wD+", lease: 7 },
   ];
 
-  test("records are decoded from a whole response or line by line, with a warning about leases", async () => {
-    const whole = [
+  test("records are decoded inside a response, and otherwise only with --format", async () => {
+    const imported = { exit: 0, keys: { color: "blue", empty: "" } };
+    for (const text of [
       JSON.stringify({ header, kvs, count: 3 }),
       JSON.stringify({ count: 3, header, kvs }, null, 2),
       JSON.stringify([{ header, kvs }]),
-    ];
-    for (const text of [...whole, ...layoutsOf(kvs)]) {
-      const { exit, keys, stderr } = await importText(text);
-      expect({ exit, keys }).toEqual({
-        exit: 0,
-        keys: { color: "blue", empty: "", "\xff\0\xfe": "\xff\0\xfe" },
-      });
-      expect(stderr).toContain("leases are not imported: 1 key with a lease will not expire");
-      expect(stderr).toContain("1 key from etcd had no value");
-      expect(stderr).not.toContain("more keys");
+    ])
+      expect(await importText(text, ["--skip-leased"])).toMatchObject(imported);
+    for (const text of layoutsOf(kvs)) {
+      expect(await importText(text, ["--skip-leased"])).toEqual(rejected("--format etcd"));
+      expect(await importText(text, ["--skip-leased", "--format", "etcd"])).toMatchObject(imported);
     }
   });
 
-  test("an incomplete response causes a warning", async () => {
-    for (const response of [
-      { header, kvs, more: true, count: 9 },
-      { header, count: 9 },
-    ])
-      expect((await importText(JSON.stringify(response))).stderr).toContain("etcd has more keys");
+  test("an incomplete response is rejected, unless a later page completes it", async () => {
+    const page = { header, kvs: kvs.slice(0, 1), more: true, count: 9 };
+    for (const response of [page, { header, count: 9 }])
+      expect(await importText(JSON.stringify(response))).toEqual(rejected("etcd has more keys"));
+    expect((await importText(byLines([page, { ...page, more: false }]))).exit).toBe(0);
+  });
+
+  test("a response without any values is rejected", async () => {
+    const responseOf = (fields: object) => JSON.stringify({ kvs: [{ ...kvs[1], ...fields }] });
+    expect(await importText(responseOf({}))).toEqual(rejected("--keys-only"));
+    expect((await importText(responseOf({ value: "" }))).keys).toEqual({ empty: "" });
   });
 
   test("a response without keys is valid", async () => {
@@ -98,14 +101,15 @@ describe("importing from etcd", () => {
 });
 
 describe("importing from Consul", () => {
-  test("values are decoded from an array or line by line, with a warning about flags", async () => {
+  test("values are decoded only with --format, with a warning about flags", async () => {
     const records = [
       { key: "app/", flags: 0, value: "" },
       { key: "app/name", flags: 42, value: "Ymx1ZQ==" },
       { key: "word", flags: "0", value: "Zm9v" },
     ];
     for (const text of layoutsOf(records)) {
-      expect(await importText(text)).toEqual({
+      expect(await importText(text)).toEqual(rejected("--format consul"));
+      expect(await importText(text, ["--format", "consul"])).toEqual({
         exit: 0,
         stderr: "warning: Consul flags are not imported: 1 key had flags\n",
         keys: { "app/": "", "app/name": "blue", word: "foo" },
@@ -113,13 +117,24 @@ describe("importing from Consul", () => {
     }
   });
 
-  test("a response from the HTTP API is decoded, with a warning about sessions", async () => {
-    const text =
-      '[{"Key":"a","Flags":0,"Value":null},{"Key":"b","Flags":0,"Value":"Zm9v","Session":"adf4"}]';
-    const { keys, stderr } = await importText(text);
-    expect(keys).toEqual({ a: "", b: "foo" });
-    expect(stderr).toContain("Consul sessions are not imported: 1 key");
+  test("a response from the HTTP API is decoded", async () => {
+    const text = '[{"Key":"a","Flags":0,"Value":null},{"Key":"b","Flags":0,"Value":"Zm9v"}]';
+    expect(await importText(text)).toEqual(rejected("--format consul"));
+    expect((await importText(text, ["--format", "consul"])).keys).toEqual({ a: "", b: "foo" });
   });
+
+  test.each(["namespace", "partition", "Namespace", "Partition"])(
+    "keys that differ in their %s are rejected",
+    async (field) => {
+      const importIn = (...names: unknown[]) =>
+        importText(byLines(names.map((name) => ({ key: "a", [field]: name }))), [
+          "--format",
+          "consul",
+        ]);
+      expect(await importIn("x", "x", "y")).toEqual(rejected("line 3 belongs to a second"));
+      expect((await importIn("default", "", undefined)).exit).toBe(0);
+    },
+  );
 
   test("an export without keys is valid", async () => {
     expect(await importText("[]\n")).toEqual({ exit: 0, stderr: "", keys: {} });
@@ -130,22 +145,20 @@ test.each([
   [{ key: "k", value: "Ymx1ZQ==", version: 1, revision: 2 }, "Ymx1ZQ=="],
   [{ key: "k", value: "Ymx1ZQ==", flags: 0, owner: "me" }, "Ymx1ZQ=="],
   [{ key: { b64: "aw==" }, value: { b64: "Ymx1ZQ==" }, create_revision: 2 }, "blue"],
-  [{ key: "k", value: "two words", flags: 0 }, "two words"],
-  [{ key: "k", value: "blue", flags: 0 }, "blue"],
+  [{ key: "k", value: "Ymx1ZQ==" }, "Ymx1ZQ=="],
 ])("%j is recognized as the native format", async (record, k) => {
   expect((await importText(byLines([record]))).keys).toEqual({ k });
 });
 
-test("etcd records that are already decoded are imported as text, with a warning", async () => {
-  const { keys, stderr } = await importText(
-    byLines([
-      { key: "port", mod_revision: 2, value: "8080" },
-      { key: "Zm9v", mod_revision: 3, value: "Zm9v" },
-    ]),
-  );
-  expect(keys).toEqual({ port: "8080", Zm9v: "Zm9v" });
-  expect(stderr).toContain("all lines as text");
-});
+test.each([{ mod_revision: 2 }, { flags: 0 }])(
+  "decoded records with %j are imported as text only with --format",
+  async (fields) => {
+    for (const text of layoutsOf([{ key: "port", ...fields, value: "8080" }])) {
+      expect(await importText(text)).toEqual(rejected("--format rusty-boat"));
+      expect((await importText(text, ["--format", "rusty-boat"])).keys).toEqual({ port: "8080" });
+    }
+  },
+);
 
 test.each(
   sampled(
@@ -158,7 +171,7 @@ test.each(
 )("%s in a revision or flags field is ignored", async (_, field) => {
   const records = [
     `{"header":{"revision":${field}}}`,
-    `{"key":"YQ==","value":"MQ==","mod_revision":${field}}`,
+    `{"kvs":[{"key":"YQ==","value":"MQ==","mod_revision":${field}}]}`,
     `{"key":"b","value":"2","flags":${field}}`,
   ];
   expect(await importText(records.join("\n"))).toMatchObject({ exit: 0, keys: { a: "1", b: "2" } });
@@ -182,9 +195,7 @@ test.each([
   ['{"header":{},"kvs":[{"key":"Zm9v"}', "the end of the JSON array is missing"],
   ['{"header":{},"kvs":[{"key":"Zm9v"}],"cou', "line 1 is not a JSON object"],
   ['{"header":{},"deleted":1}', 'line 1 has no "key"'],
-  ['{"key":"Zm9v","mod_revision":2,"value":"!"}', 'its "value" is not base64'],
-  ['[{"key":"k","flags":0,"value":"two words"}]', 'its "value" is not base64'],
-  ['{"key":"a","flags":0,"value":"Zm9v"}\n{"key":"b","flags":0,"value":"!"}', "line 2 is a Consul"],
+  ['{"kvs":[{"key":"Zm9v","value":"!"}]}', 'its "value" is not base64'],
   [" \n\t\n", "the input is empty"],
 ])("%j is rejected", async (text, message) => {
   expect(await importText(text)).toEqual({
@@ -205,7 +216,7 @@ describe("a record's expiry", () => {
       { ttlMs: "1m", lease: 7 },
       { id: 7, ttlMs: 60_000 },
     ],
-    ...[0, -1, "-1", false, "", "Never", "none", 2 ** 53].map((ttlMs) => [{ ttlMs }, undefined]),
+    ...[0, -1, "-1", false, "", "Never", "none"].map((ttlMs) => [{ ttlMs }, undefined]),
     [{ ttlMs: 7 }, { id: 0, ttlMs: 100 }],
     [{ ttlMs: 1500.5 }, { id: 0, ttlMs: 1501 }],
     [{ ttlMs: null, expiresAt: null }, undefined],
@@ -222,6 +233,17 @@ describe("a record's expiry", () => {
   test.each([
     [{ ttlMs: "1M" }, 'an invalid "ttlMs": M could mean minutes or months; use'],
     [{ ttlMs: true }, 'an invalid "ttlMs": use a number of milliseconds'],
+    [{ ttlMs: -2 }, 'an invalid "ttlMs": it is negative'],
+    [{ ttlMs: 2 ** 53 }, 'an invalid "ttlMs": it exceeds'],
+    [
+      { expiresAt: expiresAt / 1000 },
+      'an invalid "expiresAt": use a Unix timestamp in milliseconds',
+    ],
+    [{ lease: 7 }, "pass --skip-leased"],
+    ...["ttl", "TTL", "pttl", "expires_at", "exp", "timeToLive", "maxAge"].map((name) => [
+      { [name]: 60 },
+      `has the field "${name}", but its key would never expire`,
+    ]),
     [{ ttlMs: -1, lease: 7 }, "line 1 is invalid"],
     [{ expiresAt: "2040-02-30T17:00:00Z" }, 'an invalid "expiresAt": there is no such day'],
     [{ expiresAt: "2040-01-31 17:00" }, 'an invalid "expiresAt": it has no time zone'],
@@ -240,46 +262,28 @@ describe("a record's expiry", () => {
   });
 
   test.each([
-    [{ lease: 7 }, "warning: leases are not imported: 1 key with a lease will not expire"],
-    [{ ttl: 60 }, "1 key with a different expiry field will not expire"],
-    [{ expires_at: expiresAt }, "1 key with a different expiry field will not expire"],
-  ])("%j causes a warning", async (fields, warning) => {
-    expect((await importText(record(fields))).stderr).toContain(warning);
-    expect((await importText(record({ ttl: null, lease: 0, bottle: 1 }))).stderr).toBe("");
+    { ttl: null, lease: 0, bottle: 1, expected: 1 },
+    { ttl: -1, ttlMs: "never" },
+    { ttl: 60, ttlMs: 60_000 },
+  ])("%j is imported, because no expiry is lost", async (fields) => {
+    expect(await importText(record(fields))).toEqual({ exit: 0, stderr: "", keys: { k: "v" } });
   });
 });
 
 test.each([
-  { key: "bG9jaw==", value: "", mod_revision: 2, lease: "7" },
-  { Key: "lock", Value: null, Flags: 0, Session: "s" },
-  { key: "lock", value: "", lease: 7 },
-])("--skip-leased leaves out %j, and the warning names the key and the flag", async (record) => {
-  const text = byLines([record, { key: "kept", value: "1", lease: 0 }]);
-  expect((await importText(text)).stderr).toMatch(/\(lock\).*--skip-leased/);
-  const { keys, stderr } = await importText(text, ["--skip-leased"]);
+  ["etcd", { key: "bG9jaw==", value: "", lease: "7" }, { key: "a2VwdA==", value: "MQ==" }],
+  ["consul", { Key: "lock", Value: null, Session: "s" }, { Key: "kept", Value: "MQ==" }],
+  ["rusty-boat", { key: "lock", value: "", lease: 7 }, { key: "kept", value: "1", lease: 0 }],
+])("a leased key in the format %s needs --skip-leased", async (format, leased, kept) => {
+  const text = byLines([kept, leased]);
+  expect(await importText(text, ["--format", format])).toEqual(rejected("--skip-leased"));
+  const { keys, stderr } = await importText(text, ["--format", format, "--skip-leased"]);
   expect(keys).toEqual({ kept: "1" });
   expect(stderr).toStartWith("skipped 1 key with a lease");
-  expect(stderr).not.toContain("--skip-leased");
-});
-
-test.each([
-  ["consul", "color"],
-  ["etcd", "Y29sb3I="],
-])("if all values look like base64, the warning names --format %s", async (format, key) => {
-  const text = byLines([{ key, value: "Ymx1ZQ==" }]);
-  expect((await importText(text)).stderr).toContain(`again with --format ${format}`);
-  expect((await importText(text, ["--format", format])).keys).toEqual({ color: "blue" });
-  expect((await importText(text, ["--format", "rusty-boat"])).stderr).toBe("");
-  expect((await importText(`${text}{"key":"a","value":"some text"}`)).stderr).toBe("");
 });
 
 test("an etcd snapshot is recognized", async () => {
   const stdin = Buffer.from("00000000000000000400000000000000edda0ced0200000000100000", "hex");
   const { exit, stderr } = await client(["import", "-"], { stdin });
   expect([exit, stderr]).toEqual([2, expect.stringContaining("is an etcd snapshot")]);
-});
-
-test("the warning about leases names at most three keys", async () => {
-  const text = byLines([..."abcd"].map((key) => ({ key, value: "", lease: 7 })));
-  expect((await importText(text)).stderr).toContain("(a, b, c, …)");
 });

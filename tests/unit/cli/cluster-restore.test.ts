@@ -99,3 +99,82 @@ test("a time after the end of the backup is rejected, and the error says when th
   expect(stderr).toContain("it ends at 2026-03-01T00:00:00.000Z");
   expect((await restore(cluster, "--at", "2026-03-01T00:00:00Z")).exit).toBe(0);
 });
+
+/** Returns a cluster in which one saved key has changed and one key is new. */
+function clusterInUse(): FakeCluster {
+  const cluster = new FakeCluster();
+  for (const key of ["k1001", "k1000x"]) cluster.write(key, "new");
+  return cluster;
+}
+
+test("--key restores one key, and none that starts with it", async () => {
+  const cluster = clusterInUse();
+  expect((await restore(cluster, "--key", "k1000")).stdout).toContain("1 added, 0 changed, 0 del");
+  expect(keysWith(cluster, "new")).toEqual(["k1000x", "k1001"]);
+  expect((await restore(cluster, "--key", "k1001")).stdout).toContain("0 added, 1 changed, 0 del");
+  expect(keysWith(cluster, "saved")).toEqual(["k1000", "k1001"]);
+});
+
+test.each(["k100", "k1000x"])("--key %s fails, because the backup lacks that key", async (key) => {
+  const cluster = clusterInUse();
+  for (const flags of [[], ["--dry-run"]]) {
+    const { exit, stderr } = await restore(cluster, "--key", key, ...flags);
+    expect([exit, stderr]).toEqual([1, expect.stringContaining("did not exist at revision 2")]);
+  }
+  expect(cluster.store.keys.size).toBe(2);
+});
+
+test("--prefix names the keys that it would change or delete, and needs --overwrite for them", async () => {
+  const cluster = clusterInUse();
+  const { revision: before } = cluster.store.keys;
+  for (const [prefix, effect] of [
+    ["k100", /would change 1 key \("?k1001"?\) and delete 1 key \("?k1000x"?\)/],
+    ["k1000", /would delete 1 key/],
+    ["k1001", /would change 1 key/],
+  ] as const) {
+    const { exit, stderr } = await restore(cluster, "--prefix", prefix);
+    expect([exit, stderr]).toEqual([1, expect.stringMatching(effect)]);
+  }
+  expect(cluster.store.keys.revision).toBe(before);
+  expect((await restore(cluster, "--prefix", "k101")).stdout).toContain("10 added, 0 changed");
+  const { stdout } = await restore(cluster, "--prefix", "k100", "--overwrite");
+  expect(stdout).toContain("9 added, 1 changed, 1 deleted, 0 unchanged");
+});
+
+test("a prefix restore that did not have to ask spares the keys that clients write meanwhile", async () => {
+  const cluster = clusterWriting(["k1000x", "k1001"], "jump");
+  cluster.write("k1002", "saved");
+  expect((await restore(cluster, "--prefix", "k100")).stdout).toContain("8 added, 0 changed, 0 d");
+  expect(keysWith(cluster, "new")).toEqual(["k1000x", "k1001"]);
+});
+
+test.each([
+  ["--prefix", "", "--overwrite"],
+  ["--key", "", "--overwrite"],
+  ["--key", "k1001", "--prefix", "k"],
+])("%s %j %s is a usage error", async (...flags) => {
+  const cluster = clusterInUse();
+  expect([(await restore(cluster, ...flags)).exit, cluster.requests]).toEqual([2, []]);
+});
+
+test.each(["KEY", "KEY_FILE", "RECIPIENT"])(
+  "a backup fails if RUSTY_BOAT_BACKUP_%s is empty",
+  async (name) => {
+    const environment = { [`RUSTY_BOAT_BACKUP_${name}`]: "" };
+    const { exit, stderr } = await client(["backup", folder], { parent: "cluster", environment });
+    expect([exit, stderr]).toEqual([2, expect.stringContaining(`_${name} is empty`)]);
+  },
+);
+
+test("--verify fails for an unencrypted backup if it is given a key", async () => {
+  const key = await (await import("age-encryption")).generateIdentity();
+  for (const [parent, ...words] of [
+    ["cluster", "restore", folder],
+    ["inspect", join(folder, name)],
+  ]) {
+    expect((await client([...words, "--verify"], { parent })).exit).toBe(0);
+    const environment = { RUSTY_BOAT_BACKUP_KEY: key };
+    const { exit, stderr } = await client([...words, "--verify"], { parent, environment });
+    expect([exit, stderr]).toEqual([1, expect.stringContaining("error[backup-not-encrypted]")]);
+  }
+});

@@ -189,19 +189,30 @@ test("an empty target is reported once, and only if it has held the same store",
   expect(lines[0]).toStartWith("warn backup: /a held a backup of this store");
 });
 
-test("an undefined option for encryption causes a warning, unless another one has a key", async () => {
+test("an undefined option for encryption is an error, unless another one has a key", async () => {
   const backupKey = await (await import("age-encryption")).generateIdentity();
-  for (const [options, warns] of [
+  for (const [options, fails] of [
     [{}, false],
     [{ backupKey: undefined }, true],
     [{ backupKeyFile: undefined }, true],
     [{ backupRecipients: undefined }, true],
     [{ backupKeyFile: undefined, backupKey }, false],
   ]) {
-    const log = mock();
-    await loadKey(options, { folder: "/data", location: "/backup", log });
-    expect(log.mock.calls.some(([{ level }]) => level === "warn")).toBe(warns);
+    const found = await loadKey(options, { folder: "/data", location: "/backup", log() {} });
+    expect(found.details?.code).toBe(fails ? "backup-key-invalid" : undefined);
   }
+});
+
+test.each([
+  ["RUSTY_BOAT_BACKUP_KEY", ""],
+  ["RUSTY_BOAT_BACKUP_KEY", "backup.key"],
+  ["RUSTY_BOAT_BACKUP_KEY_FILE", "backup.key"],
+])("%s=%s is an error, because the backup would not be encrypted", async (name, value) => {
+  process.env[name] = value;
+  const found = await loadKey({}, { folder: "/data", location: "/backup", log() {} }).finally(
+    () => delete process.env[name],
+  );
+  expect(found.details.code).toBe("backup-key-invalid");
 });
 
 const away = failure("no-leader");

@@ -7,10 +7,23 @@ import { BackupSource, type CopyProgress } from "../../../backup/source.ts";
 import { unreachable } from "../../../base/assert.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
+import { flag } from "../../args/flag-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
 import { type OperationScope, throwIfInterrupted } from "./context.ts";
 import { replyError } from "./request-errors.ts";
 import { execute } from "./run-operation.ts";
+
+/** The flags with which the user accepts that an import or a restore leaves something out. */
+export const consentArgs = {
+  "skip-existing-queues": flag(
+    "Leave out the saved jobs of queues that exist in the store, instead of failing",
+    { hasVariable: false },
+  ),
+  "without-auth": flag(
+    "Write the keys even if etcd authentication or the saved users would be missing afterward",
+    { hasVariable: false },
+  ),
+} as const;
 
 export function sourceOf(
   scope: OperationScope,

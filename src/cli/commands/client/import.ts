@@ -1,17 +1,21 @@
 /**
  * `client import` writes the keys of an export to a cluster. It also reads the output of etcd and
  * Consul (see backup/import-parser.ts).
+ *
+ * The command reads its input more than once: it validates all of it, compares its queues with the
+ * store's, and only then writes. Input that can be read only once is first copied to a spool.
  */
 
 import { statSync } from "node:fs";
 import { BatchWriter } from "../../../backup/batch-writer.ts";
 import { Batches } from "../../../backup/batches.ts";
-import { SkippedEntries } from "../../../backup/cache-entries.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
-import { ImportParser, importFormats } from "../../../backup/import-parser.ts";
+import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { describeSyntaxError, type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
-import { type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
+import { isQueueKey, type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
+import { ReservedKeys, renamedKey } from "../../../backup/reserved-keys.ts";
+import { unprotectedError } from "../../../backup/restore/access.ts";
 import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { concat, emptyBytes } from "../../../base/bytes.ts";
@@ -24,11 +28,11 @@ import { argument, filePath, flag, option } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { withClusterFlags } from "../../output/format-error.ts";
-import { formatKey, pluralize, roundMs } from "../../output/format-values.ts";
+import { pluralize, roundMs } from "../../output/format-values.ts";
 import { createProgress } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { readText } from "../../text-input.ts";
-import { destinationOf, sourceOf } from "./backup-source.ts";
+import { consentArgs, destinationOf } from "./backup-source.ts";
 import {
   clientArgs,
   type OperationScope,
@@ -43,17 +47,19 @@ export const importArgs = {
     "Output of `export`, `etcdctl get -w json` or `consul kv export`; - for standard input",
     filePath(),
   ),
-  format: option(`Record format: ${importFormats.join(", ")} (default: detected from the fields)`, {
-    valueHint: "name",
-    parse: (word) => importFormats.find((name) => name === word) ?? null,
-    expected: `one of ${importFormats.join(", ")}`,
-    example: "etcd",
-    words: importFormats,
-  }),
-  "require-checksum": flag(
-    "Write nothing unless the export's checksum matches (default: warn on a mismatch)",
+  format: option(
+    `Record format: ${importFormats.join(", ")} (default: rusty-boat, or etcd for a whole response of etcd)`,
+    {
+      valueHint: "name",
+      parse: (word) => importFormats.find((name) => name === word) ?? null,
+      expected: `one of ${importFormats.join(", ")}`,
+      example: "etcd",
+      words: importFormats,
+    },
   ),
+  "require-checksum": flag("Also reject input that has no checksum"),
   "skip-leased": flag("Skip keys that have a lease or a Consul session, such as lock keys"),
+  ...consentArgs,
   ...clientArgs,
 } as const;
 
@@ -68,7 +74,7 @@ export const importCommand = command({
   examples: {
     "rusty-boat client import backup.jsonl": "",
     "rusty-boat client import - < backup.jsonl": "read standard input",
-    "consul kv export | rusty-boat client import -": "copy keys from Consul",
+    "consul kv export | rusty-boat client import - --format consul": "copy keys from Consul",
   },
   run: (call) => runImport(call, 0),
 });
@@ -78,124 +84,56 @@ type ImportCall = CommandInput<typeof importArgs>;
 /** The state collected during one pass over the import's input. */
 class ImportPass {
   readonly parser: ImportParser;
-  /**
-   * The result of verifying the checksum. It stays "missing" until the export's last line has been
-   * read.
-   */
-  checksum: "missing" | "matches" | "differs" = "missing";
+  readonly reserved = new ReservedKeys();
+  /** Whether the export's last line has been read, and has a checksum. */
+  hasChecksum = false;
   /**
    * Whether the export's first line says that the source cluster had authentication enabled for the
    * etcd API.
    */
   hasAuth = false;
+  hasQueues = false;
 
   constructor(args: ImportCall["args"]) {
     this.parser = new ImportParser(args.format, { skipsLeased: args["skip-leased"] === true });
   }
-
-  /**
-   * The revision of the exported store, according to the input. An implausibly high revision may be
-   * the result of corruption. This getter returns 0 for such a revision unless the export's
-   * checksum has been verified.
-   */
-  get knownRevision(): number {
-    const { knownRevision } = this.parser;
-    const isPlausible = isPlausibleRevision({ unixMs: Date.now(), knownRevision });
-    return isPlausible || this.checksum === "matches" ? knownRevision : 0;
-  }
-
-  get warnings(): readonly string[] {
-    const { knownRevision } = this.parser;
-    return [
-      ...(this.checksum === "differs"
-        ? [
-            "the checksum does not match, so the export was edited or is damaged; use --require-checksum to reject such input",
-          ]
-        : []),
-      ...(this.knownRevision < knownRevision
-        ? [
-            `ignoring revision ${knownRevision} in the input because it is far ahead of the clock; if it is correct, fencing tokens may be lower than before: fix the clock and run this command again`,
-          ]
-        : []),
-    ];
-  }
 }
+
+/** An input that has been validated. `read` parses it again. */
+type CheckedInput = {
+  readonly checked: ImportPass;
+  readonly read: () => AsyncIterable<ImportBatch>;
+};
 
 /** Runs an import, skipping the keys in the first `skippedLines` lines of the input. */
 export async function runImport(call: ImportCall, skippedLines: number): Promise<void> {
   const { args, context } = call;
   const { file } = args;
-  const isFile = isRegularFile(file);
-  using spool = !isFile && args["require-checksum"] === true ? new Spool() : null;
-  if (spool !== null) for await (const chunk of readInput(context, file)) spool.append(chunk);
-  async function* open(): AsyncGenerator<Uint8Array> {
+  using spool = isRegularFile(file) ? null : new Spool();
+  async function* readFirst(): AsyncGenerator<Uint8Array> {
+    for await (const chunk of readInput(context, file)) {
+      spool?.append(chunk);
+      yield chunk;
+    }
+  }
+  async function* readAgain(): AsyncGenerator<Uint8Array> {
     yield* spool?.chunks() ?? readInput(context, file);
   }
-  // If the input can be read twice, it is validated in full before anything is written.
-  const checked = isFile || spool !== null ? await checkInput(call, open(), skippedLines) : null;
-  const reading = new ImportPass(args);
-  reading.parser.knownRevision = checked?.reading.parser.knownRevision ?? 0;
-  reading.checksum = checked?.reading.checksum ?? "missing";
-  const batches = readBatches(open(), reading, skippedLines);
-  const warnings = await withConnection(call, async (scope) => {
-    const written = await importAll(scope, batches, args);
-    const isOpened = reading.hasAuth && !(await sourceOf(scope).hasEtcdAuth());
-    return isOpened ? [...written, lostAuthWarning] : written;
-  });
+  const { reading: checked } = await checkInput(call, readFirst(), skippedLines);
+  const read = () => readBatches(readAgain(), new ImportPass(args), skippedLines);
+  const warnings = await withConnection(call, (scope) => importAll(scope, { checked, read }, args));
   await context.output.flush();
-  const { skippedKeys } = reading.parser;
+  const { skippedKeys, remarks } = checked.parser;
   if (skippedKeys > 0)
     await context.messages.printLine(`skipped ${pluralize(skippedKeys, "key")} with a lease`);
-  await warn(context, [...formatRemarks(reading.parser), ...reading.warnings, ...warnings]);
+  for (const warning of [...formatRemarks(remarks), ...warnings])
+    await context.messages.printLine(`warning: ${withClusterFlags(warning, context.line.parsed)}`);
 }
 
-const lostAuthWarning =
-  "the exported cluster used etcd authentication, but an export contains no users; until you add them and run `etcdctl auth enable`, every client of the etcd API can read the keys";
-
-async function warn(
-  { messages, line }: CommandContext,
-  warnings: readonly string[],
-): Promise<void> {
-  for (const warning of warnings)
-    await messages.printLine(`warning: ${withClusterFlags(warning, line.parsed)}`);
-}
-
-function formatRemarks({ remarks, permanentKeys, likelyFormat }: ImportParser): readonly string[] {
-  const leaseAdvice = `delete such keys (${permanentKeys.map((key) => formatKey(key)).join(", ")}${remarks.leases + remarks.sessions > permanentKeys.length ? ", …" : ""}), or import into a new store with --skip-leased`;
-  const keys = (count: number) => pluralize(count, "key");
-  const { etcd, leases, withoutValue, partialResponses, flags, sessions, namespaces } = remarks;
-  const texts: readonly (readonly [count: number, text: string])[] = [
-    [etcd, "etcd revisions and versions are not imported; the keys get new ones"],
-    [
-      leases,
-      `leases are not imported: ${keys(leases)} with a lease will not expire, and locks among them stay held; ${leaseAdvice}`,
-    ],
-    [
-      remarks.unknownExpiries,
-      `only the fields "ttlMs" and "expiresAt" set an expiry: ${keys(remarks.unknownExpiries)} with a different expiry field will not expire`,
-    ],
-    [
-      withoutValue,
-      `${keys(withoutValue)} from etcd had no value (as with --keys-only); the value is now empty`,
-    ],
-    [
-      partialResponses,
-      "etcd has more keys than the input contains (as with --limit or --count-only); those keys are not imported",
-    ],
-    [flags, `Consul flags are not imported: ${keys(flags)} had flags`],
-    [sessions, `Consul sessions are not imported: ${keys(sessions)} had a lock; ${leaseAdvice}`],
-    [namespaces, `Consul namespaces and partitions are not imported: ${keys(namespaces)} had one`],
-    [
-      remarks.readAsText,
-      "the lines have etcd or Consul fields, but the first line is not base64; importing all lines as text; to choose the format yourself, pass --format rusty-boat, etcd or consul",
-    ],
-    [
-      Number(likelyFormat !== null),
-      `the values look like base64, but were imported as text; to decode them, import again with --format ${likelyFormat}; if they are text, pass --format rusty-boat`,
-    ],
-  ];
-  return texts.filter(([count]) => count > 0).map(([, text]) => text);
-}
+const formatRemarks = ({ etcd, flags }: ImportRemarks): readonly string[] => [
+  ...(etcd > 0 ? ["etcd revisions and versions are not imported; the keys get new ones"] : []),
+  ...(flags > 0 ? [`Consul flags are not imported: ${pluralize(flags, "key")} had flags`] : []),
+];
 
 /**
  * Validates the whole input without writing anything. Returns the number of lines, and the number
@@ -203,8 +141,7 @@ function formatRemarks({ remarks, permanentKeys, likelyFormat }: ImportParser): 
  */
 export async function checkImport(call: ImportCall, skippedLines: number) {
   const input = readInput(call.context, call.args.file);
-  const { keys, lines, reading } = await checkInput(call, input, skippedLines);
-  await warn(call.context, reading.warnings);
+  const { keys, lines } = await checkInput(call, input, skippedLines);
   return { keys, lines };
 }
 
@@ -224,9 +161,35 @@ async function checkInput(
   } catch (error) {
     throw withNothingWritten(error);
   }
-  if (args["require-checksum"] === true && reading.checksum !== "matches")
-    throw checksumError(reading.checksum);
+  const { knownRevision, isPartial, remarks } = reading.parser;
+  if (args["require-checksum"] === true && !reading.hasChecksum) throw missingChecksumError();
+  if (!reading.hasChecksum && !isPlausibleRevision({ unixMs: Date.now(), knownRevision }))
+    throw implausibleRevisionError(knownRevision);
+  if (isPartial) throw partialResponseError();
+  if (remarks.etcd > 0 && remarks.withoutValue === remarks.etcd) throw keysOnlyError();
   return { keys, lines, reading };
+}
+
+/** Throws if the import would expose the keys, or leave out jobs, without the user's consent. */
+async function checkStore(
+  { connection }: OperationScope,
+  destination: Destination,
+  { checked, read, args }: CheckedInput & Pick<ImportCall, "args">,
+): Promise<void> {
+  const needsAuth = checked.hasAuth && args["without-auth"] !== true;
+  if (needsAuth && !(await destination.source.hasEtcdAuth()))
+    throw unprotectedError(
+      "an export contains no users, and authentication is disabled here or hidden from a named key",
+    );
+  if (!checked.hasQueues || args["skip-existing-queues"] === true) return;
+  const live = new LiveKeys(destination, { isDryRun: true });
+  const origin = { revision: checked.parser.knownRevision, isOwn: async () => false };
+  for await (const { puts } of untilInterrupted(connection, read()))
+    await live.sort(
+      puts.filter(({ key }) => isQueueKey(key)),
+      origin,
+    );
+  live.checkQueues();
 }
 
 /**
@@ -250,33 +213,43 @@ async function* readInput(context: CommandContext, file: string): AsyncGenerator
   }
 }
 
+/** The flags without which a second attempt would fail or write other keys. */
+const repeatedFlags = ["skip-leased", "skip-existing-queues", "without-auth"] as const;
+
 /**
  * Writes all batches to the cluster and prints a summary. Returns any warnings to show to the user.
  */
 async function importAll(
   scope: OperationScope,
-  batches: AsyncIterable<ImportBatch>,
-  { file, format, "skip-leased": skipsLeased }: ImportCall["args"],
+  { checked, read }: CheckedInput,
+  args: ImportCall["args"],
 ): Promise<readonly string[]> {
+  const { file, format } = args;
   const { connection } = scope;
   const { messages, output } = scope.context;
   const startedAt = connection.cluster.client.now;
   const destination = new Destination("the import", destinationOf(scope, "the import"));
   const live = new LiveKeys(destination);
   const writer = new BatchWriter(destination, { live });
-  const entriesOfCaches = new SkippedEntries(destination.source.hasCaches);
+  const { reserved } = checked;
+  const renames = reserved.count > 0 && (await destination.source.hasCaches());
+  if (renames) reserved.checkNames();
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   const showProgress = createProgress(messages, () => connection.cluster.client.now);
   let hasSentKeys = false;
   try {
-    for await (const { puts, knownRevision, ...batch } of untilInterrupted(connection, batches)) {
-      await writer.jumpOver(knownRevision);
+    await checkStore(scope, destination, { checked, read, args });
+    for await (const { puts, ...batch } of untilInterrupted(connection, read())) {
+      await writer.jumpOver(checked.parser.knownRevision);
       hasSentKeys ||= puts.length > 0;
-      await writer.write(await entriesOfCaches.filter(puts), batch);
+      const changes = renames ? puts.map((put) => ({ ...put, key: renamedKey(put.key) })) : puts;
+      await writer.write(changes, batch);
       showProgress(progress);
     }
     await writer.end();
+    // An application can have created a queue since the check.
+    if (args["skip-existing-queues"] !== true) live.checkQueues();
   } catch (error) {
     await writer.settle();
     if (error instanceof Interrupted) await messages.printLine(progress());
@@ -294,7 +267,12 @@ async function importAll(
         {
           command: "client import",
           args: [isRegularFile(file) ? file : "-"],
-          options: { ...(format && { format }), ...(skipsLeased && { "skip-leased": true }) },
+          options: {
+            ...(format && { format }),
+            ...Object.fromEntries(
+              repeatedFlags.flatMap((name) => (args[name] ? [[name, true]] : [])),
+            ),
+          },
         },
         ...details.suggestions,
       ],
@@ -304,7 +282,7 @@ async function importAll(
   }
   const ms = roundMs(connection.cluster.client.now - startedAt);
   const { keys, entries, line, revision } = done;
-  const leftOut = live.leftOutKeys + entriesOfCaches.count;
+  const leftOut = live.leftOutKeys;
   await output.print({
     text: () => {
       const total = `${pluralize(keys, "key")} written in ${pluralize(entries, "entry", "entries")}`;
@@ -313,7 +291,7 @@ async function importAll(
     },
     json: () => ({ ok: true, ...done, ...(leftOut > 0 ? { leftOut } : {}), ms }),
   });
-  return [...writer.warnings, ...entriesOfCaches.warnings];
+  return [...writer.warnings, ...(renames ? [reserved.warning] : [])];
 }
 
 const unreadableFileError = (file: string, error: unknown): OperatorError =>
@@ -329,8 +307,6 @@ const unreadableFileError = (file: string, error: unknown): OperatorError =>
 type ImportBatch = {
   readonly puts: readonly KeyChange[];
   readonly line: number;
-  /** The exported store's revision, as far as it is known from the input read so far. */
-  readonly knownRevision: number;
   readonly cluster: number | null;
   readonly leadMs: number;
 };
@@ -395,7 +371,7 @@ async function* readBatches(
       throw invalidRecordError(record, "follows the last line of the export");
     switch (parsed.kind) {
       case "malformed":
-        throw invalidRecordError(record, parsed.reason, parsed.isNotBase64);
+        throw invalidRecordError(record, parsed.reason, parsed.advice);
       case "response":
         break;
       case "first":
@@ -411,38 +387,29 @@ async function* readBatches(
       case "last":
         lastLine = "seen";
         if (parsed.keys !== keys)
-          throw invalidRecordError(record, `counts ${parsed.keys} keys, but there are ${keys}`);
-        if (parsed.checksum !== undefined)
-          reading.checksum = checksum.matches(parsed) ? "matches" : "differs";
+          throw invalidRecordError(record, `counts ${parsed.keys} keys, but there are ${keys}`, [
+            editAdvice,
+          ]);
+        reading.hasChecksum = parsed.checksum !== undefined;
+        if (reading.hasChecksum && !checksum.matches(parsed)) throw wrongChecksumError();
         break;
       case "key": {
         keys += 1;
         checksum.addKey(parsed);
         if (record.line <= skippedLines || parsed.isSkipped === true) break;
         validatePut(parsed, record);
+        reading.reserved.note(parsed.key);
+        reading.hasQueues ||= isQueueKey(parsed.key);
         const puts = batches.add(parsed);
-        if (puts !== null)
-          yield {
-            puts,
-            line: record.line - 1,
-            knownRevision: reading.knownRevision,
-            cluster,
-            leadMs,
-          };
+        if (puts !== null) yield { puts, line: record.line - 1, cluster, leadMs };
       }
     }
     isEmpty = false;
   }
   if (records.isInList) throw truncatedListError(keys);
   if (isEmpty && !records.hasList) throw emptyImportError();
-  yield {
-    puts: batches.take(),
-    line: records.lines,
-    knownRevision: reading.knownRevision,
-    cluster,
-    leadMs,
-  };
   if (lastLine === "expected") throw truncatedImportError(keys);
+  yield { puts: batches.take(), line: records.lines, cluster, leadMs };
 }
 
 function validatePut(
@@ -465,7 +432,7 @@ const invalidFileError = (details: {
   new OperatorError({
     ...details,
     exitCode: exitCodes.usage,
-    effect: "nothing after this line was written",
+    effect: "nothing was written",
   });
 
 const recordFormats =
@@ -474,18 +441,18 @@ const recordFormats =
 function invalidRecordError(
   record: JsonRecord,
   problem: string,
-  isNotBase64 = false,
+  advice?: readonly string[],
 ): OperatorError {
   const { line, list } = record;
   const syntaxError = describeSyntaxError(record);
   return invalidFileError({
     code: "bad-import",
     message: `line ${line}${list === null ? "" : ` (item ${list.item})`} ${problem}`,
-    reason: syntaxError === null ? recordFormats : `${syntaxError}; ${recordFormats}`,
-    suggestions: [
-      'write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}',
-      ...(isNotBase64 ? ["if keys and values are plain text: --format rusty-boat"] : []),
-    ],
+    reason:
+      advice !== undefined
+        ? "the import writes a record only if it knows exactly what the record means"
+        : [syntaxError, recordFormats].filter((part) => part !== null).join("; "),
+    suggestions: advice ?? ['write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}'],
   });
 }
 
@@ -495,21 +462,52 @@ const withNothingWritten = (error: unknown): unknown =>
     ? new OperatorError({ ...error.details, effect: "nothing was written" })
     : error;
 
-const checksumError = (checksum: "missing" | "differs"): OperatorError =>
-  new OperatorError({
+const editAdvice = "if you have edited the export, remove its first and last lines";
+
+const wrongChecksumError = (): OperatorError =>
+  invalidFileError({
     code: "import-damaged",
-    ...(checksum === "missing"
-      ? {
-          message: "the input has no checksum",
-          reason: "only exports from release 0.2.0 or later have a checksum, in their last line",
-        }
-      : {
-          message: "the export's checksum does not match",
-          reason: "a key, a value, a lease or the first line has changed since the export",
-        }),
+    message: "the export's checksum does not match",
+    reason: "a key, a value, a lease or the first line has changed since the export",
+    suggestions: ["use another copy of the file", editAdvice],
+  });
+
+const missingChecksumError = (): OperatorError =>
+  invalidFileError({
+    code: "import-damaged",
+    message: "the input has no checksum",
+    reason: "only exports from release 0.2.0 or later have a checksum, in their last line",
     suggestions: ["use another copy of the file", "to import it anyway, omit --require-checksum"],
-    exitCode: exitCodes.usage,
-    effect: "nothing was written",
+  });
+
+const implausibleRevisionError = (revision: number): OperatorError =>
+  invalidFileError({
+    code: "import-damaged",
+    message: `revision ${revision} in the input is far ahead of the clock`,
+    reason: "either the number is damaged, or this machine's clock is wrong",
+    suggestions: ["check the clock", "correct the revision in the input, or remove it"],
+  });
+
+const partialResponseError = (): OperatorError =>
+  invalidFileError({
+    code: "import-truncated",
+    message: "etcd has more keys than the input contains",
+    reason: "the response was cut short, as with --limit or --count-only",
+    suggestions: [
+      "export again without these flags",
+      'to import the keys that are present, remove the fields "more" and "count"',
+    ],
+  });
+
+const keysOnlyError = (): OperatorError =>
+  invalidFileError({
+    code: "bad-import",
+    message: "none of the keys from etcd has a value",
+    reason: "this is what --keys-only prints, and the import would make all values empty",
+    suggestions: [
+      "export again without --keys-only",
+      'if the values really are empty, add "value":"" to one of the records',
+    ],
   });
 
 const truncatedListError = (keys: number): OperatorError =>

@@ -7,6 +7,7 @@ import { Backup, type BackupOptions } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
 import {
   type BackupKey,
+  emptyVariableError,
   findBackupKey,
   type KeySources,
 } from "../../../backup/encryption/key-file.ts";
@@ -138,25 +139,22 @@ export const backupCommand = command({
 
 /**
  * Returns the key from `--backup-key-file` or the environment, and prints the warnings about it.
- * `target` is the location of the backup.
+ * `target` is the location that the command will write to.
  */
 export async function loadKey(
   { environment: variables, messages }: CommandContext,
   { file, recipients, target }: Pick<KeySources, "file" | "recipients"> & KeySources["places"],
 ): Promise<{ readonly key: BackupKey | undefined; readonly warnings: readonly string[] }> {
-  const places = target === undefined ? {} : { target };
-  const found = await findBackupKey({ file, variables, recipients, places });
-  // An empty variable counts as unset, but here it probably stands for a secret that is missing.
-  const unset = [
+  // The parser treats an empty variable as unset, which would silently weaken the encryption.
+  const empty = [
     ...(file === undefined ? ["RUSTY_BOAT_BACKUP_KEY_FILE"] : []),
     ...(recipients?.length === 0 ? ["RUSTY_BOAT_BACKUP_RECIPIENT"] : []),
-  ];
-  const warnings = unset
-    .filter((name) => variables[name] === "")
-    .map((name) => `${name} is ignored, because it is empty`)
-    .concat(found.warnings);
+  ].find((name) => variables[name] === "");
+  if (empty !== undefined) throw emptyVariableError(empty);
+  const places = target === undefined ? {} : { target };
+  const { key, warnings } = await findBackupKey({ file, variables, recipients, places });
   for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
-  return { key: found.key, warnings };
+  return { key, warnings };
 }
 
 async function targetWithKey({

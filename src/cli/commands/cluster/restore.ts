@@ -1,31 +1,42 @@
 /**
  * `cluster restore`: restores a cluster's keys to a chosen point in a backup. The restore can be
- * limited to a key prefix.
+ * limited to one key or to a key prefix.
  */
 import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts";
 import { formatSpan } from "../../../backup/catalog.ts";
 import type { Difference } from "../../../backup/difference.ts";
-import { BackupKeyError } from "../../../backup/encryption/errors.ts";
 import { formatEncryption } from "../../../backup/encryption/recipients.ts";
 import { verifyBackup } from "../../../backup/load.ts";
 import { formatAccess } from "../../../backup/restore/access.ts";
-import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
+import {
+  type AffectedKeys,
+  abandonRestore,
+  restoreBackup,
+} from "../../../backup/restore/restore.ts";
 import type { RestorePoint } from "../../../backup/restore-point.ts";
 import { storeWord } from "../../../backup/stores.ts";
 import { type BackupTarget, chooseStore } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
+import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { parseTimestamp } from "../../../base/timestamp.ts";
 import { explainRestore } from "../../../client/restore-mark.ts";
-import { argument, flag, keyType, option, text } from "../../args/flag-values.ts";
+import { argument, flag, keyType, option, text, type ValueType } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { invalidValue } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
+import { canAsk, confirm } from "../../confirm.ts";
 import { withClusterFlags } from "../../output/format-error.ts";
-import { formatKey, pluralize, roundMs, shellQuote } from "../../output/format-values.ts";
+import {
+  escapeControl,
+  formatKey,
+  pluralize,
+  roundMs,
+  shellQuote,
+} from "../../output/format-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
-import { destinationOf } from "../client/backup-source.ts";
+import { consentArgs, destinationOf } from "../client/backup-source.ts";
 import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
 import { atRevision } from "../client/read-commands.ts";
 import { decryptionKeyArg, loadKey, storeType, targetType } from "./backup.ts";
@@ -63,6 +74,14 @@ function formatWithAge(timeMs: number): string {
   return `${formatTime(timeMs)}, ${ageMs < 0 ? `${age} in the future` : `${age} ago`}`;
 }
 
+/** An unset shell variable must not turn the restore of some keys into one of all keys. */
+const nonEmptyKeyType: ValueType<string> = {
+  ...keyType,
+  parse: (word) => keyType.parse(word) || null,
+  expected: "at least one character",
+  example: "user/",
+};
+
 const restoreArgs = {
   target: argument("The folder or s3://BUCKET/PREFIX that `cluster backup` wrote to", targetType),
   at: option(
@@ -73,10 +92,17 @@ const restoreArgs = {
     "The store to restore, if the target contains backups of several stores",
     storeType,
   ),
-  prefix: option("Restore only the keys with this prefix; the cluster may be in use", keyType),
-  overwrite: flag(
-    "Restore all keys even if the cluster is not empty; keys that are not in the backup are deleted",
+  key: option("Restore only this key; the cluster may be in use", nonEmptyKeyType, {
+    hasVariable: false,
+  }),
+  prefix: option(
+    "Restore only the keys with this prefix; asks before it changes or deletes existing keys",
+    nonEmptyKeyType,
   ),
+  overwrite: flag(
+    "Change existing keys, and delete those that are not in the backup, without asking",
+  ),
+  ...consentArgs,
   "dry-run": flag(
     "Print the keys that would be added, changed and deleted, without writing anything",
   ),
@@ -93,19 +119,18 @@ export const restoreCommand = command({
   args: restoreArgs,
   examples: {
     "rusty-boat cluster restore backups": "restore the latest state into a new cluster",
+    "rusty-boat cluster restore backups --key user/1 --at '10m ago'": "get one key back",
     "rusty-boat cluster restore backups --prefix user/ --at 2026-03-01T12:00:00Z --dry-run":
       "preview the restore of one prefix",
     "rusty-boat cluster restore backups --verify": "check the backup",
   },
   async run(call) {
-    for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
+    for (const other of ["--at", "--key", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", "--abandon", other]);
+    pickExclusive(call, ["--key", "--prefix"]);
     if (call.args.abandon === true) return withConnection(call, abandon);
     const { at, store, "backup-key-file": file } = call.args;
-    const { key, warnings } = await loadKey(call.context, {
-      file,
-      target: call.args.target.location,
-    });
+    const { key, warnings } = await loadKey(call.context, { file });
     const moment = parseRestorePoint(at);
     if (moment.kind === "time")
       await call.context.messages.printLine(
@@ -153,7 +178,14 @@ async function restore(
       ...(args.store !== undefined && { store: storeWord(args.store) }),
       ...(keyFile !== undefined && { "backup-key-file": keyFile }),
     },
+    key: args.key,
     prefix: args.prefix,
+    confirm:
+      args.overwrite === true || args.key !== undefined
+        ? undefined
+        : (affected) => askToOverwrite(scope.context, affected),
+    skipsExistingQueues: args["skip-existing-queues"],
+    withoutAuth: args["without-auth"],
     overwrites: args.overwrite,
     dryRun: isDryRun ? printDifference : undefined,
     onWarning: (warning) =>
@@ -188,6 +220,40 @@ async function restore(
   });
 }
 
+async function askToOverwrite(
+  context: CommandContext,
+  { changed, deleted }: AffectedKeys,
+): Promise<void> {
+  const effects = Object.entries({ change: changed, delete: deleted })
+    .filter(([, { count }]) => count > 0)
+    .map(([verb, { count, text }]) => `${verb} ${pluralize(count, "key")} (${text})`);
+  const message = `the restore would ${effects.join(" and ")}`;
+  if (canAsk(context)) {
+    await context.messages.printLine(escapeControl(message));
+    if (await confirm("Continue?")) return;
+  }
+  throw new OperatorError({
+    code: "not-confirmed",
+    message,
+    reason: canAsk(context)
+      ? "the restore was not confirmed"
+      : "there is no terminal to ask for confirmation",
+    suggestions: [
+      "to restore a single key, use --key instead of --prefix",
+      "to list all changes, add --dry-run",
+      "to make these changes, add --overwrite",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+}
+
+const problemLabels: Readonly<Record<string, string>> = {
+  "backup-key-missing": "wrong key",
+  "backup-key-wrong": "wrong key",
+  "backup-not-encrypted": "readable",
+};
+
 async function abandon(scope: OperationScope): Promise<void> {
   const { messages, output } = scope.context;
   const mark = await abandonRestore(destinationOf(scope, "the restore"));
@@ -219,7 +285,7 @@ async function verify(
       [
         ...problems.map(
           (problem) =>
-            `${red(problem instanceof BackupKeyError ? "wrong key" : "damaged")}  ${problem.message}`,
+            `${red(problemLabels[problem.details.code] ?? "damaged")}  ${problem.message}`,
         ),
         `${problems.length === 0 ? `${green("ok")}  ` : ""}${pluralize(files, "file")}, ${formatBytes(bytes)}, ${formatEncryption(encryption)}`,
         ...(restoresLatest ? [] : ["cannot restore the latest state"]),

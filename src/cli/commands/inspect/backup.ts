@@ -5,6 +5,7 @@
 import { statSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { type BackupBlock, formatTime, guardFileName } from "../../../backup/backup-file.ts";
+import { notEncryptedError } from "../../../backup/encryption/errors.ts";
 import type { BackupKey } from "../../../backup/encryption/key-file.ts";
 import { encryptionFor, formatEncryption } from "../../../backup/encryption/recipients.ts";
 import { parseLoneMarkName } from "../../../backup/lone-marks.ts";
@@ -109,6 +110,8 @@ export async function inspectBackups(
       }
     }
     if (plan.kind === "list") continue;
+    if (plan.kind === "verify" && backupKey !== undefined && !encryption.encrypted)
+      throw notEncryptedError(path);
     await output.print({
       text: () =>
         `${output.colors.green("ok")}  ${basename(path)}: ${pluralize(versions, "version")}, ${formatEncryption(encryption)}`,
