@@ -35,7 +35,8 @@ export type { LogEntry, OpenOptions } from "./embedded/options.ts";
  * Starts an embedded node on a data folder and returns a client with the same API as `connect`. The
  * node runs until the client is closed or disposed. Like `connect`, `open` normally does not wait
  * for other nodes. It does wait for them when the node joins a cluster or repairs its journal, or
- * when `restoreIfEmpty` is set.
+ * when `restoreIfEmpty` is set. To wait until a new cluster answers, call
+ * `boat.health({ check: "serving", timeoutMs: Infinity })`.
  *
  *     await using boat = await open({ data: "./state" });
  *     await boat.put("config/color", "blue");

@@ -36,6 +36,12 @@ const server = createServer(async ({ url }, response) => {
   response.writeHead(isOk ? 200 : 503).end(text);
 }).listen(3000);
 
+// The other instances may start much later. Calls that must succeed at startup, such as `repeat`,
+// belong after this wait. The server is already listening, so it answers the probes meanwhile.
+boat.health({ check: "serving", timeoutMs: Infinity }).then(({ isOk }) => {
+  if (isOk) console.log("the cluster is serving");
+});
+
 await once(process, "SIGTERM");
 
 // First finish the open requests, because they still need the client.

@@ -6,6 +6,7 @@ import { afterAll, expect, jest, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { programsIn } from "../../../scripts/shared/application.ts";
 import { millis } from "../../../src/base/ids.ts";
 import { Stalls } from "../../../src/client/stalls.ts";
 import { open } from "../../../src/embedded.ts";
@@ -73,4 +74,20 @@ test("on the first instance, locks, mirrors and workers wait for the other insta
   const lock = first.lock("other", { ttlMs: 600_000 });
   await using _ = await open({ ...common, id: 2 });
   expect((await lock).signal.aborted).toBe(false);
+});
+
+test("the guide's call waits for the other instances, and later calls keep their timeout [slow]", async () => {
+  const [program] = programsIn("docs/operations/embedded-cluster.md");
+  const wait = new Function("boat", `return ${/^await (boat\..*);/m.exec(program)[1]}`);
+  const peers = `1=127.0.0.1:${basePort + 2},2=127.0.0.1:${basePort + 3}`;
+  const common = { data: join(folder, "late"), peers, insecure: true, log: () => {} };
+  await using first = await open({ ...common, id: 1, timeoutMs: 300 });
+  const waiting = wait(first);
+  for (let call = 0; call < 3; call++)
+    await expect(first.get("k")).rejects.toMatchObject({ applied: "no" });
+  expect(Bun.peek.status(waiting)).toBe("pending");
+
+  await using _ = await open({ ...common, id: 2 });
+  expect((await waiting).isOk).toBe(true);
+  await first.queue("q").repeat("s", 0, { everyMs: 1000, overlap: "skip", timeoutMs });
 });
