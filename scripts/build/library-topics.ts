@@ -92,7 +92,7 @@ export const topics: readonly Topic[] = [
       Boat.queues Queue.get Queue.list Queue.counts Queue.summary Queue.groups Queue.pause
       Queue.resume Queue.setLimits Queue.limits Queue.cancel Queue.failed Queue.retry Queue.discard
       Queue.remove JobInfo JobState JobTimes JobError JobListOptions JobList QueueCounts
-      QueueSummary BlockedBy GroupListOptions GroupInfo QueueLimits SetLimitsOptions
+      QueueSummary BlockedBy GroupListOptions GroupInfo QueueLimits LimitChanges SetLimitsOptions
       GroupSelector JobSelector
       PauseOptions BulkOptions FailedSelection FailedOptions FailedJob
     `),

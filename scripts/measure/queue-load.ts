@@ -53,7 +53,7 @@ const systems: Record<string, System> = {
     await Promise.all((await started).map((worker) => worker.stop()));
     const endedAt = performance.now();
     const left = Object.values(await queue.counts());
-    if (limits !== undefined) await queue.setLimits({});
+    if (limits !== undefined) await queue.setLimits({}, { merge: false });
     for (const boat of boats) boat.close();
     return { endedAt, left };
   },

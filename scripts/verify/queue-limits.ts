@@ -95,7 +95,7 @@ class Observer {
 async function addJobs(boat: Boat): Promise<void> {
   const queue = boat.queue(keys.name);
   const partJobs = 500;
-  await queue.setLimits(limits);
+  await queue.setLimits(limits, { merge: false });
   for (let first = 0; first < flags.jobs; first += partJobs)
     await boat.transact((tx) => {
       for (let at = first; at < Math.min(first + partJobs, flags.jobs); at++) {

@@ -1,9 +1,8 @@
 /** Moves the jobs and schedules of a BullMQ queue to rusty-boat. BullMQ itself is not imported. */
 import { toSafeMessage } from "../base/safe-message.ts";
 import { BoatError, type Overlap, type Queue } from "../index.ts";
-import { warn } from "../library/recipes/warnings.ts";
 import { hasScriptTraces, undoScriptHolds } from "./bullmq/earlier-script.ts";
-import { activeLimiterNote, describeMissingLimits, needsRate } from "./bullmq/limits.ts";
+import { formatLimits, planLimits } from "./bullmq/limits.ts";
 import { Move } from "./bullmq/move.ts";
 import { Notes } from "./bullmq/notes.ts";
 import { findBackoff } from "./bullmq/options.ts";
@@ -19,10 +18,7 @@ export type MoveOptions = {
   readonly dryRun?: boolean;
   /** If true, old-style repeatable jobs move too, with their next run. Default: false. */
   readonly repeatables?: boolean;
-  /**
-   * The `overlap` of the moved schedules. "wait" is closest to BullMQ. Default: "allow", but "wait"
-   * in the calls of a preview.
-   */
+  /** The `overlap` of the moved schedules. Default: "wait", which is closest to BullMQ. */
   readonly overlap?: Overlap;
   /**
    * If true, running jobs whose lock has expired move too, and start again from the beginning. Stop
@@ -50,7 +46,10 @@ export type LeftInRedis = {
 
 /** What to check and to call for a move. */
 export type MovePreview = {
-  /** Present if a BullMQ worker's `limiter` is active, and the new queue has no `rate` yet. */
+  /**
+   * Present if a BullMQ worker's `limiter` is active, and the new queue has no `rate` yet. The move
+   * fails until it has one.
+   */
   readonly needsRate?: true;
   /** Whether the backlog fits into the quota. Null if that is unknown, as under a named key. */
   readonly fits: boolean | null;
@@ -78,9 +77,12 @@ export type MoveResult = {
  * Moves the waiting, delayed and failed jobs and the job schedulers of `bullQueue` to `queue`.
  * Anything that it does not fully understand stays in Redis, and is listed in `left`.
  *
+ * BullMQ's global concurrency and rate limit are copied first. If the backlog could still run faster
+ * than BullMQ allows, the call fails before it changes anything.
+ *
  * BullMQ's producers and workers can keep running, and each job runs in only one of the two
  * systems. If the call fails or its process is killed, call it again. The error has the `notes` so
- * far. Requires feature level 3.
+ * far. Requires feature level 4, or level 3 with `overlap: "allow"` if there are no limits to copy.
  */
 export async function moveQueue<Data, Result>(
   bullQueue: BullQueue,
@@ -115,7 +117,7 @@ async function moveOrPreview<Data, Result>(
   call: Call<Data, Result>,
 ): Promise<Omit<MoveResult, "notes">> {
   const { redis, queue, notes } = call;
-  const { dryRun, wrapData, overlap = "allow", onProgress = () => undefined } = call.options;
+  const { dryRun, wrapData, overlap = "wait", onProgress = () => undefined } = call.options;
   const into = queue.startImport();
   const found = await redis.describe();
   if (!found.isUsed)
@@ -132,17 +134,22 @@ async function moveOrPreview<Data, Result>(
   // Copy each pause only once, so that a later call does not undo the user's `resume`.
   const isPaused = found.meta["paused"] !== undefined;
   const shouldPause = isPaused && !found.state["paused"];
+  const isPausedHere = async (): Promise<boolean> =>
+    shouldPause || (await queue.summary()).isPaused;
+  const limits = await queue.limits();
+  const { missing, obstacles } = await planLimits(found, { limits, isPaused: isPausedHere });
+  if (obstacles.length > 0 && !dryRun)
+    throw moveError(`this call has moved nothing. ${obstacles.join(". ")}`);
+  for (const obstacle of obstacles) notes.addFirst(obstacle);
+
   if (shouldPause && !dryRun) await queue.pause();
-  if (shouldPause || (isPaused && (await queue.summary()).isPaused))
+  if (isPaused && (await isPausedHere()))
     notes.add(
       `The queue ${dryRun ? "will be" : "is"} paused, as in BullMQ. Call \`queue.resume()\` to run its jobs`,
     );
-  const limits = await queue.limits();
-  const missingLimits = describeMissingLimits(found.meta, limits);
-  for (const sentence of missingLimits) notes.add(sentence);
-  if (needsRate(found, limits)) {
-    notes.addFirst(activeLimiterNote);
-    missingLimits.unshift(activeLimiterNote);
+  if (Object.keys(missing).length > 0) {
+    if (!dryRun) await queue.setLimits(missing);
+    notes.add(`BullMQ's global limits are copied: ${JSON.stringify(missing)}`);
   }
 
   const parts = {
@@ -152,13 +159,12 @@ async function moveOrPreview<Data, Result>(
   };
   if (dryRun) return new Preview({ ...parts, found, limits, space: await into.readSpace() }).run();
 
-  if (missingLimits.length > 0)
-    warn(
-      "move-without-limits",
-      `moveQueue: the jobs of queue ${JSON.stringify(queue.name)} will run without BullMQ's limits. ${missingLimits.join(". ")}`,
-    );
   const flags = [isPaused, wrapData].map((flag) => (flag ? "1" : ""));
-  const source = await redis.run<string>("saveState", [into.newId(), ...flags]);
+  const source = await redis.run<string>("saveState", [
+    into.newId(),
+    ...flags,
+    formatLimits(found.meta),
+  ]);
   const position = await into.start(source, overlap !== "allow");
   const hasJob = async (id: string): Promise<boolean> => (await queue.get(id)) !== null;
   await undoScriptHolds(found, { redis, into, hasJob });

@@ -1,4 +1,7 @@
-/** Translates the global concurrency and rate limit that BullMQ stores with a queue. */
+/**
+ * Translates the global concurrency and rate limit that BullMQ stores with a queue, and finds the
+ * limits that a move cannot copy.
+ */
 import type { QueueLimits } from "../../index.ts";
 import { storeLimits } from "../../operations/command.ts";
 import { queueLimitMax } from "../../operations/queues/queue-limits.ts";
@@ -19,21 +22,44 @@ export function translateLimits({ concurrency, max, duration }: Fields): QueueLi
   };
 }
 
-/** Returns a sentence for each of BullMQ's limits that a queue with the limits `own` could exceed. */
-export function describeMissingLimits(meta: Fields, own: QueueLimits): string[] {
+/** Identifies BullMQ's global limits, so that a later move can tell whether they have changed. */
+export const formatLimits = ({ concurrency, max, duration }: Fields): string =>
+  [concurrency, max, duration].join("/");
+
+type LimitPlan = {
+  /** BullMQ's limits of the kinds that the new queue does not have. */
+  readonly missing: QueueLimits;
+  /** A sentence for each reason why the backlog could run faster than BullMQ allows. */
+  readonly obstacles: readonly string[];
+};
+
+type Destination = { readonly limits: QueueLimits; readonly isPaused: () => Promise<boolean> };
+
+/** Compares BullMQ's limits with those of the new queue. A limit of that queue is never replaced. */
+export async function planLimits(found: Description, destination: Destination): Promise<LimitPlan> {
+  const { meta, state } = found;
+  const own = destination.limits;
+  const obstacles = needsRate(found, own) ? [activeLimiterText] : [];
+  // Apply the global limits only once, so that a later call does not undo the user's changes.
+  if (state["limits"] === formatLimits(meta)) return { missing: {}, obstacles };
   const { running, rate } = translateLimits(meta);
-  const jobsIn = (ms: number): number =>
-    own.rate === undefined ? Infinity : own.rate.jobs * Math.ceil(ms / own.rate.windowMs);
-  return [
-    running !== undefined &&
-      (own.running ?? Infinity) > running &&
-      `The global concurrency is not moved. Pass \`running: ${running}\` to \`setLimits\``,
-    rate !== undefined &&
-      jobsIn(rate.windowMs) > rate.jobs &&
-      `The global rate limit is not moved. Pass \`rate: { jobs: ${rate.jobs}, windowMs: ${rate.windowMs} }\` to \`setLimits\``,
-    (Number(meta["concurrency"]) <= 0 || Number(meta["max"]) <= 0) &&
-      "A global limit of 0 has no equivalent. To keep the jobs from starting, call `queue.pause()`",
-  ].filter((sentence) => sentence !== false);
+  const advice = "to `setLimits`, and raise the limit after the move if you want to";
+  if (running !== undefined && (own.running ?? 0) > running)
+    obstacles.push(
+      `The new queue's \`running\` limit is above BullMQ's global concurrency. Pass \`running: ${running}\` ${advice}`,
+    );
+  if (rate && own.rate && own.rate.jobs * Math.ceil(rate.windowMs / own.rate.windowMs) > rate.jobs)
+    obstacles.push(
+      `The new queue's \`rate\` can exceed BullMQ's global rate limit. Pass \`rate: { jobs: ${rate.jobs}, windowMs: ${rate.windowMs} }\` ${advice}`,
+    );
+  const hasZero = Number(meta["concurrency"]) <= 0 || Number(meta["max"]) <= 0;
+  if (hasZero && !(await destination.isPaused()))
+    obstacles.push("A global limit of 0 has no equivalent. Before the move, call `queue.pause()`");
+  const missing = {
+    ...(running !== undefined && own.running === undefined && { running }),
+    ...(rate !== undefined && own.rate === undefined && { rate }),
+  };
+  return { missing, obstacles };
 }
 
 /**
@@ -43,5 +69,5 @@ export function describeMissingLimits(meta: Fields, own: QueueLimits): string[] 
 export const needsRate = ({ isLimiterActive, meta }: Description, own: QueueLimits): boolean =>
   isLimiterActive && own.rate === undefined && translateLimits(meta).rate === undefined;
 
-export const activeLimiterNote =
-  "A BullMQ worker's `limiter` is active, but the new queue has no rate limit, so it would start the backlog at full speed. Before the move, call `queue.setLimits({ rate: { jobs: max, windowMs: duration } }, { merge: true })` with the limiter's values";
+const activeLimiterText =
+  "A BullMQ worker's `limiter` is active, but the new queue has no rate limit, so it would start the backlog at full speed. Before the move, call `queue.setLimits({ rate: { jobs: max, windowMs: duration } })` with the limiter's values";

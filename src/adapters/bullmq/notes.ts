@@ -17,7 +17,7 @@ export class Notes {
   /** These are exempt from the limit, because the application needs every new name. */
   readonly #renamings = new Set<string>();
   #hasMore = false;
-  #first: string | null = null;
+  readonly #first: string[] = [];
 
   constructor(defaultBackoff?: string) {
     this.backoffs = new Backoffs(defaultBackoff);
@@ -43,9 +43,9 @@ export class Notes {
     if (affected.names.size <= limits.names) affected.names.add(name);
   }
 
-  /** Adds the note that precedes all others. */
+  /** Adds a note that precedes the ordinary ones. */
   addFirst(text: string): void {
-    this.#first = text;
+    this.#first.push(`${text}.`);
   }
 
   toArray(): string[] {
@@ -56,7 +56,7 @@ export class Notes {
     });
     const backoff = this.backoffs.describe();
     if (backoff !== null) notes.unshift(backoff.note);
-    if (this.#first !== null) notes.unshift(`${this.#first}.`);
+    notes.unshift(...this.#first);
     if (this.#hasMore) notes.push(`Only the first ${limits.notes} notes are listed.`);
     return [...notes, ...this.#renamings];
   }

@@ -11,7 +11,7 @@ import { outcomeNotes } from "./move.ts";
 import { nameOf } from "./notes.ts";
 import { findBackoff } from "./options.ts";
 import type { Description, HeldItem, Listing, Read, RedisJob } from "./redis-queue.ts";
-import { formatRepeat, noOverlapNote, withOverlap } from "./schedules.ts";
+import { formatRepeat, withOverlap } from "./schedules.ts";
 
 type Parts = ExaminerParts & {
   readonly found: Description;
@@ -40,7 +40,7 @@ const texts = {
   limits:
     "Each system counts only its own jobs toward a limit, so together they can reach twice the limit during the move",
   overlap:
-    'With `overlap: "wait"`, at most one run of a schedule waits, as in BullMQ. However, it also waits for the previous run and its retries, whereas BullMQ starts it as soon as a worker is free',
+    'With the default `overlap: "wait"`, at most one run of a schedule waits, as in BullMQ. However, it also waits for the previous run and its retries, whereas BullMQ starts it as soon as a worker is free',
   zone: "A schedule without `tz` gets the time zone of this process, so your BullMQ workers must use the same zone",
   script: "The preview leaves out the jobs and schedules that the earlier script has on hold",
 } as const;
@@ -127,7 +127,7 @@ export class Preview {
     const theirs = translateLimits(found.meta);
     if (Object.keys(theirs).length === 0) return [];
     notes.add(texts.limits);
-    return [`await queue.setLimits(${JSON.stringify(theirs)}, { merge: true });`];
+    return [`await queue.setLimits(${JSON.stringify(theirs)});`];
   }
 
   /** Includes the batch that an interrupted move has left on hold, which may be committed already. */
@@ -170,10 +170,8 @@ export class Preview {
 
   #addRepeat(item: ImportedSchedule): void {
     const { into, notes, options, target } = this.#parts;
-    const changed = withOverlap(item, options.overlap ?? "wait", into);
-    // With the option, the item already has this note.
-    if (changed === null && options.overlap === undefined) notes.add(noOverlapNote, item.id);
-    if (changed?.options.overlap === "wait") notes.add(texts.overlap);
+    const changed = options.overlap && withOverlap(item, options.overlap, into);
+    if ((changed?.options.overlap ?? "wait") === "wait") notes.add(texts.overlap);
     this.#repeats.set(item.id, `${formatRepeat(changed ?? item, target.defaults)};`);
   }
 

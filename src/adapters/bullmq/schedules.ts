@@ -113,11 +113,19 @@ function hasGeneratedId({ id, fields, job }: RedisSchedule): boolean {
 export const isGeneratedName = (name: string): boolean => /\/[0-9a-f]{8}$|(:[^:]*){4}$/.test(name);
 
 /** In BullMQ 5, `utc` overrides `tz`. BullMQ 6 stores `utc`, but ignores it. */
-function timingOf({ pattern, every, tz, utc }: Options, majorVersion: number): ScheduleTiming {
+function timingOf(repeat: Options, majorVersion: number, into: JobImport): ScheduleTiming {
+  const { pattern, every, tz, utc } = repeat;
   if (!pattern) return { everyMs: toNumber("every", every) };
   const zone = utc && majorVersion === 5 ? "UTC" : tz;
   const ownZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-  return { cron: `${pattern}`, timeZone: zone ? `${zone}` : ownZone };
+  const timing = { cron: `${pattern}`, timeZone: zone ? `${zone}` : ownZone };
+  const translated = into.translate(timing);
+  // BullMQ 5 takes some full ranges for "*", so such an expression may not run every day there.
+  if (majorVersion === 5 && translated.cron !== timing.cron && into.hasIneffectiveDays(timing.cron))
+    throw new Stays(
+      `one day field of ${JSON.stringify(pattern)} matches every day but is not "*", which BullMQ 5 and 6 interpret differently`,
+    );
+  return translated;
 }
 
 export function removalOf(id: string, { redis }: Context, isOld: boolean): string {
@@ -151,7 +159,7 @@ export function convertSchedule(schedule: RedisSchedule, context: Context): Sche
   if (hasJob && job.fields["data"] !== (template["data"] ?? "{}"))
     throw new Stays("the data of its next job differs from its template");
 
-  const timing = timingOf(all, isOld ? 5 : redis.majorVersion);
+  const timing = timingOf(all, isOld ? 5 : redis.majorVersion, into);
   const options = parseOptions((hasJob ? job.fields : fields)["opts"]);
   if (options["de"]) throw new Stays("it uses deduplication");
   const { rules, notes, backoff } = translateOptions(options, { ...target, isSchedule: true });
@@ -260,7 +268,7 @@ function replacementOf(schedule: RedisSchedule, context: Context): Replacement {
   const { rules } = translateOptions(jobOptions, { ...target, isSchedule: true });
   const repeat = { ...repeatOf(job), ...fields };
   // Only BullMQ 5 creates repeatable jobs.
-  const timing = timingOf(repeat, isOld ? 5 : redis.majorVersion);
+  const timing = timingOf(repeat, isOld ? 5 : redis.majorVersion, into);
   const options = withoutUndefined<RepeatOptions>({
     name: template["name"] || undefined,
     ...timing,
@@ -300,7 +308,7 @@ export function withOverlap(
 }
 
 export const noOverlapNote =
-  "A schedule with a `group` or a very long name cannot have `overlap`, so its runs can pile up";
+  'A schedule with a `group` or a very long name cannot have `overlap: "skip"`, so it gets "wait"';
 
 /** Returns the call that creates the schedule in a queue with these defaults. */
 export function formatRepeat(

@@ -90,10 +90,10 @@ return cjson.encode({
   scriptSchedule = call("GET", prefix .. "move:schedule"),
 })`;
 
-/** Arguments: a new source ID, and the flags. Returns the source ID, which never changes. */
+/** Arguments: a new source ID, two flags, and the limits. Returns the source ID, which never changes. */
 const saveState = `
 if call("HSETNX", moveState, "source", ARGV[1]) == 1 then call("HSET", moveState, "hasDigests", 1) end
-call("HSET", moveState, "paused", ARGV[2], "wrapped", ARGV[3])
+call("HSET", moveState, "paused", ARGV[2], "wrapped", ARGV[3], "limits", ARGV[4])
 return cjson.encode(call("HGET", moveState, "source"))`;
 
 /**

@@ -7,11 +7,11 @@ import {
   checkOptions,
   checkValue,
   fieldsOf,
+  type Replacements,
 } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
 import { AddManyError, BoatError } from "../errors.ts";
-import { warnOnce } from "../recipes/warnings.ts";
 import type { JobTrace } from "../tracing.ts";
 import type { Scheduled } from "../transaction.ts";
 import { bullmqJobOptions } from "./bullmq-options.ts";
@@ -71,24 +71,38 @@ const commitLimits = { jobs: 2000, bytes: 1 << 20 } as const;
 const addOptions = [...jobOptions, "failedWith", ...callOptions];
 const newJobFields = ["data", ...jobOptions];
 
-/**
- * @internal Validates the options passed to `queue` and returns the job defaults. Unknown options
- * cause a warning rather than an error, for compatibility with release 0.3.0, which ignored the
- * `options` argument.
- */
-export function checkDefaults(name: string, options: QueueOptions | undefined): JobDefaults {
+const defaultOptions = ["delayMs", ...ruleOptions];
+/** The advice for a job option that is passed to `queue` directly. */
+const misplacedDefaults: Replacements = {
+  ...Object.fromEntries(defaultOptions.map((name) => [name, `\`defaults: { ${name} }\``])),
+  defaultJobOptions: "`defaults`",
+};
+
+/** @internal Validates the options passed to `queue` and returns the job defaults. */
+export function checkDefaults(options: QueueOptions | undefined): JobDefaults {
   // Ignore non-objects, such as the index that `names.map(boat.queue)` passes.
   if (typeof options !== "object" || options === null) return {};
-  if (fieldsOf(options)?.every((field) => field === "defaults") !== true) {
-    const text = `queue(${JSON.stringify(name)}, options) ignores all options except \`defaults\`; pass them in \`defaults\`, or to \`work\` or \`add\``;
-    warnOnce("queue-options", text);
-  }
   const call = "queue";
+  checkFields(options, ["defaults"], call, "the options", misplacedDefaults);
   const { defaults = {} } = options;
-  checkFields(defaults, ["delayMs", ...ruleOptions], call, "`defaults`", bullmqJobOptions);
+  checkFields(defaults, defaultOptions, call, "`defaults`", bullmqJobOptions);
   checkJobRules(defaults, { call, hasId: false });
   checkJobTime(defaults, call);
   return { ...defaults };
+}
+
+/** If the call may be BullMQ's `add(name, data)`, the error for an unknown option says so. */
+function checkAddOptions(data: unknown, options: AddOptions): void {
+  try {
+    checkOptions(options, addOptions, "add", bullmqJobOptions);
+  } catch (error) {
+    const isOption = (field: string): boolean =>
+      addOptions.includes(field) || Object.hasOwn(bullmqJobOptions, field);
+    if (typeof data !== "string" || fieldsOf(options)?.every(isOption) !== false) throw error;
+    const advice =
+      "The first argument is the job's data; to name a job, call `add(data, { name })`";
+    throw argumentError(`${(error as Error).message}. ${advice}`);
+  }
 }
 
 /** @internal */
@@ -98,7 +112,7 @@ export async function addJob(
   options: AddOptions,
 ): Promise<AddedJob> {
   const call = "add";
-  checkOptions(options, addOptions, call, bullmqJobOptions);
+  checkAddOptions(data, options);
   const job = newJob(producer, { data, call }, options);
   const { failedWith, delayMs, runAt } = options;
   if (failedWith !== undefined) {

@@ -8,7 +8,6 @@
  */
 import { Cron, CronPattern } from "croner";
 import { quote } from "../errors.ts";
-import { type WarningCode, warnOnce } from "../recipes/warnings.ts";
 
 /**
  * The value range of each cron field, from seconds to day of the week. Both 0 and 7 mean Sunday.
@@ -28,50 +27,48 @@ const cronFields = [
  */
 const everyWeek = 0b11_1111;
 
+/** @internal Something in an expression that makes it run at other times than it suggests. */
+export type CronMistake = { readonly kind: "fields" | "step" | "days"; readonly text: string };
+
+/** @internal `standard` matches the times at which BullMQ 6 would run, and has no mistakes. */
+export type CronReading = { readonly standard: string; readonly mistakes: readonly CronMistake[] };
+
 /**
  * @internal Rewrites a cron expression in standard syntax, or returns it unchanged if it is already
  * standard. Throws if the expression is invalid.
  */
-export function toStandardCron(cron: string): string {
+export function readCron(cron: string): CronReading {
   const given = cron.trim().split(/\s+/);
-  if (given.length > 6 || given[0] === "" || given[0]!.startsWith("@")) return cron;
+  const mistakes: CronMistake[] = [];
+  if (given.length > 6 || given[0] === "" || given[0]!.startsWith("@"))
+    return { standard: cron, mistakes };
   // BullMQ aligns the fields to the right, so missing fields are added on the left.
   const padding = Array.from({ length: Math.max(0, 5 - given.length) }, () => "*");
-  const stepped = [...padding, ...given].map((text, at, { length }) =>
-    withStandardSteps(text, cronFields.at(at - length)!),
+  if (padding.length > 0) {
+    const text = `${quote(cron)} has too few fields. Write five: minute, hour, day of the month, month and day of the week`;
+    mistakes.push({ kind: "fields", text });
+  }
+  let fields = [...padding, ...given].map((text, at, { length }) =>
+    withStandardSteps(text, cronFields.at(at - length)!, mistakes),
   );
-  const standard = stepped.join(" ");
-  const isEveryDay = matchesEveryDayByEitherField(standard);
-  if (padding.length > 0)
-    warnOfMeaning(
-      "cron-fields",
-      { text: cron, meaning: standard },
-      "it has fewer than five fields",
-    );
-  if (isEveryDay)
-    warnOfMeaning(
-      "cron-days",
-      { text: cron, meaning: stepped.with(-3, "*").with(-1, "*").join(" ") },
-      'a day matches if either day field matches, unless one of them is "*". To restrict the days by one field only, use "*" in the other',
-    );
-  return standard === given.join(" ") ? cron : standard;
-}
-
-function warnOfMeaning(
-  code: WarningCode,
-  { text, meaning }: { readonly text: string; readonly meaning: string },
-  reason: string,
-): void {
-  warnOnce(code, `repeat: in \`cron\`, ${quote(text)} means ${quote(meaning)}, because ${reason}`);
+  if (hasIneffectiveDayField(fields.join(" "))) {
+    fields = fields.with(-3, "*").with(-1, "*");
+    const text = `${quote(cron)} would run every day, because a day matches if either day field matches. Write "*" in the day field that should not restrict the days, or in both to run every day`;
+    mistakes.push({ kind: "days", text });
+  }
+  const standard = fields.join(" ");
+  return { standard: standard === given.join(" ") ? cron : standard, mistakes };
 }
 
 /**
  * Normalizes the steps in one cron field. For example, "5/10" becomes "5-59/10". If a step is
- * larger than the field's range, the step is dropped and only the start value remains.
+ * larger than the field's range, the step is dropped and only the start value remains. Such
+ * a step is added to `mistakes`.
  */
 function withStandardSteps(
   text: string,
   { first, last, stepMax }: (typeof cronFields)[number],
+  mistakes: CronMistake[],
 ): string {
   const rewrite = (item: string): string => {
     const [, start, end, step] = /^([*?]|\w+)(-\w+)?\/(\d+)$/.exec(item) ?? [];
@@ -79,26 +76,26 @@ function withStandardSteps(
     const isWildcard = start === "*" || start === "?";
     if (Number(step) <= stepMax)
       return isWildcard || end !== undefined ? item : `${start}-${last}/${step}`;
-    const meaning = isWildcard ? `${first}` : start;
-    const reason =
-      "a step restarts at the end of its field's range. For a fixed interval, pass `everyMs`";
-    warnOfMeaning("cron-step", { text: item, meaning }, reason);
-    return meaning;
+    mistakes.push({
+      kind: "step",
+      text: `the step in ${quote(item)} is above ${stepMax}, but a step restarts at the end of its field's range. For a fixed interval, pass \`everyMs\``,
+    });
+    return isWildcard ? `${first}` : start;
   };
   return text.split(",").map(rewrite).join(",");
 }
 
 /**
- * Returns whether the expression restricts both day fields but still matches every day. If neither
+ * Returns whether one day field restricts the days, but the expression matches every day. If neither
  * the day of the month nor the day of the week is "*", cron runs on days that match either field. A
  * full range in one field, such as "1-31" or "1-7", therefore makes the other field irrelevant.
  * Users who write such an expression rarely want a daily run, and BullMQ 5 interprets the
  * expression differently.
  */
-function matchesEveryDayByEitherField(cron: string): boolean {
+function hasIneffectiveDayField(cron: string): boolean {
   const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(cron);
   if (starDOM || starDOW || useAndLogic) return false;
-  return day.every(Boolean) || dayOfWeek.every((weeks) => weeks === everyWeek);
+  return day.every(Boolean) !== dayOfWeek.every((weeks) => weeks === everyWeek);
 }
 
 /**

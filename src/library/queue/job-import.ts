@@ -10,6 +10,7 @@ import { encodeKey, encodeValue, type Value } from "../entry.ts";
 import { hasCode, racesLostError, racesMax } from "../errors.ts";
 import type { StoreSpace } from "../status.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
+import { readCron } from "./cron-expression.ts";
 import { failedSteps } from "./failed-jobs.ts";
 import { describeThrown } from "./job-errors.ts";
 import { findJob } from "./job-lookup.ts";
@@ -27,7 +28,7 @@ import {
   type Producer,
   scheduleStep,
 } from "./jobs.ts";
-import { checkTiming, nextRun, type ScheduleTiming } from "./schedule-times.ts";
+import { checkTiming, nextRun, type ScheduleTiming, translateTiming } from "./schedule-times.ts";
 import { newScheduleSteps, type RepeatOptions } from "./schedules.ts";
 
 /** @internal The options are final: the queue's defaults are not applied to them. */
@@ -117,6 +118,16 @@ export class JobImport {
   /** Returns `timing` in the form in which a schedule stores it. Throws if it is invalid. */
   normalize(timing: ScheduleTiming): ScheduleTiming {
     return checkTiming(timing, this.now());
+  }
+
+  /** Rewrites a timing that BullMQ accepts and `repeat` rejects, without changing its runs. */
+  translate(timing: ScheduleTiming): ScheduleTiming {
+    return translateTiming(timing);
+  }
+
+  /** Returns whether one day field of `cron` has no effect, because the other matches every day. */
+  hasIneffectiveDays(cron: string): boolean {
+    return readCron(cron).mistakes.some(({ kind }) => kind === "days");
   }
 
   async readSpace(): Promise<StoreSpace | null> {
@@ -242,7 +253,9 @@ export class JobImport {
   }
 
   #stepsOf(item: Imported): AnyTxnStep[] {
-    if (item.kind === "schedule") return newScheduleSteps(this.#producer, item);
+    // A batch that an earlier release has put on hold contains BullMQ's timing as it was written.
+    if (item.kind === "schedule")
+      return newScheduleSteps(this.#producer, { ...item, options: translateTiming(item.options) });
     const { keys } = this.#producer;
     const { id, data, options, addedAt, failures, lastError, runAt, failedAt } = item;
     checkJobId(keys, id, call);

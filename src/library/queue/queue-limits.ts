@@ -20,6 +20,7 @@ import { formatDue } from "../../operations/queues/timed-steps.ts";
 import { isWindowFull } from "../../operations/rate-window.ts";
 import {
   argumentError,
+  checkArgument,
   checkCount,
   checkFields,
   checkFlag,
@@ -27,10 +28,9 @@ import {
   checkTtl,
 } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn, type ReadOptions } from "../calls.ts";
-import { type Entry, encodeKey } from "../entry.ts";
+import { encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
-import { warnOnce } from "../recipes/warnings.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
 import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
@@ -38,12 +38,12 @@ import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
 
+/** The limits to pass to `setLimits`. A limit that is null is removed. */
+export type LimitChanges = { readonly [Name in keyof QueueLimits]?: QueueLimits[Name] | null };
+
 /** Options for `setLimits`. */
 export type SetLimitsOptions = CallOptions & {
-  /**
-   * If true, omitted limits are kept, atomically. If false, they are removed. By default, they are
-   * removed with a warning. To remove one limit, pass the others with `merge: false`.
-   */
+  /** If true, omitted limits are kept, atomically. If false, they are removed. Default: true. */
   readonly merge?: boolean;
 };
 
@@ -84,21 +84,18 @@ const listedGroupsMax = 100;
 const mergeAttemptsMax = 100;
 const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
 
-function checkLimits(limits: QueueLimits): QueueLimits {
+/** Validates the limits, and returns those that are set. */
+function checkLimits(limits: LimitChanges): QueueLimits {
   const call = "setLimits";
   checkFields(limits, [...countLimits, "bytesPerGroup", "rate"], call, "the limits");
   const checked: { -readonly [Name in keyof QueueLimits]: QueueLimits[Name] } = {};
-  for (const name of countLimits)
-    if (limits[name] !== undefined && limits[name] !== Number.POSITIVE_INFINITY)
-      checked[name] = checkCount(limits[name] ?? 0, { call, name }, queueLimitMax);
-  const { bytesPerGroup, rate } = limits;
-  if (bytesPerGroup !== undefined && bytesPerGroup !== Number.POSITIVE_INFINITY)
-    checked.bytesPerGroup = checkCount(
-      bytesPerGroup ?? 0,
-      { call, name: "bytesPerGroup" },
-      groupSizeMax,
-    );
-  if (rate === undefined) return checked;
+  for (const name of [...countLimits, "bytesPerGroup"] as const) {
+    const limit = limits[name] ?? Number.POSITIVE_INFINITY;
+    const max = name === "bytesPerGroup" ? groupSizeMax : queueLimitMax;
+    if (limit !== Number.POSITIVE_INFINITY) checked[name] = checkCount(limit, { call, name }, max);
+  }
+  const { rate = null } = limits;
+  if (rate === null) return checked;
   checkFields(rate, ["jobs", "windowMs"], call, "`rate`");
   const jobs = checkCount(rate.jobs ?? 0, { call, name: "rate.jobs" }, queueLimitMax);
   const windowMs = checkTtl(rate.windowMs ?? 0, { call, name: "rate.windowMs" })!;
@@ -109,39 +106,35 @@ function checkLimits(limits: QueueLimits): QueueLimits {
 export async function setLimits(
   calls: QueueCalls,
   keys: QueueKeys,
-  limits: QueueLimits,
+  limits: LimitChanges,
   options: SetLimitsOptions,
 ): Promise<void> {
   const call = "setLimits";
   const value = checkLimits(limits);
   checkOptions(options, ["merge", ...callOptions], call);
-  const { merge, ...rest } = options;
-  if (checkFlag(merge, { call, name: "merge" }) === true) {
-    const given = Object.entries(limits).filter(([, limit]) => limit !== undefined);
-    await mergeLimits(calls, keys, { ...Object.fromEntries(given), ...value }, rest);
+  const { merge = true, ...rest } = options;
+  if (!checkFlag(merge, { call, name: "merge" })) {
+    await calls.root.txn(writeOf(keys, value), rest);
     return;
   }
-  const write = writeOf(keys, value);
-  const steps = [{ get: keys.limits }, ...write.do];
-  const { results } = await calls.root.txn({ ...write, do: steps }, rest);
-  if (merge === false || Object.keys(limits).length === 0) return;
-  const previous = decodeLimits((results[0] as Entry | null)?.bytes);
-  const removed = Object.entries(previous).filter(([name]) => !(name in limits));
-  if (removed.length > 0)
-    warnOnce(
-      "limits-removed",
-      `${call} has removed ${JSON.stringify(Object.fromEntries(removed))} from the limits of queue ${JSON.stringify(keys.name)}; pass \`{ merge: true }\` to keep the limits that a call omits, or \`{ merge: false }\` to remove them without this warning`,
-    );
+  const given = Object.entries(limits).filter(([, limit]) => limit !== undefined);
+  const changes = { ...Object.fromEntries(given), ...value };
+  checkArgument(
+    Object.keys(changes).length > 0,
+    "no limit is given. To remove one limit, set it to null; to remove all, call `setLimits({}, { merge: false })`",
+    call,
+  );
+  await mergeLimits(calls, keys, changes, rest);
 }
 
 /**
  * @internal Atomically changes some of a queue's limits, and returns all of them. A limit that is
- * set to undefined in `changes` is removed.
+ * null or undefined in `changes` is removed.
  */
 export async function mergeLimits(
   { root }: QueueCalls,
   keys: QueueKeys,
-  changes: QueueLimits,
+  changes: LimitChanges,
   options: CallOptions,
 ): Promise<QueueLimits> {
   const key = keys.limits;

@@ -11,7 +11,7 @@ import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
 import type { GroupInfo } from "./queue-groups.ts";
 import type { BlockCause, QueueLimits } from "./queue-limits.ts";
-import type { Schedule } from "./schedules.ts";
+import { canFormGroup, type Schedule } from "./schedules.ts";
 
 /**
  * @internal The text for each cause of a blocked queue. `label` is the short form shown next to the
@@ -101,12 +101,15 @@ export function describeSelection(
   ].join(" ");
 }
 
-/** @internal */
-export function describeOverlap({ overlap, skipped = 0 }: Schedule): string | undefined {
-  if (overlap === undefined) return undefined;
+/** @internal Returns undefined for a schedule that has the default, and has never skipped a run. */
+export function describeOverlap(schedule: Schedule): string | undefined {
+  const { name, group, overlap, skipped = 0 } = schedule;
+  if (overlap === undefined) return "lets its runs overlap";
+  if (overlap === "wait" && skipped === 0) return undefined;
+  const count = `${skipped} skipped`;
+  if (!canFormGroup(name, group)) return `adds no job while its previous job waits; ${count}`;
   const rule = overlap === "skip" ? "skips a scheduled run" : "delays its next job";
-  const count = skipped === 0 && overlap === "wait" ? "" : `; ${skipped} skipped`;
-  return `${rule} while a run is unfinished${count}`;
+  return `${rule} while a run is unfinished; ${count}`;
 }
 
 /**

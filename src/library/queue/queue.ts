@@ -3,10 +3,9 @@
  * and administrative queries are in queue-admin.ts.
  */
 
-import { fieldsOf } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
+import { argumentError } from "../arguments.ts";
+import type { CallOptions } from "../calls.ts";
 import { type Host, sleep } from "../recipes/host.ts";
-import { warnOnce } from "../recipes/warnings.ts";
 import { isTraced, traced } from "../tracing.ts";
 import {
   type AddedJob,
@@ -35,9 +34,7 @@ import type { GroupSelector, JobSelector } from "./job-selector.ts";
 import type { Job, JobInfo } from "./job-types.ts";
 import {
   type JobDefaults,
-  type JobOptions,
   type JobTime,
-  jobOptions,
   keysOfQueue,
   type Producer,
   type QueueKeys,
@@ -46,7 +43,13 @@ import type { JobInput, OtherResult } from "./json-types.ts";
 import { type PauseOptions, pause, resume } from "./pauses.ts";
 import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-admin.ts";
 import { type GroupInfo, type GroupListOptions, listGroups } from "./queue-groups.ts";
-import { type QueueLimits, readLimits, type SetLimitsOptions, setLimits } from "./queue-limits.ts";
+import {
+  type LimitChanges,
+  type QueueLimits,
+  readLimits,
+  type SetLimitsOptions,
+  setLimits,
+} from "./queue-limits.ts";
 import {
   listSchedules,
   type RepeatOptions,
@@ -77,7 +80,7 @@ export class Queue<Data = unknown, Result = unknown> {
     this.name = name;
     this.#host = host;
     this.#keys = keysOfQueue(name);
-    this.#producer = { host, keys: this.#keys, defaults: checkDefaults(name, options) };
+    this.#producer = { host, keys: this.#keys, defaults: checkDefaults(options) };
   }
 
   /**
@@ -99,10 +102,11 @@ export class Queue<Data = unknown, Result = unknown> {
    */
   add(data: JobInput<Data>, options?: AddOptions): Promise<AddedJob>;
   async add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {
-    if (mayBeNameAndData(data, options, surplus)) {
-      const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. To name a job, call add(data, { name })`;
-      warnOnce("job-name", text);
-    }
+    if (surplus.length > 0)
+      throw argumentError(
+        "expected at most two arguments. Instead of `add(name, data, options)`, call `add(data, { name, ...options })`",
+        "add",
+      );
     return await addJob(this.#producer, data, options === undefined ? {} : options);
   }
 
@@ -237,14 +241,14 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Replaces the queue's limits, which apply across all of the queue's workers. Pass `{}` to remove
-   * the limits. With `merge: true`, only the given limits change.
+   * Sets limits that apply across all of the queue's workers. Omitted limits are kept, and `null`
+   * removes a limit. With `merge: false`, the given limits replace all others.
    *
    * Jobs that are held back by a limit stay in the "waiting" state. Lowering a limit does not
    * interrupt running jobs. Requires feature level 4, level 5 with `waitingPerGroup`, or level 6
    * with `bytesPerGroup`.
    */
-  setLimits(limits: QueueLimits, options: SetLimitsOptions = {}): Promise<void> {
+  setLimits(limits: LimitChanges, options: SetLimitsOptions = {}): Promise<void> {
     return setLimits(this.#host, this.#keys, limits, options).then(() =>
       forgetGroupLimits(this.#host),
     );
@@ -260,7 +264,8 @@ export class Queue<Data = unknown, Result = unknown> {
    * process can call it at startup.
    *
    * Workers add one job for each scheduled run. If several runs were missed while no worker was
-   * running, a single job is added for all the missed runs. Requires feature level 3.
+   * running, a single job is added for all the missed runs. By default, at most one job waits, and
+   * it starts after the previous one has finished. Requires feature level 3.
    */
   repeat(
     name: string,
@@ -331,26 +336,4 @@ export class Queue<Data = unknown, Result = unknown> {
   ): Promise<number> {
     return resolveJobs(this.#oneStore, this.#keys, { call: "discard", target: id }, options);
   }
-}
-
-/**
- * Returns whether a call to `add` looks like BullMQ's `add(name, data)`, with a string followed by
- * an object.
- *
- * If the object contains one of this library's options, the call is assumed to be a correct
- * `add(data, options)`. However, job data often has an `id` or `name` field too. `name` therefore
- * never counts as an option, and `id` counts only if its value equals the first argument.
- */
-function mayBeNameAndData(
-  data: unknown,
-  options: JobOptions | undefined,
-  surplus: readonly unknown[],
-): boolean {
-  if (typeof data !== "string" || typeof options !== "object" || options === null) return false;
-  if (surplus.length > 0) return true;
-  const known: readonly string[] = [...jobOptions, ...callOptions];
-  const hasOption = fieldsOf(options)?.some(
-    (field) => field !== "id" && field !== "name" && known.includes(field),
-  );
-  return !hasOption && options.id !== data && /^[A-Za-z_][\w .:/-]{0,63}$/.test(data);
 }

@@ -2,8 +2,7 @@
 import { storeLimits } from "../../operations/command.ts";
 import { argumentError, checkArgument, checkTtl, checkValue } from "../arguments.ts";
 import { quote, shorten } from "../errors.ts";
-import { warnOnce } from "../recipes/warnings.ts";
-import { nextCronTime, toStandardCron } from "./cron-expression.ts";
+import { nextCronTime, readCron } from "./cron-expression.ts";
 
 /** The times at which a schedule adds jobs. Set either `cron` or `everyMs`. */
 export type ScheduleTiming = {
@@ -12,7 +11,10 @@ export type ScheduleTiming = {
    * week, or six with seconds first.
    */
   readonly cron?: string;
-  /** The time zone in which `cron` is evaluated, such as "Europe/Berlin". Default: "UTC". */
+  /**
+   * The time zone in which `cron` is evaluated, such as "Europe/Berlin". Ambiguous abbreviations,
+   * such as "BST", are rejected. Default: "UTC".
+   */
   readonly timeZone?: string;
   /**
    * The interval between runs in milliseconds, at least 100. The first run is one interval after
@@ -57,6 +59,7 @@ export function checkTiming(
     call,
   );
   const zone = timeZone === undefined ? "UTC" : timeZone;
+  checkUnambiguous(zone);
   checkValue(
     zone,
     isTimeZone(zone),
@@ -65,8 +68,11 @@ export function checkTiming(
   );
   let next: number | null;
   let standard: string;
+  let mistake: string | undefined;
   try {
-    standard = toStandardCron(cron);
+    const reading = readCron(cron);
+    mistake = reading.mistakes[0]?.text;
+    standard = reading.standard;
     next = nextCronTime(standard, zone, now);
   } catch (error) {
     throw argumentError(
@@ -74,8 +80,8 @@ export function checkTiming(
       call,
     );
   }
+  checkArgument(mistake === undefined, `\`cron\` is invalid: ${mistake}`, call);
   checkArgument(next !== null, `\`cron\` ${quote(cron)} does not match any future day`, call);
-  warnOfAbbreviation(zone);
   return { cron: standard, timeZone: zone };
 }
 
@@ -98,16 +104,35 @@ const meantZones: Readonly<Record<string, readonly string[]>> = {
   SST: ["Asia/Singapore", "Pacific/Pago_Pago"],
 };
 
-function warnOfAbbreviation(timeZone: string): void {
-  const abbreviation = timeZone.toUpperCase();
-  if (!Object.hasOwn(meantZones, abbreviation)) return;
-  const resolved = new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone;
-  // Some runtimes treat EST and MST as fixed-offset zones. All other abbreviations resolve to a
-  // region name that contains a slash, such as "America/Chicago".
-  const taken = resolved.includes("/") ? resolved : `${resolved} without daylight saving time`;
-  const names = meantZones[abbreviation]!.map(quote).join(" or ");
-  const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous and is interpreted as ${taken}. Use the full zone name, such as ${names}`;
-  warnOnce("ambiguous-time-zone", text);
+const isAmbiguous = (timeZone: string): boolean =>
+  typeof timeZone === "string" && Object.hasOwn(meantZones, timeZone.toUpperCase());
+
+function checkUnambiguous(timeZone: string): void {
+  if (!isAmbiguous(timeZone)) return;
+  const names = meantZones[timeZone.toUpperCase()]!.map(quote).join(" or ");
+  const text = `\`timeZone\` ${quote(timeZone)} is ambiguous. Use the full zone name, such as ${names}`;
+  throw argumentError(text, "repeat");
+}
+
+/** The abbreviations that some runtimes do not resolve to a region. They have a fixed offset. */
+const fixedZones: Readonly<Record<string, string>> = { EST: "Etc/GMT+5", MST: "Etc/GMT+7" };
+
+/**
+ * @internal Returns a timing that `checkTiming` accepts, and that has the same runs as `timing` has
+ * in BullMQ 6. A timing that BullMQ cannot run either is left for `checkTiming` to reject.
+ */
+export function translateTiming<Timing extends ScheduleTiming>(timing: Timing): Timing {
+  const { cron, timeZone } = timing;
+  if (cron === undefined) return timing;
+  try {
+    const { standard, mistakes } = readCron(cron);
+    const translated = { ...timing, cron: mistakes.length === 0 ? cron : standard };
+    if (timeZone === undefined || !isAmbiguous(timeZone)) return translated;
+    const resolved = new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone;
+    return { ...translated, timeZone: fixedZones[resolved] ?? resolved };
+  } catch {
+    return timing;
+  }
 }
 
 function isTimeZone(timeZone: string): boolean {

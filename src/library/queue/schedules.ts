@@ -12,6 +12,7 @@
  */
 
 import { describeValue } from "../../base/describe-value.ts";
+import { ifSupported } from "../../connection/features.ts";
 import { groupOf } from "../../operations/queues/job-record.ts";
 import {
   groupOfSchedule,
@@ -20,19 +21,19 @@ import {
   readyPrefix,
   timedNameKey,
 } from "../../operations/queues/queue-keys.ts";
+import { groupBytesMax } from "../../operations/queues/timed-steps.ts";
 import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
-import { type Entry, encodeKey } from "../entry.ts";
+import { type Entry, encodeKey, isLongerThan } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Host } from "../recipes/host.ts";
 import { notReserved, type Reservable, reserve } from "../recipes/reservations.ts";
-import { warn } from "../recipes/warnings.ts";
 import type { JobTrace } from "../tracing.ts";
 import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { bullmqJobOptions } from "./bullmq-options.ts";
 import { signalStep } from "./job-changes.ts";
-import { completedJob, findJob } from "./job-lookup.ts";
+import { findJob } from "./job-lookup.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
 import {
   attemptLimit,
@@ -66,9 +67,9 @@ import {
  * What to do when a scheduled run is due while an earlier job of the same schedule is still
  * waiting, delayed or running:
  *
- * - "allow": add a job anyway.
- * - "skip": do not add a job.
  * - "wait": add a job that starts after the earlier one finishes, unless a job is already waiting.
+ * - "skip": do not add a job.
+ * - "allow": add a job anyway.
  */
 export type Overlap = "allow" | "skip" | "wait";
 
@@ -79,8 +80,10 @@ export type RepeatOptions = ScheduleTiming &
     /** The `name` of the jobs that the schedule adds. Default: the jobs have no name. */
     readonly name?: string;
     /**
-     * How to handle overlapping runs. Default: "allow". The other values cannot be combined with
-     * `group`, and require feature level 4.
+     * How to handle overlapping runs. Default: "wait". With a `group`, or a schedule name above 246
+     * bytes, "wait" adds no job while the previous one is waiting or delayed, but the next job can
+     * start while the previous one runs, and "skip" is not available. "wait" and "skip" require
+     * feature level 4.
      */
     readonly overlap?: Overlap;
   };
@@ -109,6 +112,11 @@ export type Schedule<Data = unknown> = ScheduleTiming & {
 type ScheduleRecord = {
   readonly timing: ScheduleTiming;
   readonly rules: Partial<JobRecord> & { readonly overlap?: Schedule["overlap"] };
+  /**
+   * Replaces `rules.overlap` if the schedule's jobs cannot form a group of their own. The store
+   * then does not keep them apart, so `runTrigger` looks up the previous job before it adds one.
+   */
+  readonly checksPrevious?: true | undefined;
   readonly nextAt: number | null;
   readonly lastAt?: number | undefined;
   readonly skipped?: number | undefined;
@@ -126,7 +134,7 @@ type ScheduleRecord = {
 };
 
 /** The validated arguments of `repeat`. `json` is the job data. */
-type Definition = Pick<ScheduleRecord, "timing" | "rules" | "trace"> & {
+type Definition = Pick<ScheduleRecord, "timing" | "rules" | "checksPrevious" | "trace"> & {
   readonly name: string;
   readonly json: string;
 };
@@ -183,13 +191,14 @@ function replaceSteps(
   ];
 }
 
-function checkOverlap(
-  name: string,
-  { overlap = "allow", group }: RepeatOptions,
-): Schedule["overlap"] {
+/** @internal Returns whether a schedule's jobs can form a group that runs one job at a time. */
+export const canFormGroup = (name: string, group: string | undefined): boolean =>
+  group === undefined && !isLongerThan(groupOfSchedule(name), groupBytesMax);
+
+function checkOverlap(name: string, { overlap = "wait", group }: RepeatOptions): Overlap {
   const call = "repeat";
-  if (overlap === "allow") return undefined;
-  if (overlap !== "skip" && overlap !== "wait")
+  if (overlap === "wait" || overlap === "allow") return overlap;
+  if (overlap !== "skip")
     throw fieldError(
       { call, name: "overlap" },
       `"allow", "skip" or "wait", not ${describeValue(overlap)}`,
@@ -197,7 +206,7 @@ function checkOverlap(
   const reason = "the runs of such a schedule form their own group";
   checkArgument(
     group === undefined,
-    `pass either \`group\` or \`overlap\`, not both: ${reason}`,
+    `pass either \`group\` or \`overlap: "skip"\`, not both: ${reason}`,
     call,
   );
   checkGroup(name, { call, name: "name" }, groupOfSchedule);
@@ -215,9 +224,16 @@ export async function setSchedule(
 ): Promise<{ changed: boolean; nextAt: number | null }> {
   const { host, keys } = producer;
   const definition = checkSchedule(producer, schedule, options);
-  return await traceAdd({ keys, operation: "create", name: options.name }, (trace) =>
-    writeWithRetries(host, keys, { ...definition, trace }, limitsIn(options)),
-  );
+  return await traceAdd({ keys, operation: "create", name: options.name }, async (trace) => {
+    const write = (one: Definition) =>
+      writeWithRetries(host, keys, { ...one, trace }, limitsIn(options));
+    if (options.overlap !== undefined) return await write(definition);
+    // Below feature level 4, the store cannot keep runs apart, so the default is "allow".
+    return (
+      (await ifSupported(write(definition))) ??
+      (await write(checkSchedule(producer, schedule, { ...options, overlap: "allow" })))
+    );
+  });
 }
 
 type NewSchedule = Pick<ScheduleRecord, "data" | "nextAt" | "lastAt"> & {
@@ -231,8 +247,8 @@ export function newScheduleSteps(
   { id: name, data, options, nextAt, lastAt }: NewSchedule,
 ): AnyTxnStep[] {
   const { keys } = producer;
-  const { timing, rules } = checkSchedule(producer, { name, data }, options);
-  const after = { timing, rules, nextAt, lastAt, data };
+  const { timing, rules, checksPrevious } = checkSchedule(producer, { name, data }, options);
+  const after = { timing, rules, checksPrevious, nextAt, lastAt, data };
   return [...replaceSteps(keys, name, { before: null, after }), signalStep(keys, {})];
 }
 
@@ -258,15 +274,21 @@ function checkSchedule(
   const timing = checkTiming(options, unixMs());
   const overlap = checkOverlap(name, options);
   const { group: _group, ...withoutGroup } = defaults;
-  const all = withDefaults(options, overlap === undefined ? defaults : withoutGroup);
-  const rules = { ...checkJobRules(all, { call, hasId: false }), overlap };
+  // An `overlap` that the call itself passes takes precedence over the queue's default group.
+  const dropsGroup = options.overlap !== undefined && overlap !== "allow";
+  const all = withDefaults(options, dropsGroup ? withoutGroup : defaults);
+  const checksPrevious = (overlap === "wait" && !canFormGroup(name, all.group)) || undefined;
+  const rules = {
+    ...checkJobRules(all, { call, hasId: false }),
+    overlap: overlap === "allow" || checksPrevious ? undefined : overlap,
+  };
   const json = checkJobData(keys, data, call);
   encodeJob(
     { id: jobIdOf(name, 0), failures: 0, expiries: 0, ...rules, schedule: name, addedAt: unixMs() },
     json,
     call,
   );
-  return { name, timing, rules, json };
+  return { name, timing, rules, checksPrevious, json };
 }
 
 async function writeWithRetries(
@@ -308,14 +330,15 @@ async function writeWithRetries(
 async function writeSchedule(
   root: KeyCalls,
   keys: QueueKeys,
-  { name, timing, rules, json, trace }: Definition,
+  { name, timing, rules, checksPrevious, json, trace }: Definition,
   limits: CallOptions,
 ): Promise<{ changed: boolean; nextAt: number | null } | null> {
   const key = keys.repeat + name;
   const entry = await root.get(key, limits);
   const before = parseSchedule(entry);
   const keepsTiming = before !== null && isSame(before.timing, timing);
-  if (keepsTiming && isSame(before.rules, rules) && JSON.stringify(before.data) === json)
+  const keepsRules = isSame(before?.rules, rules) && before?.checksPrevious === checksPrevious;
+  if (keepsTiming && keepsRules && JSON.stringify(before.data) === json)
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
@@ -325,7 +348,7 @@ async function writeSchedule(
   const last = timing.cron === undefined ? now : (lastAt ?? now);
   const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
-  const after = { timing, rules, nextAt, lastAt, skipped, data: JSON.parse(json) };
+  const after = { timing, rules, checksPrevious, nextAt, lastAt, skipped, data: JSON.parse(json) };
   const steps = replaceSteps(keys, name, { before, after });
   const change = {
     if: [{ key, revision: entry?.revision ?? 0 }],
@@ -355,7 +378,7 @@ export async function listSchedules(
     const record = parseSchedule(entry);
     if (record === null) return [];
     const { timing, rules, data, nextAt, lastAt, skipped = 0 } = record;
-    const { group, overlap } = rules ?? {};
+    const { group, overlap = record.checksPrevious && "wait" } = rules ?? {};
     const name = entry.key.slice(keys.repeat.length);
     const jobName = nameOf(rules ?? {});
     return {
@@ -447,28 +470,34 @@ export async function runTrigger(
       return isSettled(await commit(replaceSteps(keys, name, { before, after })));
   }
   const nextAt = nextRun(before.timing, { last: at, now });
-  const job = jobOfSchedule(before, { id: jobIdOf(name, at), name, now });
-  const previousId = jobIdOf(name, before.lastAt ?? 0);
-  const added = await commit(
-    [
-      ...replaceSteps(keys, name, { before, after: { ...record, nextAt, lastAt: at } }),
-      scheduleStep(keys, job, { value: job, delayMs: 0 }),
-      { get: keys.id + previousId },
-    ],
-    overlapConditions(keys, job),
-  );
-  if (job.overlap === undefined) {
-    const previous = added.succeeded ? (added.results.at(-1) as Entry | null) : null;
-    if (previous !== null && completedJob(previous) === null)
-      await warnOfPileUp(root, keys, { name, previousId, now, periodMs: (nextAt ?? at) - at });
-    return isSettled(added);
+  if (!(await waitsForPrevious(root, keys, name, before))) {
+    const job = jobOfSchedule(before, { id: jobIdOf(name, at), name, now });
+    const added = await commit(
+      [
+        ...replaceSteps(keys, name, { before, after: { ...record, nextAt, lastAt: at } }),
+        scheduleStep(keys, job, { value: job, delayMs: 0 }),
+      ],
+      overlapConditions(keys, job),
+    );
+    if (job.overlap === undefined || added.succeeded || !isSettled(added)) return isSettled(added);
   }
-  if (added.succeeded || !isSettled(added)) return added.succeeded;
   // The job was not added, either because an earlier run is still unfinished or because another
   // worker has already advanced the schedule. In the first case, the transaction below records this
   // run as skipped. In the second case, it fails and records nothing.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
+}
+
+/** Returns whether the schedule has `checksPrevious`, and its last job is waiting or delayed. */
+async function waitsForPrevious(
+  root: KeyCalls,
+  keys: QueueKeys,
+  name: string,
+  { checksPrevious, lastAt }: ScheduleRecord,
+): Promise<boolean> {
+  if (checksPrevious !== true || lastAt === undefined) return false;
+  const { job } = await findJob(root, keys, jobIdOf(name, lastAt), {});
+  return job?.place === "queued";
 }
 
 /** @internal Returns the job for one run of the schedule `name`. */
@@ -497,39 +526,4 @@ export function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition
   const noneWaits = { prefix: readyPrefix(keys, group), exists: false };
   const noneRuns = { prefix: placePrefix(keys, group), exists: false };
   return job.overlap === "wait" ? [noneWaits] : [noneWaits, noneRuns];
-}
-
-/**
- * For each `Queue` (identified by its keys object), the schedules for which an overlap warning was
- * already issued.
- */
-const warnedSchedules = new WeakMap<QueueKeys, Set<string>>();
-
-type AddedRun = Readonly<Record<"now" | "periodMs", number>> & {
-  readonly name: string;
-  readonly previousId: string;
-};
-
-/** Warns, once per schedule, if the job from the previous run has not finished yet. */
-async function warnOfPileUp(
-  root: KeyCalls,
-  keys: QueueKeys,
-  { name, previousId, now, periodMs }: AddedRun,
-): Promise<void> {
-  const warned = warnedSchedules.get(keys) ?? new Set<string>();
-  warnedSchedules.set(keys, warned);
-  if (warned.has(name)) return;
-  const { job } = await findJob(root, keys, previousId, {});
-  if (job?.place !== "queued" && job?.place !== "running") return;
-  // Do not warn if the previous job was added very recently. After downtime, a worker may add the
-  // job for a missed run just before the next run is due, so an overlap is normal.
-  const ageMs = now - (job.record.addedAt ?? 0);
-  if (ageMs < periodMs / 2 || warned.has(name)) return;
-  warned.add(name);
-  warn(
-    "schedule-overlap",
-    `schedule ${JSON.stringify(name)} in queue ${JSON.stringify(keys.name)} added a job while its previous job ` +
-      `${job.place === "running" ? "is still running" : "is still waiting"}, so its jobs may pile up or run concurrently. ` +
-      'To prevent that, pass `overlap: "skip"` or `"wait"` to `repeat`',
-  );
 }

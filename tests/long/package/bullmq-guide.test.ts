@@ -207,14 +207,13 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
       "will be paused",
       "`defaults: { attempts: 2 }`",
       "dropped as a duplicate",
-      "cannot have `overlap`",
       "sees only the backoffs",
     ])
       expect(dry.notes).toContainEqual(containing(text));
-    const [first, second] = await queue.schedules();
-    expect(first.overlap).toBeUndefined();
+    const schedules = await queue.schedules();
+    expect(schedules.map(({ overlap }) => overlap)).toEqual(["wait", "wait"]);
     await run(dry.preview.afterMove.join(""), { queue });
-    expect(await queue.schedules()).toEqual([{ ...first, overlap: "wait", skipped: 0 }, second]);
+    expect(await queue.schedules()).toEqual(schedules);
     const work = (_, { backoffFor }) =>
       ["running", "unique", "other"].map((name) => backoffFor({ name }));
     expect(
@@ -241,41 +240,52 @@ describe.skipIf(isSkipped).each(versions)("BullMQ %d", (version, bullmq) => {
     expect(dry).toMatchObject({ moved: 1, left: [], preview: { bytes } });
   });
 
-  test("a move warns before the first job moves, unless the preview's limits are set", async () => {
+  test("a move copies the global limits before the first job, and only once", async () => {
     const { bull, queue, move } = newQueues();
     await bull.add("a", 0);
     await bull.setGlobalConcurrency(3);
+    await bull.setGlobalRateLimit(2, hourMs);
     await queue.setLimits({ runningPerGroup: 2 });
-    const events = captureWarnings();
-    const { preview } = await move({ dryRun: true });
-    await moveQueue(
-      await withHook(bull, (at) => at === "before claim 1" && events.push(at)),
-      queue,
-    );
-    await run(preview.beforeMove[0], { queue });
+    let limits = null;
+    const look = async (at) => {
+      if (at === "before claim 1") limits = await queue.limits();
+    };
+    await moveQueue(await withHook(bull, look), queue);
+    expect(limits).toEqual({ running: 3, runningPerGroup: 2, rate: { jobs: 2, windowMs: hourMs } });
+
+    await queue.setLimits({ running: 9, rate: null });
     await move();
-    expect(events).toEqual([containing("Pass `running: 3`"), "before claim 1"]);
-    expect(await queue.limits()).toEqual({ running: 3, runningPerGroup: 2 });
+    expect(await queue.limits()).toEqual({ running: 9, runningPerGroup: 2 });
   });
 
-  test("a worker's active limiter stops the guide's script, and makes a move warn", async () => {
+  test("a move changes nothing while the new queue has a higher limit", async () => {
+    const queues = newQueues();
+    const { bull, queue, move } = queues;
+    await bull.add("a", 0);
+    await bull.pause();
+    await bull.setGlobalConcurrency(3);
+    await bull.setGlobalRateLimit(2, hourMs);
+    await queue.setLimits({ running: 4 });
+    const before = await contentsOf(bull);
+    expect((await move({ dryRun: true })).notes[0]).toContain("Pass `running: 3`");
+    expect((await errorOf(move())).message).toContain("Pass `running: 3`");
+    expect(await contentsOf(bull)).toEqual(before);
+    await queue.setLimits({ running: 3 });
+    expect((await previewAndMove(queues)).moved).toBe(1);
+  });
+
+  test("a worker's active limiter stops a move until the new queue has a rate", async () => {
     const { bull, queue, move, startWorker } = newQueues();
     await bull.addBulk([0, 1].map((data) => ({ name: "a", data, opts: { backoff: 5 } })));
     const limiter = { max: 1, duration: hourMs };
     await startWorker(null, { limiter }).getNextJob("token", { block: false });
-    const steps = script.slice(
-      script.indexOf("const options"),
-      script.indexOf("await bullQueue.close"),
-    );
-    const scope = { moveQueue, bullQueue: bull, queue, console: { log() {} } };
-    const runScript = () => run(steps.replace("dryRun: true,", ""), scope);
-    expect((await errorOf(runScript())).message).toContain("`limiter` is active");
-    expect((await queue.counts()).waiting).toBe(0);
-    const warnings = captureWarnings();
-    const { notes } = await move();
-    await run(`await ${/`(queue\.setLimits.*?)`/.exec(notes[0])[1]}`, { queue, ...limiter });
-    await runScript();
-    expect(warnings).toEqual([containing("`limiter` is active")]);
+    const before = await contentsOf(bull);
+    expect((await move({ dryRun: true })).preview.needsRate).toBe(true);
+    const { message } = await errorOf(move());
+    expect(message).toContain("`limiter` is active");
+    expect(await contentsOf(bull)).toEqual(before);
+    await run(`await ${/`(queue\.setLimits.*?)`/.exec(message)[1]}`, { queue, ...limiter });
+    expect((await move()).moved).toBe(1);
   });
 
   test("a failed call gives its notes, and so do the preview and the call that follow it", async () => {

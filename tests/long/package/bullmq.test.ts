@@ -147,7 +147,7 @@ describe.skipIf(isSkipped).each(versions)(
       expect([moved, left, progress.at(-1)]).toEqual([9, [], 9]);
       expect(notes.toSorted()).toEqual([
         containing("BullMQ accepts the `jobId` of a moved job again"),
-        "The global concurrency is not moved. Pass `running: 4` to `setLimits`.",
+        `BullMQ's global limits are copied: {"running":4}.`,
         'Without `removeOnComplete`, completed jobs are now kept for five minutes at most. Affected: 8 ("large", "a", "b").',
         containing('case "b": return 500 * 2 ** (job.attempt - 1);'),
         containing("by count (9) has no equivalent. Completed jobs are kept for 60000 ms"),
@@ -497,6 +497,21 @@ describe.skipIf(isSkipped).each(versions)(
         changed: false,
         nextAt: nextOf.yearly,
       });
+    });
+
+    test("a scheduler whose timing `repeat` would reject keeps its next run", async () => {
+      const { bull, queue, move } = newQueues();
+      await bull.upsertJobScheduler("fields", { pattern: "3 1 1 *", tz: "UTC" });
+      await bull.upsertJobScheduler("step", { pattern: "*/90 3 1 1 *", tz: "UTC" });
+      await bull.upsertJobScheduler("zone", { pattern: yearly, tz: "EST" });
+      const nextOf = new Map((await bull.getJobSchedulers()).map(({ key, next }) => [key, next]));
+      const { preview } = await move({ dryRun: true });
+
+      expect(await move()).toMatchObject({ moved: 3, left: [] });
+      const moved = await queue.schedules();
+      expect(new Map(moved.map(({ name, nextAt }) => [name, nextAt]))).toEqual(nextOf);
+      await AsyncFunction("queue", preview.afterMove.join(""))(queue);
+      expect(await queue.schedules()).toEqual(moved);
     });
 
     test("a scheduler with `utc` keeps the time zone in which BullMQ runs it", async () => {

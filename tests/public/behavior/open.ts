@@ -21,13 +21,12 @@ test.embedded(
 
 test.embedded.long(
   "a folder has one user at a time, and keeps its keys, jobs and schedules across a restart",
-  async (t) => {
-    t.warnings.expect("job-name");
+  async () => {
     const options = { data: temporaryFolder(), ...quiet };
     const first = await open(options);
     const { revision } = await first.put("k", "v", { ttlMs: 3_600_000 });
     const { token } = await first.lock("l", { ttlMs: 60_000 });
-    await first.queue("q").add("data", { id: "a" });
+    await first.queue("q").add("data", { id: "a", delayMs: 0 });
     await first.queue("q").repeat("nightly", 0, { cron: "0 3 1 1 *" });
     expect((await errorOf(open(options))).code).toBe("folder-locked");
     await first.dispose();
@@ -47,11 +46,10 @@ test.embedded.long(
 
 test.embedded.long(
   "`restoreIfEmpty` brings back the last write on a new disk, and revisions keep growing",
-  async (t) => {
-    t.warnings.expect("job-name");
+  async () => {
     const options = { backup: temporaryFolder(), restoreIfEmpty: true, ...quiet };
     const first = await open({ data: temporaryFolder(), ...options });
-    await first.queue("q").add("data", { id: "a" });
+    await first.queue("q").add("data", { id: "a", delayMs: 0 });
     const { revision } = await first.put("k", "last");
     await first.dispose();
 

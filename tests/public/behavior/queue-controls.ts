@@ -1,5 +1,6 @@
 /** Pausing, limits, groups, schedules and changes to many jobs at once. */
 import { expect } from "bun:test";
+import { releaseNames } from "../../../scripts/shared/releases.ts";
 import { library } from "../build.ts";
 import { collect, none, silent } from "../jobs.ts";
 import { errorOf, gate, test, times } from "../suite.ts";
@@ -8,6 +9,7 @@ const odd = "ü~%/";
 const idsOf = (jobs: readonly { id: string }[]) => jobs.map(({ id }) => id);
 
 test("`setLimits` replaces all limits, and `limits` and `summary` report them", async (t) => {
+  t.wrongResult(releaseNames, "Even without `merge: false`, the omitted limits were removed.");
   const queue = t.boat.queue("q");
   const limits = { running: 20, runningPerGroup: 2, rate: { jobs: 10, windowMs: 1000 } };
   await queue.setLimits(limits);
@@ -15,10 +17,14 @@ test("`setLimits` replaces all limits, and `limits` and `summary` report them", 
     limits,
     limits,
   ]);
-  t.warnings.expect("limits-removed");
-  await queue.setLimits({ running: 1, runningPerGroup: Number.POSITIVE_INFINITY });
+  await queue.setLimits({ running: 8 });
+  expect(await queue.limits()).toEqual({ ...limits, running: 8 });
+  await queue.setLimits(
+    { running: 1, runningPerGroup: Number.POSITIVE_INFINITY },
+    { merge: false },
+  );
   expect(await queue.limits()).toEqual({ running: 1 });
-  await queue.setLimits({});
+  await queue.setLimits({}, { merge: false });
   expect([await queue.limits(), await queue.summary()]).toStrictEqual([
     {},
     { ...none, completed: 0, isPaused: false, oldestWaitingMs: 0 },

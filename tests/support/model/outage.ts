@@ -153,7 +153,7 @@ class OutageRun {
       priority: choose(random, priorities),
     });
     testbed.await(this.#queue.addMany(Array.from({ length: jobs }, newJob) as never));
-    testbed.await(this.#queue.setLimits(limits));
+    testbed.await(this.#queue.setLimits(limits, { merge: false }));
     if (overlap !== null) {
       // The schedule's first job is added before the store fills up.
       testbed.await(this.#queue.pause());

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "bun:test";
 import { Backoffs } from "../../../src/adapters/bullmq/backoffs.ts";
 import { convertJob } from "../../../src/adapters/bullmq/jobs.ts";
-import { describeMissingLimits, translateLimits } from "../../../src/adapters/bullmq/limits.ts";
+import { formatLimits, planLimits, translateLimits } from "../../../src/adapters/bullmq/limits.ts";
 import { Notes } from "../../../src/adapters/bullmq/notes.ts";
 import { convertSchedule, formatRepeat } from "../../../src/adapters/bullmq/schedules.ts";
 import { JobImport } from "../../../src/library/queue/job-import.ts";
@@ -152,16 +152,40 @@ test.each([
   expect(translateLimits(meta)).toEqual(limits);
 });
 
+const twoPerSecond = { max: "2", duration: "1000" };
+const rateOf = (jobs, windowMs) => ({ rate: { jobs, windowMs } });
+const plan = (meta, limits, { state = {}, isPaused = false } = {}) =>
+  planLimits({ meta, state }, { limits, isPaused: async () => isPaused });
+
 test.each([
-  [{ concurrency: "2" }, { running: 2 }, 0],
-  [{ concurrency: "2" }, { running: 3 }, 1],
-  [{ concurrency: "0" }, {}, 1],
-  [{ max: "0", duration: "1000" }, {}, 1],
-  [{ max: "2", duration: "1000" }, {}, 1],
-  [{ max: "2", duration: "1000" }, { rate: { jobs: 1, windowMs: 500 } }, 0],
-  [{ max: "2", duration: "1000" }, { rate: { jobs: 2, windowMs: 500 } }, 1],
-])("with the global limits %j and our limits %j, %d are missing", (meta, own, count) => {
-  expect(describeMissingLimits(meta, own).length).toBe(count);
+  [{ concurrency: "2" }, { running: 2 }, {}, 0],
+  [{ concurrency: "2" }, { running: 3 }, {}, 1],
+  [{ concurrency: "0" }, {}, {}, 1],
+  [{ max: "0", duration: "1000" }, {}, {}, 1],
+  [twoPerSecond, { running: 5 }, rateOf(2, 1000), 0],
+  [{ ...twoPerSecond, concurrency: "2" }, rateOf(1, 500), { running: 2 }, 0],
+  [twoPerSecond, rateOf(2, 500), {}, 1],
+  [twoPerSecond, rateOf(120, 60_000), {}, 1],
+])(
+  "with the global limits %j and our limits %j, a move copies %j and has %d obstacles",
+  async (meta, own, missing, count) => {
+    expect(await plan(meta, own)).toEqual({
+      missing,
+      obstacles: Array(count).fill(expect.any(String)),
+    });
+  },
+);
+
+test("a global limit of 0 is no obstacle if the new queue is paused", async () => {
+  expect((await plan({ concurrency: "0" }, {}, { isPaused: true })).obstacles).toEqual([]);
+});
+
+test("a later move copies the global limits only if they have changed", async () => {
+  const state = { limits: formatLimits(twoPerSecond) };
+  expect((await plan(twoPerSecond, {}, { state })).missing).toEqual({});
+  expect((await plan({ ...twoPerSecond, max: "3" }, {}, { state })).missing).toEqual(
+    rateOf(3, 1000),
+  );
 });
 
 test("notes about jobs do not crowd out a note about the queue", () => {
@@ -180,7 +204,8 @@ test("a `repeat` call states a priority of 0 only if the queue has another defau
 });
 
 describe("a scheduler", () => {
-  const into = { now: () => now, nextRun: JobImport.prototype.nextRun };
+  const { nextRun, translate, hasIneffectiveDays } = JobImport.prototype;
+  const into = { now: () => now, nextRun, translate, hasIneffectiveDays };
   const daily = { pattern: "0 9 * * *", tz: "Europe/Berlin" };
   const nineInBerlin = Date.parse("2030-01-16T08:00:00Z");
 
@@ -209,6 +234,14 @@ describe("a scheduler", () => {
   ])("with `utc` in BullMQ %d runs in %s", (majorVersion, timeZone, nextAt) => {
     const { options } = convertScheduler(daily, nextAt, { repeat: { utc: true }, majorVersion });
     expect(options.timeZone).toBe(timeZone);
+  });
+
+  test("with an ineffective day field runs daily as in BullMQ 6, but stays in BullMQ 5", () => {
+    const timing = { ...daily, pattern: "0 9 1-31 * WED" };
+    expect(convertScheduler(timing, nineInBerlin).options.cron).toBe("0 9 * * *");
+    expect(() => convertScheduler(timing, nineInBerlin, { majorVersion: 5 })).toThrow(
+      "interpret differently",
+    );
   });
 
   test("whose last run was promoted can be moved after its next run", () => {

@@ -57,7 +57,7 @@ test.each([
 ])("a job waits for an earlier job of its key, which %s", async (_, reason, setup) => {
   const { fails = false, pauses = false, limit, jobs = [] } = setup;
   const queue = t.boat.queue("q");
-  await queue.setLimits({ runningPerGroup: limit });
+  await queue.setLimits({ runningPerGroup: limit ?? null });
   if (pauses) await queue.pause({ group: "g0" });
   await queue.addMany([{ data: 0, coalesce: "k" }, ...jobs]);
   const handler = () => (fails ? Promise.reject(new Error()) : gate().opened);

@@ -256,7 +256,7 @@ test.each(
   "the library, `ls` and `show` agree on why a queue is blocked: %s, %s (case %#)",
   async (blockedBy, label, reason, { pause, limits = {}, limit, hasWorker = true }) => {
     const queue = t.boat.queue("mail");
-    await queue.setLimits(limits);
+    await queue.setLimits(limits, { merge: false });
     for (const id of ["a", "b"]) await queue.add(0, { id, group: "g" });
     if (pause !== undefined) await queue.pause(pause);
     if (hasWorker) await queue.work(() => gate().opened, { concurrency: 5, limit });
@@ -288,9 +288,9 @@ test("the output includes the limits, the reason why jobs are waiting, and skipp
   expect((await run("show mail")).stdout).toMatch(
     /\nwaits because +.* has been reached\nlimits +20 running, 1 running per group, 1 start in 1m\nspace +\d.*, mostly .*\n$/,
   );
-  await queue.setLimits({ rate });
+  await queue.setLimits({ rate }, { merge: false });
   expect(await label()).toBe("rate limit");
-  await queue.setLimits({ running: 1 });
+  await queue.setLimits({ running: 1, rate: null });
   expect(await label()).toBe("running limit");
   expect(JSON.parse((await run("ls --json")).stdout).queues).toMatchObject([
     { limits: { running: 1 }, blockedBy: "running" },

@@ -59,7 +59,7 @@ test("a queue's metrics report its depth, its failures and the age of its oldest
 test("a queue's metrics report its limits, which limit is blocking it, and its skipped scheduled runs", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ running: 1, runningPerGroup: 2, rate: { jobs: 9, windowMs: 500 } });
-  await queue.repeat("plain", 0, { everyMs: 60_000 });
+  await queue.repeat("plain", 0, { everyMs: 60_000, overlap: "allow" });
   await queue.repeat("single", 0, { everyMs: 1000, overlap: "skip" });
   await queue.add(0);
   await queue.work(() => gate().opened);

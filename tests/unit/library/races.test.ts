@@ -60,7 +60,7 @@ test("`removeSchedule` removes a schedule that fires faster than the client's ro
   await t.cluster.advance(20);
   const count = jobs.length;
   await t.cluster.advance(500);
-  expect([jobs.length, await keysBelow("repeat"), await keysBelow("tick")]).toEqual([
+  expect([jobs.length, await keysBelow("repeat"), await keysBelow("tick_grouped")]).toEqual([
     count,
     [],
     [],
@@ -89,7 +89,10 @@ test.each([
     await t.cluster.advance(50);
     expect(jobs.at(-1).data).toBe("new");
     expect(new Set(jobs.map(({ id }) => id)).size).toBe(jobs.length);
-    expect([await keysBelow("reserved"), (await keysBelow("tick")).length]).toEqual([[], 1]);
+    expect([await keysBelow("reserved"), (await keysBelow("tick_grouped")).length]).toEqual([
+      [],
+      1,
+    ]);
   },
 );
 

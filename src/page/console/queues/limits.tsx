@@ -98,7 +98,7 @@ function LimitsForm(props: {
       const newLimits = { ...limits, ...newSize, ...newRate };
       await setLimits(writingCalls(), keysOfQueue(queue), newLimits, { merge: false });
       onClose();
-      return "The limits were saved. An application that calls setLimits can replace them.";
+      return "The limits were saved. An application that calls setLimits can change the limits that it passes.";
     });
   };
   return (

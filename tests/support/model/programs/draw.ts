@@ -374,7 +374,8 @@ class Draw {
       seconds: this.#pick(5, 10),
       ...this.#maybe("cron", () => ({ isCron: true })),
       ...this.#pick({}, this.#rules()),
-      ...("overlap" in overlap ? overlap : this.#group()),
+      ...overlap,
+      ...("overlap" in overlap && overlap.overlap === "skip" ? {} : this.#group()),
     };
   }
 

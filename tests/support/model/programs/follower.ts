@@ -123,8 +123,7 @@ export class Follower {
     for (let ms = 25; this.#follow(ms).length > 0 || !isCalm(); ms = Math.min(2 * ms, 200))
       if (this.#testbed.now > end) throw new Stuck();
     const { queue, schedules } = this.state.store;
-    const isWarned = this.#crew.warnings.some((text) => /schedule/.test(text));
-    for (const schedule of schedules.values()) checkOverlap(schedule, queue, isWarned);
+    for (const schedule of schedules.values()) checkOverlap(schedule, queue);
   }
 
   /**

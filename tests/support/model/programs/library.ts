@@ -153,16 +153,17 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
     case "removeQueue":
       return await queue.remove();
     case "repeat": {
-      const { kind: _kind, name, data, seconds, isCron, ...options } = call;
-      // A cron day matches if either day field matches, so both expressions mean every day.
-      const days = seconds === 5 ? "* * *" : "1-31 * SUN";
-      const timing = isCron ? { cron: `*/${seconds} * * ${days}` } : { everyMs: 1000 * seconds };
+      const { kind: _kind, name, data, seconds, isCron, overlap, ...rest } = call;
+      // Omit "wait", so that the default is tested.
+      const options =
+        overlap === "wait" ? rest : { ...rest, overlap: overlap ?? ("allow" as const) };
+      const timing = isCron ? { cron: `*/${seconds} * * * * *` } : { everyMs: 1000 * seconds };
       return await queue.repeat(name, data, { ...timing, ...options });
     }
     case "removeSchedule":
       return await queue.removeSchedule(call.name);
     case "setLimits":
-      return await queue.setLimits(call.limits);
+      return await queue.setLimits(call.limits, { merge: false });
     case "resume":
     case "summary":
     case "groups":

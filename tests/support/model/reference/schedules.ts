@@ -126,7 +126,7 @@ export function onSeen(
       id: `${call.name}@${new Date(moment).toISOString()}`,
       data: call.data,
       rules: call,
-      schedule: { name: call.name, overlap: call.overlap },
+      schedule: { name: call.name, overlap: call.group === undefined ? call.overlap : undefined },
       due: { from: since - slackMs, to: clock.real },
       added: stampSince(clock, since),
       arrival: null,
@@ -134,19 +134,15 @@ export function onSeen(
     });
 }
 
-/**
- * If a schedule allows overlap, a warning must be emitted once more than this many of its jobs have
- * piled up.
- */
-const pileJobs = 12;
-
-export function checkOverlap({ call }: Schedule, queue: Queue, isWarned: boolean): void {
+/** Checks that the runs of a schedule do not pile up. The runs in a `group` can run concurrently. */
+export function checkOverlap({ call }: Schedule, queue: Queue): void {
   const { name, overlap } = call;
+  if (overlap === undefined || call.group !== undefined) return;
   // Manually retried runs are excluded, because a retry reopens a failed run regardless of any
   // later runs.
   const { length } = runsOf(queue, name).filter(
     ({ schedule, wasRetried }) => schedule!.overlap === overlap && !wasRetried,
   );
-  const runsMax = { skip: 1, wait: 2, allow: isWarned ? length : pileJobs }[overlap ?? "allow"];
-  demand(length <= runsMax, "results", `${length} jobs of the schedule ${name} pile up in silence`);
+  const runsMax = { skip: 1, wait: 2 }[overlap];
+  demand(length <= runsMax, "results", `${length} jobs of the schedule ${name} pile up`);
 }

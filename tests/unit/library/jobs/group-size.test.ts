@@ -87,7 +87,7 @@ test("`group-full` names the limit that was hit, and its current value", async (
     [{ waitingPerGroup: 2, bytesPerGroup: 1e6 }, "`waitingPerGroup` limit of 2"],
     [{ waitingPerGroup: 3, bytesPerGroup: 10_240 }, "`bytesPerGroup` limit of 10 KiB"],
   ]) {
-    await queue.setLimits(limits);
+    await queue.setLimits(limits, { merge: false });
     for (const call of calls)
       expect((await errorOf(call())).message).toContain(
         `group "${group}" in queue "qü" has reached its ${expected}: `,
@@ -144,7 +144,7 @@ test("`bytes` is enumerable, and groups with only completed jobs are listed, onl
   ]);
 });
 
-test.each([0, 1.5, "1", null, 2 ** 44 + 1])("the limit %p is rejected", async (value) => {
+test.each([0, 1.5, "1", false, 2 ** 44 + 1])("the limit %p is rejected", async (value) => {
   const error = await errorOf(t.boat.queue("q").setLimits({ bytesPerGroup: value }));
   expect([error.code, error.message.includes("bytesPerGroup")]).toEqual(["invalid-argument", true]);
 });
@@ -169,7 +169,7 @@ test.each([
   async (state, limits, expected) => {
     const secret = await t.boat.createKey("app", { write: "app/", quotaBytes: 200_000 });
     const queue = (await t.cluster.connect({ secret })).queue("app/q");
-    await queue.setLimits(limits);
+    await queue.setLimits(limits, { merge: false });
     await queue.addMany(times(10, () => ({ data, group: "large" })));
     await queue.addMany(times(20, () => ({ data: 0, group: "long", delayMs: 1e6 })));
     if (state === "failed") await queue.work(states.failed.handler, quiet);

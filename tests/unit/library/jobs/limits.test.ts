@@ -11,6 +11,7 @@ import { collect, none, useWarnings } from "./support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
+const rate = { jobs: 2, windowMs: 60_000 };
 
 /** Starts a worker whose jobs keep running until the test calls `end`. */
 async function hold(queue: Queue, options = {}) {
@@ -118,7 +119,7 @@ test("`summary` reports why waiting jobs are not starting", async () => {
   reasons.push(await reason());
   await t.cluster.advance(500);
   reasons.push(await reason());
-  await queue.setLimits({});
+  await queue.setLimits({}, { merge: false });
   await queue.add(5);
   reasons.push(await reason());
   await queue.pause();
@@ -190,11 +191,23 @@ test("at feature level 3, limits, groups and `overlap` are rejected and nothing 
   expect([await queue.limits(), await t.boat.queues()]).toEqual([{}, []]);
 });
 
+test("at feature level 3, a schedule without `overlap` lets its runs overlap", async () => {
+  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
+  const queue = t.boat.queue("q");
+  for (const changed of [true, false])
+    expect(await queue.repeat("s", 0, { everyMs: 1000 })).toMatchObject({ changed });
+  expect((await queue.schedules())[0].overlap).toBeUndefined();
+});
+
 /**
  * Runs two workers on a schedule that fires every second. Returns the scheduled second of each
  * attempt, the number of skipped runs, and the warning codes.
  */
-async function runSchedule(overlap: string, handler: (attempt: number) => unknown, backoffMs = 0) {
+async function runSchedule(
+  overlap: string | undefined,
+  handler: (attempt: number) => unknown,
+  backoffMs = 0,
+) {
   const queue = t.boat.queue("q");
   const { nextAt } = await queue.repeat("s", 0, { everyMs: 1000, overlap });
   const seconds: number[] = [];
@@ -218,6 +231,7 @@ test.each(
     [
       ["skip", "a slow run", slow, 0, [1, 4], 4],
       ["wait", "a slow run", slow, 0, [1, 2, 4], 2],
+      [undefined, "a slow run", slow, 0, [1, 2, 4], 2],
       ["skip", "a backoff, and a failed run", failing, 2300, [1, 1, 4, 4], 4],
       ["wait", "a backoff, and a failed run", failing, 2300, [1, 1, 2, 2, 4], 2],
       ["wait", "a retry without a backoff", slowFailing, 0, [1, 1, 2, 2, 4], 2],
@@ -249,32 +263,40 @@ test("a paused queue holds at most one job from an `overlap` schedule, and editi
   ]);
 });
 
-test("concurrent calls with `merge` keep each other's limits", async () => {
+test("concurrent calls of `setLimits` keep each other's limits", async () => {
   const [one, other] = [t.boat.queue("q"), t.other.queue("q")];
   await one.add("untouched");
   for (const jobs of [1, 2]) {
     const rate = { jobs, windowMs: 1000 };
-    await Promise.all([
-      one.setLimits({ running: jobs }, { merge: true }),
-      other.setLimits({ rate }, { merge: true }),
-    ]);
+    await Promise.all([one.setLimits({ running: jobs }), other.setLimits({ rate })]);
     expect(await one.limits()).toEqual({ running: jobs, rate });
   }
-  await one.setLimits({ running: Infinity, rate: undefined }, { merge: true });
+  await one.setLimits({ running: Infinity, rate: undefined });
   expect(await one.limits()).toEqual({ rate: { jobs: 2, windowMs: 1000 } });
   expect([await one.counts(), warnings]).toMatchObject([{ waiting: 1, running: 0 }, []]);
 });
 
-test("`setLimits` warns once if it removes a limit that it does not mention", async () => {
-  const queue = t.boat.queue("replaced");
-  const replace = async (limits, options?) => {
-    await queue.setLimits({ running: 1, runningPerGroup: 2 });
-    await queue.setLimits(limits, options);
-    return warnings.splice(0).map(({ text }) => text);
-  };
-  expect(await replace({})).toEqual([]);
-  expect(await replace({ running: 3 }, { merge: false })).toEqual([]);
-  expect(await replace({ running: 3, runningPerGroup: Infinity })).toEqual([]);
-  expect(await replace({ running: 3 })).toEqual([expect.stringContaining('{"runningPerGroup":2}')]);
-  expect(await replace({ running: 3 })).toEqual([]);
+test.each([
+  [{ running: 3 }, {}, { running: 3, runningPerGroup: 2, rate }],
+  [{ running: null, runningPerGroup: undefined }, {}, { runningPerGroup: 2, rate }],
+  [{ rate: null, bytesPerGroup: null }, {}, { running: 1, runningPerGroup: 2 }],
+  [{ running: 3, rate: null }, { merge: false }, { running: 3 }],
+  [{}, { merge: false }, {}],
+])("`setLimits(%j, %j)` results in %j", async (limits, options, expected) => {
+  const queue = t.boat.queue("q");
+  await t.other.queue("q").setLimits({ running: 1, runningPerGroup: 2, rate });
+  await queue.setLimits(limits, options);
+  expect([await queue.limits(), warnings]).toEqual([expected, []]);
+});
+
+test("`setLimits` rejects a call that names no limit, unless it replaces all limits", async () => {
+  const queue = t.boat.queue("q");
+  await queue.setLimits({ rate });
+  for (const limits of [{}, { rate: undefined }])
+    for (const options of [{}, { merge: true }])
+      expect(await errorOf(queue.setLimits(limits, options))).toMatchObject({
+        code: "invalid-argument",
+        message: expect.stringContaining("`setLimits({}, { merge: false })`"),
+      });
+  expect(await queue.limits()).toEqual({ rate });
 });

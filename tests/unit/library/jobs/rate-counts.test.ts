@@ -43,7 +43,7 @@ test.each([
   "jobs that a stopping worker releases unstarted do not count against the rate limit of %s",
   async (_, limits, options) => {
     const queue = t.boat.queue("q");
-    await queue.setLimits(limits);
+    await queue.setLimits(limits, { merge: false });
     await queue.addMany(times(4, (data) => ({ data })));
     // The worker is stopped while its first request for jobs is still in flight.
     await (await queue.work(() => expect.unreachable(), { concurrency: 3, ...options })).stop();

@@ -15,7 +15,7 @@ const jobCount = 600;
 
 async function queueWithJobs(limits: object, count = jobCount) {
   const queue = t.boat.queue("q");
-  await queue.setLimits(limits);
+  await queue.setLimits(limits, { merge: false });
   await queue.addMany(times(count, (at) => ({ data: at, group: `g${at % 50}` })));
   return queue;
 }
@@ -105,7 +105,7 @@ test.each(
       await send.addMany(
         groups.filter((one) => !open.includes(one)).map((group) => ({ data: 0, group })),
       );
-      await send.setLimits(limits);
+      await send.setLimits(limits, { merge: false });
       await render.addMany(groups.map((data) => ({ data })));
       const [startedAt, done, completed] = [t.cluster.now, gate(), []];
       await render.work(({ data }, { tx }) => void tx.add(send, 0, { group: data }), {

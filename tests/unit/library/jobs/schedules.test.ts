@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
 import { runTrigger } from "../../../../src/library/queue/schedules.ts";
-import { requestsOf, times, useBench } from "../recipe-support.ts";
+import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
 const t = useBench();
@@ -55,6 +55,8 @@ test("`repeat` writes only on a change, missed runs collapse into one, and a sch
       timeZone: "UTC",
       lastAt: nextAt,
       nextAt: Date.parse("2030-01-06T01:00Z"),
+      overlap: "wait",
+      skipped: 0,
     },
   ]);
   await t.cluster.skip("12h");
@@ -64,7 +66,7 @@ test("`repeat` writes only on a change, missed runs collapse into one, and a sch
     await queue.removeSchedule("digest"),
   ]).toEqual([2, true, false]);
   await t.cluster.skip("2d");
-  expect([seen.length, await t.boat.count({ prefix: "queue/q/:tick/" })]).toEqual([2, 0]);
+  expect([seen.length, await t.boat.count({ prefix: "queue/q/:tick_grouped/" })]).toEqual([2, 0]);
 });
 
 test.each([
@@ -82,6 +84,79 @@ test.each([
   await queue.work(({ data, name }) => void runs.push({ data, name }));
   await t.cluster.advance(1000);
   expect(runs).toEqual([{ data: "new", name: "renamed" }]);
+});
+
+const defaultSchedules = [
+  ["a plain schedule", "s", {}, {}],
+  ["a schedule with a group", "s", { group: "g" }, {}],
+  ["a schedule with a default group", "s", {}, { group: "g" }],
+  ["a schedule with a long name", "s".repeat(247), {}, {}],
+];
+
+test.each(defaultSchedules)(
+  "by default, %s gathers one job in a paused queue, and continues afterwards",
+  async (_, name, options, defaults) => {
+    const queue = t.boat.queue("q", { defaults });
+    const groups = [];
+    for (const boat of [t.boat, t.other])
+      await boat.queue("q").work(({ group }) => void groups.push(group));
+    await queue.pause();
+    await queue.repeat(name, 0, { everyMs: 1000, ...options });
+    await t.cluster.advance(5500);
+    expect([await queue.counts(), await queue.schedules()]).toMatchObject([
+      { waiting: 1 },
+      [{ overlap: "wait", skipped: 4 }],
+    ]);
+    await queue.resume();
+    await t.cluster.advance(2000);
+    expect(groups).toEqual(times(3, () => options.group ?? defaults.group));
+  },
+);
+
+test("a schedule with a group adds a job while the previous one runs, but not during its backoff", async () => {
+  const queue = t.boat.queue("q");
+  await queue.repeat("s", 0, { everyMs: 1000, group: "g" });
+  const { opened, open } = gate();
+  const fail = () => opened.then(() => Promise.reject(new Error("no")));
+  await queue.work(fail, { concurrency: 1, prefetch: 0, backoffMs: 60_000 });
+  await t.cluster.advance(3500);
+  expect(await queue.counts()).toMatchObject({ running: 1, waiting: 1 });
+  open();
+  await t.cluster.advance(3000);
+  expect([await queue.counts(), await queue.schedules()]).toMatchObject([
+    { waiting: 0, running: 0, delayed: 2 },
+    [{ skipped: 4 }],
+  ]);
+});
+
+test.each([{}, { group: "g" }])(
+  "a schedule with %j that allows overlap piles up, until `repeat` gives it the default",
+  async (options) => {
+    const queue = t.boat.queue("q");
+    await queue.work(() => {});
+    await queue.pause();
+    const timing = { everyMs: 1000, ...options };
+    const { nextAt } = await queue.repeat("s", 0, { ...timing, overlap: "allow" });
+    await t.cluster.advance(3500);
+    expect((await queue.counts()).waiting).toBe(3);
+    for (const changed of [true, false])
+      expect(await queue.repeat("s", 0, timing)).toEqual({ changed, nextAt: nextAt + 3000 });
+    await t.cluster.advance(4000);
+    expect((await queue.counts()).waiting).toBeLessThanOrEqual(4);
+  },
+);
+
+test("a stored schedule keeps running even if `repeat` would reject its timing", async () => {
+  const [queue, key] = [t.boat.queue("q"), "queue/q/:repeat/s"];
+  await queue.repeat("s", 0, { cron: "0 7 * * *" });
+  const timing = { cron: "0 7 1-31 * MON", timeZone: "EST" };
+  await t.boat.put(key, { ...(await t.boat.get(key)).json(), timing });
+  await queue.work(() => {});
+  await t.cluster.skip("8h");
+  await t.cluster.advance(100);
+  expect(await queue.schedules()).toMatchObject([
+    { lastAt: Date.parse("2030-01-01T07:00Z"), nextAt: Date.parse("2030-01-01T12:00Z") },
+  ]);
 });
 
 test("a shop runs for a month with confirmations, cancellable reminders, nightly reports and exports [slow]", async () => {
@@ -171,7 +246,7 @@ test.each([
   async (_, jobs, schedules) => {
     const queue = t.boat.queue("q");
     const { nextAt } = await queue.repeat("r", "", { everyMs: 1000 });
-    const [{ key }] = await t.boat.list({ prefix: keys.trigger });
+    const [{ key }] = await t.boat.list({ prefix: keys.groupedTrigger });
     const trigger = { key, now: nextAt };
     const get = async (name: string) => {
       const entry = await t.boat.get(name);

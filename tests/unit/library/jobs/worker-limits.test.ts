@@ -99,7 +99,7 @@ test("a rate-limited worker is woken by new limits, but not by new jobs [slow]",
     await t.cluster.advance(100);
   };
   expect([await takesOf(addAll), seen]).toEqual([3, [0]]);
-  await queue.setLimits({});
+  await queue.setLimits({}, { merge: false });
   await t.cluster.advance(100);
   expect(seen.length).toBeGreaterThan(1);
 });

@@ -1,4 +1,4 @@
-/** Tests the options, size limits and warnings of `add` and `addMany`. */
+/** Tests the options and size limits of `add` and `addMany`. */
 
 import { beforeEach, expect, test } from "bun:test";
 import { limitsIn } from "../../../../src/library/calls.ts";
@@ -16,46 +16,37 @@ beforeEach(() => {
   s.replies.txn = (change) => committed(...change.do.map(() => ({ entries: [1] })));
 });
 
-/** Gives each queue a unique name, because each warning is emitted only once per queue name. */
-let queueCount = 0;
-const newQueue = (options?) => new Queue(s.host, `added ${queueCount++}`, options);
+const newQueue = (options?) => new Queue(s.host, "q", options);
 
 test.each([
-  [true, ["mail", {}]],
-  [true, ["_Send it.a:b/c-1", { id: "7" }]],
-  [true, ["m".repeat(64), { to: "x" }]],
-  [true, ["mail", { name: "Ann" }]],
-  [true, ["mail", new Date(0)]],
-  [true, ["1", { delayMs: 1 }, {}]],
-  [false, ["mail"]],
-  [false, ["mail", null]],
-  [false, ["mail", 5]],
-  [false, [["mail"], {}]],
-  [false, ["mail", { id: "mail" }]],
-  [false, ["mail", { id: "7", delayMs: 1 }]],
-  [false, ["mail", { timeoutMs: 1 }]],
-  [false, ["m".repeat(65), {}]],
-  [false, ["1st", {}]],
-  [false, ["a@b", {}]],
-])(
-  "`add` warns only about what looks like a BullMQ-style job name: %p for %j",
-  async (warns, given) => {
-    await newQueue()
-      .add(...given)
-      .catch(({ code }) => expect(code).toBe("invalid-argument"));
-    expect(warnings.map(({ code }) => code)).toEqual(warns ? ["job-name"] : []);
+  [["mail", { id: "7" }, { delayMs: 1 }], "call `add(data, { name, ...options })`"],
+  [["mail", { id: "7" }, undefined], "call `add(data, { name, ...options })`"],
+  [["mail", { to: "Ann" }], /^add: `to` is unknown; .* call `add\(data, { name }\)`$/],
+  [["mail", { jobId: "7" }], /^add: `jobId` is unknown; use `id`$/],
+  [[{}, { to: "Ann" }], /^add: `to` is unknown; .*timeoutMs$/],
+])("`add` rejects the arguments %j", async (given, message) => {
+  await expect(newQueue().add(...given)).rejects.toThrow(message);
+  expect(s.sent("txn")).toEqual([]);
+});
+
+test.each([{}, { id: "7" }, { name: "greet" }])(
+  "`add` accepts a string as the data of a job with the options %j",
+  async (options) => {
+    expect([(await newQueue().add("hello", options)).added, warnings]).toEqual([true, []]);
   },
 );
 
+test.each([0, null, {}, { defaults: {} }])("`queue` accepts the options %j", (options) => {
+  expect(newQueue(options).defaults).toEqual({});
+});
+
 test.each([
-  [0, 0],
-  [null, 0],
-  [{}, 0],
-  [{ defaults: {} }, 0],
-  [{ defaults: {}, attempts: 1 }, 1],
-  [new Date(0), 1],
-])("the queue options %j cause %d warning(s)", (options, count) => {
-  expect([newQueue(options).defaults, warnings.length]).toEqual([{}, count]);
+  [{ defaults: {}, attempts: 1 }, "queue: `attempts` is unknown; use `defaults: { attempts }`"],
+  [{ defaultJobOptions: {} }, "queue: `defaultJobOptions` is unknown; use `defaults`"],
+  [{ concurrency: 1 }, "only these fields: defaults"],
+  [new Date(0), "only these fields: defaults"],
+])("`queue` rejects the options %j", (options, message) => {
+  expect(() => newQueue(options)).toThrow(message);
 });
 
 test.each([

@@ -47,7 +47,7 @@ test.each([
   ["reschedule", "delayMs, runAt, ", (options) => q.reschedule("a", options)],
   ["pause", "group, forMs, ", (options) => q.pause(options)],
   ["resume", "group, ", (options) => q.resume(options)],
-  ["setLimits", "merge, ", (options) => q.setLimits({}, options)],
+  ["setLimits", "merge, ", (options) => q.setLimits({ running: 1 }, options)],
   ["limits", "", (options) => q.limits(options)],
   ["repeat", `cron, timeZone, everyMs, overlap, name, ${rules}, `, repeat],
   ["schedules", "", (options) => q.schedules(options)],
@@ -82,7 +82,7 @@ test.each(
     cancel: (options) => q.cancel("a", options),
     reschedule: (options) => q.reschedule("a", { delayMs: 1, ...options }),
     pause: (options) => q.pause(options),
-    setLimits: (options) => q.setLimits({}, options),
+    setLimits: (options) => q.setLimits({ running: 1 }, options),
     limits: (options) => q.limits(options),
     repeat,
     schedules: (options) => q.schedules(options),
@@ -241,8 +241,8 @@ const wrong = [
     () => q.setLimits(),
   ],
   [
-    "setLimits: `rate` must be an object with only these fields: jobs, windowMs; received null",
-    () => q.setLimits({ rate: null }),
+    "setLimits: `rate` must be an object with only these fields: jobs, windowMs; received 5",
+    () => q.setLimits({ rate: 5 }),
   ],
   [
     "setLimits: `rate.windowMs` must be a duration in milliseconds from 100ms to 2500000h, not 0",
@@ -270,8 +270,8 @@ const wrong = [
     () => repeat({ overlap: "no" }),
   ],
   [
-    "repeat: pass either `group` or `overlap`, not both: the runs of such a schedule form their own group",
-    () => repeat({ overlap: "wait", group: "g" }),
+    'repeat: pass either `group` or `overlap: "skip"`, not both: the runs of such a schedule form their own group',
+    () => repeat({ overlap: "skip", group: "g" }),
   ],
   [
     `repeat: \`name\` must be at most 983 bytes long; received ${long("s", 984)}`,
@@ -310,7 +310,7 @@ test("every other invalid argument has a specific error message, and nothing is 
 
 test("`setLimits` names the limit that is not a positive integer", async () => {
   for (const [name, given] of Object.entries({
-    running: { running: null },
+    running: { running: 0 },
     runningPerGroup: { runningPerGroup: 0 },
     "rate.jobs": { rate: { windowMs: 100 } },
   }))

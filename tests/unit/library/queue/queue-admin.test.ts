@@ -11,7 +11,7 @@ test("`setLimits` stores only finite limits, and wakes the workers each time", a
   const store = s.useStore();
   for (const [limits, stored] of [
     [{ runningPerGroup: 2, running: Infinity }, [{ runningPerGroup: 2 }]],
-    [{ running: Infinity }, []],
+    [{ runningPerGroup: Infinity }, []],
   ]) {
     await queue().setLimits(limits);
     expect(await store.values(keys.limits)).toEqual(stored);

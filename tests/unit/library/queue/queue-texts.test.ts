@@ -13,13 +13,18 @@ test("limits and overlap settings are described in words", () => {
     "1 start in 100ms",
   ]);
   expect(
-    [{}, { overlap: "skip" }, { overlap: "wait" }, { overlap: "wait", skipped: 2 }].map(
-      describeOverlap,
-    ),
+    [
+      {},
+      { overlap: "skip" },
+      { overlap: "wait" },
+      { overlap: "wait", skipped: 1, group: "g" },
+      { overlap: "wait", skipped: 2 },
+    ].map((fields) => describeOverlap({ name: "s", ...fields })),
   ).toEqual([
-    undefined,
+    "lets its runs overlap",
     "skips a scheduled run while a run is unfinished; 0 skipped",
-    "delays its next job while a run is unfinished",
+    undefined,
+    "adds no job while its previous job waits; 1 skipped",
     "delays its next job while a run is unfinished; 2 skipped",
   ]);
 });

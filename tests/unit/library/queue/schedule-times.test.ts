@@ -1,10 +1,13 @@
 /** Tests how cron expressions and time zones are parsed, and when a schedule runs. */
 import { expect, test } from "bun:test";
-import { checkTiming, nextRun, rewoundRun } from "../../../../src/library/queue/schedule-times.ts";
-import { useWarnings } from "../jobs/support.ts";
+import {
+  checkTiming,
+  nextRun,
+  rewoundRun,
+  translateTiming,
+} from "../../../../src/library/queue/schedule-times.ts";
+import { errorOf } from "../recipe-support.ts";
 import { epoch } from "./scripted-host.ts";
-
-const warnings = useWarnings();
 
 test.each([
   ["30 2 * * *", "2030-03-30T12:00Z", ["03-31T01:00", "04-01T00:30"]],
@@ -31,44 +34,37 @@ test.each([
 );
 
 test.each([
-  ["5/10 * * * *", "5-59/10 * * * *", 0],
-  ["0 0/5 3,4/6 2/9 FEB/3 ?", "0 0-59/5 3,4-23/6 2-31/9 FEB-12/3 ?", 0],
-  [" 10/20  10-20/61 * * * * ", "10-59/20 10 * * * *", 1],
-  ["0 0 * * 1/2", "0 0 * * 1-7/2", 0],
-  ["*/90 2-5/25 */32 * *", "0 2 1 * *", 3],
-  ["*/60  */24 1-9/31 */12 */7", "*/60  */24 1-9/31 */12 */7", 0],
-])("the cron steps in %p are stored as %p", (cron, stored, warningCount) => {
+  ["5/10 * * * *", "5-59/10 * * * *"],
+  ["0 0/5 3,4/6 2/9 FEB/3 ?", "0 0-59/5 3,4-23/6 2-31/9 FEB-12/3 ?"],
+  ["0 0 * * 1/2", "0 0 * * 1-7/2"],
+  ["*/60  */24 1-9/31 */12 */7", "*/60  */24 1-9/31 */12 */7"],
+])("the cron steps in %p are stored as %p", (cron, stored) => {
   expect(checkTiming({ cron }, epoch)).toEqual({ cron: stored, timeZone: "UTC" });
-  expect(warnings.map(({ code }) => code)).toEqual(Array(warningCount).fill("cron-step"));
+  expect(translateTiming({ cron })).toEqual({ cron });
 });
 
 test.each([
-  ["0 7 * *", "* 0 7 * *", "cron-fields"],
-  ["MON", "* * * * MON", "cron-fields"],
-  ["0 0 ?/40 * *", "0 0 1 * *", "cron-step"],
-])("%p is interpreted as %p, as in BullMQ, with a warning", (cron, stored, code) => {
-  expect(checkTiming({ cron }, epoch)).toEqual({ cron: stored, timeZone: "UTC" });
-  expect(warnings.map((warning) => warning.code)).toEqual([code]);
-});
-
-test.each([
-  "0 0 1-31 * MON",
-  "0 0 0 */1 * 5",
-  "0 0 13 * 0-6",
-  "0 0 13 * 1-7",
-  "0 0 13 * */1",
-  "0 0 13 * MON-SUN",
-])("%p matches every day, with a warning", (cron) => {
-  const timing = checkTiming({ cron }, epoch);
-  expect([timing.cron, warnings.map(({ code }) => code)]).toEqual([cron, ["cron-days"]]);
-  for (let last = Date.UTC(2030, 0, 1); last < Date.UTC(2030, 0, 9); last += 86_400_000)
-    expect(nextRun(timing, { last, now: last })).toBe(last + 86_400_000);
+  ["0 7 * *", "has too few fields", "* 0 7 * *"],
+  ["MON", "has too few fields", "* * * * MON"],
+  [" 10/20  10-20/61 * * * * ", '"10-20/61" is above 60', "10-59/20 10 * * * *"],
+  ["*/90 2-5/25 */32 * *", "pass `everyMs`", "0 2 1 * *"],
+  ["0 0 ?/40 * *", '"?/40" is above 31', "0 0 1 * *"],
+  ["0 0 1-31 * MON", "would run every day", "0 0 * * *"],
+  ["0 0 0 */1 * 5", "would run every day", "0 0 0 * * *"],
+  ["0 0 13 * 0-6", "would run every day", "0 0 * * *"],
+  ["0 0 13 * 1-7", "would run every day", "0 0 * * *"],
+  ["0 0 13 * */1", "would run every day", "0 0 * * *"],
+  ["0 0 13 * MON-SUN", "would run every day", "0 0 * * *"],
+])("%p is rejected (%s), and a move from BullMQ translates it to %p", (cron, message, stored) => {
+  expect(() => checkTiming({ cron }, epoch)).toThrow(message);
+  expect(checkTiming(translateTiming({ cron }), epoch).cron).toBe(stored);
 });
 
 test.each([
   "0 0 13 * 2-7",
   "0 0 2-31 * MON",
   "0 0 1-31 * *",
+  "0 0 1-31 * 0-6",
   "0 0 * * 1-7",
   "0 0 1-31 * +MON",
   "0 0 13 * 0L,1-6,7L",
@@ -76,8 +72,8 @@ test.each([
   " 0  0 * * * ",
   "0 0 1-31 * ?",
   "0 0 0 1 1 * 2040",
-])("%p is stored unchanged, without a warning", (cron) => {
-  expect([checkTiming({ cron }, epoch).cron, warnings]).toEqual([cron, []]);
+])("%p is stored unchanged", (cron) => {
+  expect(checkTiming({ cron }, epoch).cron).toBe(cron);
 });
 
 test("an empty cron expression is rejected", () => {
@@ -111,11 +107,22 @@ test.each(["5/10x * * * *", "-5/10 * * * *", "5/10 0 0 1 1 * 2040"])(
   },
 );
 
-test("an unambiguous time zone name causes no warning", () => {
-  for (const timeZone of ["UTC", "CET", "Europe/London"])
-    checkTiming({ ...nightly, timeZone }, epoch);
-  expect(warnings).toEqual([]);
+test.each(["UTC", "CET", "Europe/London"])("the time zone %p is accepted", (timeZone) => {
+  expect(checkTiming({ ...nightly, timeZone }, epoch).timeZone).toBe(timeZone);
+  expect(translateTiming({ ...nightly, timeZone }).timeZone).toBe(timeZone);
 });
+
+test.each(["est", "MST"])(
+  "a move translates the time zone %p without changing a run",
+  (timeZone) => {
+    const timing = { ...nightly, timeZone };
+    const july = Date.UTC(2030, 6, 1);
+    const times = { last: july, now: july };
+    expect(nextRun(checkTiming(translateTiming(timing), epoch), times)).toBe(
+      nextRun(timing, times),
+    );
+  },
+);
 
 test.each(
   Object.entries({
@@ -132,25 +139,15 @@ test.each(
     PST: ["-8", "+8"],
     SST: ["+8", "-11"],
   }),
-)("the warning for %s suggests time zones whose January offsets are %j", (timeZone, offsets) => {
-  // Node.js accepts all of these abbreviations, but Bun accepts only two, so `Intl` is stubbed.
-  const { DateTimeFormat } = Intl;
-  Intl.DateTimeFormat = class extends DateTimeFormat {
-    constructor(locale, options) {
-      super(locale, { ...options, timeZone: options.timeZone && "Asia/Dhaka" });
-    }
-  };
-  try {
-    checkTiming({ ...nightly, timeZone }, epoch);
-  } finally {
-    Intl.DateTimeFormat = DateTimeFormat;
-  }
-  const [, names] = warnings[0].text.split(
-    "is interpreted as Asia/Dhaka. Use the full zone name, such as ",
-  );
-  const offsetOf = (name: string) =>
-    new DateTimeFormat("en", { timeZone: JSON.parse(name), timeZoneName: "shortOffset" })
-      .format(epoch)
-      .split("GMT")[1] || "+0";
-  expect(names.split(" or ").map(offsetOf)).toEqual(offsets);
-});
+)(
+  "the error for %s suggests time zones whose January offsets are %j",
+  async (timeZone, offsets) => {
+    const { message } = await errorOf(async () => checkTiming({ ...nightly, timeZone }, epoch));
+    const [, names] = message.split("is ambiguous. Use the full zone name, such as ");
+    const offsetOf = (name: string) =>
+      new Intl.DateTimeFormat("en", { timeZone: JSON.parse(name), timeZoneName: "shortOffset" })
+        .format(epoch)
+        .split("GMT")[1] || "+0";
+    expect(names.split(" or ").map(offsetOf)).toEqual(offsets);
+  },
+);

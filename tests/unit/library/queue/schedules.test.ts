@@ -11,23 +11,17 @@ import {
 } from "../../../../src/library/queue/schedules.ts";
 import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import { timedNameKey } from "../../../../src/operations/queues/queue-keys.ts";
-import { useWarnings } from "../jobs/support.ts";
 import {
   committed,
   entry,
   epoch,
-  job,
   keys,
   observe,
-  page,
   refused,
-  settle,
-  stamp,
   useScriptedHost,
 } from "./scripted-host.ts";
 
 const s = useScriptedHost();
-const warnings = useWarnings();
 const [key, reserved] = [`${keys.repeat}s`, `${keys.reserved}s`];
 const rules = { keepIdMs: 0, isRecent: true };
 const schedule = { timing: { everyMs: 1000 }, rules, nextAt: epoch, data: 1 };
@@ -38,10 +32,10 @@ const repeat = (options = {}, name = "s") =>
   setSchedule(
     { host: s.host, keys, defaults: {} },
     { name, data: 1 },
-    { everyMs: 1000, ...options },
+    { everyMs: 1000, overlap: "allow", ...options },
   );
-const trigger = (lateMs = 0, ofQueue = keys) =>
-  observe(runTrigger(s.root, ofQueue, { key: tick(), now: epoch + lateMs }));
+const trigger = (lateMs = 0) =>
+  observe(runTrigger(s.root, keys, { key: tick(), now: epoch + lateMs }));
 beforeEach(() => {
   s.replies.readTime = () => ({ unixMs: s.host.unixMs(), realTime: s.host.clock.now() });
 });
@@ -133,7 +127,7 @@ test("after two conflicts, `repeat` reserves the schedule based on its slowest a
   );
 });
 
-test("with `overlap`, the schedule's name must be short enough to use as a group name", async () => {
+test("with `skip`, the schedule's name must be short enough to use as a group name", async () => {
   await expect(repeat({ overlap: "skip" }, "s".repeat(247))).rejects.toThrow(
     "repeat: `name` must be at most 246 bytes",
   );
@@ -222,7 +216,8 @@ test.each([
 const queue = () => new Queue(s.host, "q", undefined);
 
 test.each([
-  [undefined, "waiting", 2, undefined],
+  ["allow", "waiting", 2, undefined],
+  [undefined, "waiting", 1, 1],
   ["wait", "waiting", 1, 1],
   ["wait", "running", 2, 0],
   ["skip", "waiting", 1, 1],
@@ -232,7 +227,7 @@ test.each([
   async (overlap, state, jobs, skipped) => {
     s.useStore();
     await repeat({ overlap });
-    const prefix = overlap === undefined ? keys.trigger : keys.groupedTrigger;
+    const prefix = overlap === "allow" ? keys.trigger : keys.groupedTrigger;
     expect(await runTick(1000, prefix)).toBe(true);
     if (state === "running") await takeJobs({ host: s.host, keys, count: 1, ttlMs: 9000 });
     expect(await runTick(2000, prefix)).toBe(true);
@@ -271,40 +266,6 @@ test("a skipped run is counted only once, even if a reservation delays recording
   expect(await runTick(1000)).toBe(true);
   expect(await store.values(key)).toMatchObject([{ skipped: 5 }]);
 });
-
-test.each([
-  ["waiting", 500, 1, 2],
-  ["waiting", 499, 0, 3],
-  ["failed", 500, 0, 3],
-  ["gone", 500, 0, 3],
-  ["completed", 500, 0, 0],
-])(
-  "if the previous job is %s and %d ms old, three runs cause %d warning(s) and %d lookups",
-  async (state, ageMs, count, lookups) => {
-    const previous = { ...job, id: "s@2029-12-31T23:59:59.000Z", addedAt: epoch - ageMs };
-    const pointer = entry(keys.id + previous.id, state === "completed" ? previous : stamp(1));
-    Object.assign(s.replies, {
-      get: (name) =>
-        name === key
-          ? stored({ lastAt: epoch - 1000 })
-          : name.includes(state)
-            ? entry(name, previous)
-            : null,
-      txn: (change) => committed(1, 1, change.do.at(-1).get === pointer.key ? pointer : null),
-      list: () => page(state === "gone" ? [] : [pointer]),
-    });
-    const ofQueue = { ...keys };
-    const results = [trigger(0, ofQueue), trigger(0, ofQueue)];
-    await settle();
-    results.push(trigger(0, ofQueue));
-    await settle();
-    expect([results, warnings.length, s.sent("list").length]).toEqual([
-      Array(3).fill({ value: true }),
-      count,
-      lookups,
-    ]);
-  },
-);
 
 test("`removeSchedule` deletes a schedule and its trigger, even if the schedule has just changed", async () => {
   const store = await storeWith();
