@@ -48,22 +48,12 @@ export class Counters {
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
   }
 
-  /** Adds to a counter. `ttlMs` applies only if the counter does not have a TTL yet. */
+  /** Adds to a counter. `ttlMs` applies only if this call creates the counter. */
   async add(name: string, by: number, ttlMs: number): Promise<Count> {
     const key = this.#keyOf(name);
     const steps = [increment(key, by, ttlMs), { get: key }, ...readClock(key)];
     const { results } = await this.#send({ do: steps });
-    const count = (await this.#countOf(results[1], results))!;
-    if (count.resetMs < Infinity || ttlMs === Infinity) return count;
-    // Without a TTL, a limit that was once configured to last forever would never be reset.
-    try {
-      await this.#root.expire(key, { ...this.#options, ttlMs: clampTtl(ttlMs) });
-      return { value: count.value, resetMs: ttlMs };
-    } catch (error) {
-      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
-      // A full store accepts only `set`, which loses the hits since the transaction above.
-      return await this.set(name, count.value, ttlMs);
-    }
+    return (await this.#countOf(results[1], results))!;
   }
 
   /**

@@ -45,5 +45,8 @@ export const channelLevel: FeatureLevel = featureLevel(9);
 /** Every release that supports this level deletes a key right behind a write with a past expiry. */
 export const promptExpiryLevel: FeatureLevel = featureLevel(9);
 
+/** The first level at which an increment gives its expiry to an existing key that has none. */
+export const incrementExpiryLevel: FeatureLevel = featureLevel(10);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(10);

@@ -171,7 +171,8 @@ export type Operation =
     }
   /**
    * Adds `by` to a value that is stored as a decimal integer. A missing key is treated as 0 and is
-   * created with `ttlMs` or `expiresAt`. An existing key keeps its lease.
+   * created with `ttlMs` or `expiresAt`. An existing key keeps its lease or TTL. If it has neither,
+   * `expiresOnIncrement` decides whether it gets the expiry.
    */
   | {
       readonly kind: "incr";

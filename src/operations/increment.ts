@@ -6,6 +6,8 @@
  */
 import { assert } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
+import { incrementExpiryLevel } from "../machine/feature-level.ts";
+import { isCounterKey } from "./counter-keys.ts";
 
 export type IncrementResult =
   | { readonly kind: "incremented"; readonly value: number }
@@ -22,6 +24,13 @@ export function incrementValue(value: Uint8Array | null, by: number): IncrementR
   if (!Number.isSafeInteger(sum)) return { kind: "refused", reason: "out-of-range" };
   return { kind: "incremented", value: sum };
 }
+
+/**
+ * Returns whether an increment gives its expiry to this key if the key exists with neither an expiry
+ * nor a lease. A limiter's counter without a TTL is a permanent count or block, and stays one.
+ */
+export const expiresOnIncrement = (key: string, level: number): boolean =>
+  level >= incrementExpiryLevel && !isCounterKey(key);
 
 const integerPattern = /^(?:0|-?[1-9]\d{0,15})$/;
 const digitsMax = 17;

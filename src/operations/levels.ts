@@ -28,7 +28,7 @@
  *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
  *    waiting run may use the reserve (keys/reserve.ts). A transaction records a put of a channel's
  *    key even if it deletes the key again (channel-keys.ts), and named keys cover channels too.
- * 10. "incr" gives its TTL to any key that has neither an expiry nor a lease.
+ * 10. "incr" gives its expiry to a key that has neither an expiry nor a lease (increment.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

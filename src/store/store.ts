@@ -48,7 +48,7 @@ import {
 } from "../operations/command.ts";
 import { canChangeStore, isReadOperation } from "../operations/declarations.ts";
 import { noIdentity, type StoreIdentity } from "../operations/identity.ts";
-import { encodeInteger, incrementValue } from "../operations/increment.ts";
+import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations/increment.ts";
 import { limitsAt } from "../operations/levels.ts";
 import { type Lineage, noLineage } from "../operations/lineage.ts";
 import { isPlainPut } from "../operations/plain-put.ts";
@@ -407,10 +407,12 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       if (isCounter(store.level, key)) return applyAsStep(store, context, operation);
       const value = encodeInteger(result.value);
       const expiry = ownExpiryOf(operation);
+      const addsExpiry =
+        expiry !== null && stored?.lease === noLease && expiresOnIncrement(key, store.level);
       // A lease that was converted from file format 1 may already exceed the lease limits.
       // Incrementing an existing key therefore does not check the key's lease against those limits.
       const lease =
-        stored === undefined
+        stored === undefined || addsExpiry
           ? leaseForPut(store, context, { key, value, expiry })
           : (refuseChange(key, stored, value) ?? stored.lease);
       if (typeof lease !== "number") return lease;

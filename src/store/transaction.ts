@@ -32,7 +32,7 @@ import {
   type TxnOperation,
   type TxnOperationReply,
 } from "../operations/command.ts";
-import { encodeInteger, incrementValue } from "../operations/increment.ts";
+import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations/increment.ts";
 import { withExpiry } from "../operations/key-timestamps.ts";
 import { joinLeaseId, withLeaseTag } from "../operations/lease-tags.ts";
 import {
@@ -449,8 +449,10 @@ function runOperation(
       const result = incrementValue(stored?.value ?? null, operation.by);
       if (result.kind === "refused") return result.reason;
       const expiry = ownExpiryOf(operation);
-      const lease =
-        stored?.lease ?? (expiry === null ? noLease : leases.newId(operation.key, expiry));
+      const takesExpiry =
+        stored === undefined ||
+        (stored.lease === noLease && expiresOnIncrement(operation.key, view.level));
+      const lease = takesExpiry ? leases.idFor(operation.key, expiry)! : stored.lease;
       const value = encodeInteger(result.value);
       put(operation.key, value, lease);
       if (isCounter(view.level, operation.key))

@@ -1,6 +1,6 @@
 /** Tests the adapters for rate limiting libraries, with the real libraries, on a simulated cluster. */
 import "reflect-metadata";
-import { describe, expect, setSystemTime, spyOn, test } from "bun:test";
+import { describe, expect, setSystemTime, test } from "bun:test";
 import { Reflector } from "@nestjs/core";
 import { ThrottlerGuard } from "@nestjs/throttler";
 import { rateLimit } from "express-rate-limit";
@@ -10,8 +10,6 @@ import * as flexible2 from "rate-limiter-flexible-2";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { BoatThrottlerStorage } from "../../../src/adapters/nestjs-throttler.ts";
 import { RateLimiterBoat } from "../../../src/adapters/rate-limiter-flexible.ts";
-import { Boat } from "../../../src/library/boat.ts";
-import { BoatError } from "../../../src/library/errors.ts";
 import { atLevel, useWarnings } from "../library/jobs/support.ts";
 import { errorOf, requestsOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, restartWithQuota } from "../patterns/support.ts";
@@ -204,33 +202,15 @@ describe.each([
     expect(await outcomeOf(limiter.get("a"))).toEqual([true, 4, 0, 10]);
   });
 
-  test("a duration of 0 lasts forever, until a limiter with a duration counts", async () => {
+  test("a duration of 0 lasts forever, even if a limiter with a duration counts", async () => {
     const limiter = limiterOf({ duration: 0, keyPrefix: "" });
     await limiter.consume(7);
     await t.cluster.skip("50w");
     expect(await outcomeOf(limiter.consume(7))).toEqual([true, 2, 1, -1]);
-    expect(await outcomeOf(limiterOf({ keyPrefix: "" }).consume(7))).toEqual([true, 3, 0, 60]);
+    expect(await outcomeOf(limiterOf({ keyPrefix: "" }).consume(7))).toEqual([true, 3, 0, -1]);
     expect(await keys()).toEqual(["rate-limit/7~boat-count"]);
-    await t.cluster.skip("60s");
-    expect(await limiter.get(7)).toBeNull();
-  });
-
-  test("no hit is lost while a counter that lasted forever gets its duration", async () => {
-    await limiterOf({ duration: 0 }).consume("a");
-    const limiter = limiterOf({ points: 100 });
-    const first = limiter.consume("a");
-    const hits = async () => {
-      for (let count = 0; count < 3; count++) await limiterOf({ duration: 0 }).penalty("a");
-    };
-    await Promise.all([first, hits(), hits()]);
-    expect((await limiter.get("a")).consumedPoints).toBe(8);
-  });
-
-  test("a counter is not replaced if giving it a duration times out", async () => {
-    await limiterOf({ duration: 0 }).consume("a");
-    const timeout = new BoatError("no response", { code: "timeout", applied: "unknown" });
-    using _ = spyOn(Boat.prototype, "expire").mockRejectedValue(timeout);
-    expect(await errorOf(limiterOf().consume("a"))).toBe(timeout);
+    await t.cluster.skip("1h");
+    expect((await limiter.get(7)).consumedPoints).toBe(3);
   });
 
   test.each([
@@ -369,7 +349,7 @@ test("all three limiters work in a full store", async () => {
   const limiter = new RateLimiterBoat({ storeClient: t.boat, points: 1, duration: 60 });
   await limiter.block("a", 60);
   await limiter.block("forever", 0);
-  expect((await limiter.penalty("forever")).msBeforeNext).toBe(60_000);
+  expect((await limiter.penalty("forever")).msBeforeNext).toBe(-1);
   expect((await limiter.penalty("a", 1000)).consumedPoints).toBe(1002);
   expect((await new RateLimitStore(t.boat).increment("a")).totalHits).toBe(1);
   const record = await new BoatThrottlerStorage(t.boat).increment("a", 1000, 0, 5000, "default");

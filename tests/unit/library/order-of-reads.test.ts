@@ -175,7 +175,7 @@ describe("behind a write with a past expiry", () => {
   test("gets between increments take no round trips in turn", async () => {
     using world = await start();
     const { cluster, boat } = world;
-    await boat.put("k", "0");
+    await boat.put("k", "0", { ttlMs: 60_000 });
     const reads = times(100, () => {
       boat.increment("k", 1, past);
       return textOf(boat.get("k"));

@@ -99,3 +99,20 @@ test.each([
 ])("the share does not limit %s", (_, operationAt) => {
   expect(flood(createStore(), operationAt).reply.resource).toBe("memory");
 });
+
+describe.each([
+  ["an increment", incr],
+  ["a transaction", (key) => txn(incr(key))],
+])("%s of a key without an expiry", (_, write) => {
+  test.each([
+    [9, "k", false],
+    [10, "k", true],
+    [10, counterKeyOf("blocked"), false],
+  ])("at level %d, gives %s its TTL: %p", (level, key, hasTtl) => {
+    const bench = createStore({ level });
+    bench.write({ kind: "incr", key, by: 1 });
+    bench.write(write(key));
+    bench.restart();
+    expect(bench.store.keys.peek(key).lease !== 0).toBe(hasTtl);
+  });
+});

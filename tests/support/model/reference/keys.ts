@@ -75,10 +75,10 @@ function put(keys: Keys, clock: Clock, { key, value, bytes, expiry, only }: Put)
   return undefined;
 }
 
-/** Increments a key and returns the new value. `expiry` applies only if this creates the key. */
+/** Increments a key and returns the new value. `expiry` applies only if the key has none. */
 export function increment(keys: Keys, key: string, expiry: Deadline | null): number {
   const stored = keys.get(key) ?? { value: 0, expiry };
   const value = stored.value + 1;
-  keys.set(key, { value, bytes: `${value}`.length, expiry: stored.expiry });
+  keys.set(key, { value, bytes: `${value}`.length, expiry: stored.expiry ?? expiry });
   return value;
 }

@@ -920,16 +920,16 @@ export class StoreModel {
     if (operation.kind === "incr") {
       const result = addInteger(held, operation.by);
       if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
-      const created =
-        held === null
-          ? this.leases.describeNew(key, expiryOfIncrement(operation), { ...at, level: this.level })
-          : null;
+      const created = takesExpiry(held, key, this.level)
+        ? this.leases.describeNew(key, expiryOfIncrement(operation), { ...at, level: this.level })
+        : null;
       const value = encodeUtf8(`${result}`);
       const full = refusal(value, held?.lease ?? 0, created);
       if (full !== null) return full;
       const lease =
-        held?.lease ??
-        (created === null ? 0 : this.leases.grant({ id: 0, origin: "put", ...created }, at));
+        created === null
+          ? (held?.lease ?? 0)
+          : this.leases.grant({ id: 0, origin: "put", ...created }, at);
       this.#change(index, key, { value, lease });
       return { kind: "incremented", revision: next, value: Number(result) };
     }
@@ -1058,6 +1058,7 @@ export class StoreModel {
   #transact(at: CommitPoint, operation: Transaction): Reply {
     const { index } = at;
     const transaction = new TransactionModel({
+      level: this.level,
       firstLeaseId: index + this.leases.idOffset,
       revision: this.#revisionAt(index),
       keys: this.keys,
@@ -1198,6 +1199,10 @@ function expiryOfIncrement({
   return ttlMs === undefined ? null : { kind: "ttl", ttlMs };
 }
 
+/** Whether an increment's expiry applies: to a new key, or from level 10 on to a permanent one. */
+const takesExpiry = (held: StoredValue | null, key: string, level: number): boolean =>
+  held === null || (level >= 10 && held.lease === 0 && !isCounter(key));
+
 const maxInteger = 2n ** 53n - 1n;
 
 /** Adds `by` to the stored integer. Returns the sum, or the reason why the increment fails. */
@@ -1214,6 +1219,7 @@ function addInteger(
 }
 
 type TransactionStart = View & {
+  readonly level: number;
   readonly firstLeaseId: LeaseId;
   readonly hasLease: (id: LeaseId) => boolean;
   readonly tagOf: (id: LeaseId) => LeaseTag;
@@ -1347,7 +1353,10 @@ class TransactionModel {
         const result = addInteger(held, operation.by);
         if (typeof result === "string") return result;
         const expiry = expiryOfIncrement(operation);
-        const lease = held?.lease ?? (expiry === null ? 0 : this.#leaseFor(key, expiry));
+        const lease =
+          expiry !== null && takesExpiry(held, key, this.#store.level)
+            ? this.#leaseFor(key, expiry)
+            : (held?.lease ?? 0);
         this.sums.set(key, encodeUtf8(`${result}`));
         this.#put(key, this.sums.get(key)!, lease);
         return { kind: "incremented", revision, value: Number(result) };
