@@ -29,7 +29,7 @@ import { pollUntil } from "./poll.ts";
 import { withRescueAdvice } from "./rescue-advice.ts";
 import { type ServingNode, serveNode } from "./serve-node.ts";
 import { stopGracefully } from "./stop-node.ts";
-import { findBuildOutput } from "./surroundings.ts";
+import { checkNewStoreFolder, findBuildOutput } from "./surroundings.ts";
 
 /**
  * When the node of a single-member cluster raises the feature level, it waits up to `waitMs` for
@@ -111,6 +111,7 @@ async function runNode(
   listener: NodeListener,
 ): Promise<void> {
   const { config, log, host, lifeCycle } = starting;
+  checkNewStoreFolder(config.dataFolder);
   const obstacle = await checkFirstStart(config);
   if (obstacle !== null)
     log.warn(
@@ -121,7 +122,7 @@ async function runNode(
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)
     log.warn(
-      `the data folder ${config.dataFolder} is inside ${output}, which the next build or installation will delete; pass a path outside it as --data`,
+      `the data folder ${config.dataFolder} is inside ${output}, which the next build or installation will delete; stop the node, move the folder, and pass its new path as --data`,
     );
   const closers: (() => void)[] = [];
   try {

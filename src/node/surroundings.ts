@@ -3,8 +3,11 @@ import { existsSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
 import { formatAddress, isLoopback } from "../base/address.ts";
 import { formatBytes } from "../base/byte-size.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatClusterId } from "../base/ids.ts";
+import { listFolder } from "../platform/disk.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
+import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { derivedClusterId, type NodeConfig } from "./config.ts";
 import type { Logger } from "./logger.ts";
 
@@ -60,4 +63,18 @@ export function findBuildOutput(folder: string): string | null {
       return path;
   }
   return null;
+}
+
+/** Throws if a new store would be created in build output. A store that is there still opens. */
+export function checkNewStoreFolder(folder: string): void {
+  const output = findBuildOutput(folder);
+  if (output === null || nodesInFolder(listFolder(folder)).length > 0) return;
+  throw new OperatorError({
+    code: "folder-in-build-output",
+    message: `cannot create a store in ${folder}`,
+    reason: `the folder is inside ${output}, which the next build or installation will delete`,
+    suggestions: [`pass an absolute path outside ${output} as --data`],
+    exitCode: exitCodes.usage,
+    effect: "nothing was changed",
+  });
 }

@@ -116,7 +116,7 @@ export const webRows: readonly Row[] = [
           HOSTNAME: "127.0.0.1",
           ...variables,
         });
-      const misplaced = await start({}).printed(/is inside .*\.next, which the next build/);
+      const misplaced = await start({}).printed(/cannot create a store in .* is inside .*\.next/);
       await misplaced.exit("SIGKILL");
       const server = await start({ STATE: join(project.folder, "state") }).printed(/Ready/);
       await server.printed(/mail to bob/);

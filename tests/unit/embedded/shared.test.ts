@@ -3,7 +3,16 @@
  * `bun run verify frameworks` also covers multiple processes and crashes.
  */
 import { afterAll, expect, spyOn, test } from "bun:test";
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -251,9 +260,15 @@ test.each([
 );
 
 posixTest(
-  "a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store [slow]",
+  "a new store inside build output is refused, an existing one opens with a warning, and if it is deleted, writes fail and no client starts an empty store [slow]",
   async () => {
     const data = at(".next/state");
+    await expect(open({ ...common, data })).rejects.toMatchObject({
+      code: "folder-in-build-output",
+    });
+    expect(existsSync(at(".next"))).toBe(false);
+    await (await open({ ...common, data: at("built/state") })).dispose();
+    renameSync(at("built"), at(".next"));
     const warnings: string[] = [];
     const log = ({ level, message }: LogEntry) => void (level === "warn" && warnings.push(message));
     await using holder = await open({ ...common, data, log });
