@@ -2,8 +2,9 @@
  * Implements `compareAndSet` for @fastify/session, which by default saves the session in every
  * request. A save succeeds if the stored session still has the generation that the request loaded.
  *
- * Each save replaces the whole session, so of several concurrent saves only the last has to be
- * written. The saves of one session therefore share a transaction instead of conflicting.
+ * A modified session replaces the stored one. An unmodified session only renews the cookie, so that
+ * a slow request cannot undo another's change. Concurrent saves of one session are applied in order
+ * to a copy, and share a transaction instead of conflicting.
  */
 import type { Boat } from "../../library/boat.ts";
 import type { Entry } from "../../library/entry.ts";
@@ -13,15 +14,25 @@ import { hasExpired, isSliding, type Session, ttlMsOf } from "./expiry.ts";
 
 /** @fastify/session changes the generation when it regenerates a session, and keeps the ID. */
 export type FastifySession = Session & {
+  /** `originalExpires` is the `expires` of the stored cookie when the request loaded it. */
+  readonly cookie?: { readonly originalExpires?: Date | string | null | undefined };
   readonly __fastifySessionMetadata?: { readonly generation?: string };
+};
+
+/** The methods of @fastify/session's own session objects. A plain object counts as modified. */
+type SessionMethods = {
+  readonly isModified?: () => boolean;
+  /** True if this request has saved the session before. */
+  readonly isSaved?: () => boolean;
 };
 
 type Save = {
   readonly expectedGeneration: string;
-  /** The session as JSON, taken when the save was requested. */
-  readonly value: string;
-  /** A copy of the session, parsed from `value`. */
+  /** A copy of the session, taken when the save was requested. */
   readonly session: FastifySession;
+  /** True if the session's data has changed since the request loaded or last saved it. */
+  readonly isModified: boolean;
+  readonly isRepeated: boolean;
   readonly resolve: (isSaved: boolean) => void;
   readonly reject: (error: unknown) => void;
 };
@@ -39,10 +50,21 @@ export class FastifySaves {
   }
 
   /** Returns false if the session is gone, or no longer has the expected generation. */
-  save(id: string, session: Session, expectedGeneration: string): Promise<boolean> {
+  save(
+    id: string,
+    session: Session & SessionMethods,
+    expectedGeneration: string,
+  ): Promise<boolean> {
     return new Promise((resolve, reject) => {
       const value = JSON.stringify(session);
-      const save: Save = { expectedGeneration, value, session: JSON.parse(value), resolve, reject };
+      const save: Save = {
+        expectedGeneration,
+        session: JSON.parse(value),
+        isModified: typeof session.isModified !== "function" || session.isModified(),
+        isRepeated: typeof session.isSaved === "function" && session.isSaved(),
+        resolve,
+        reject,
+      };
       const waiting = this.#waiting.get(id);
       // A session that can never be stored goes alone, so that a later save cannot hide its error.
       if (Buffer.byteLength(value) > storeLimits.valueBytesMax) void this.#settle(id, [save]);
@@ -81,22 +103,38 @@ export class FastifySaves {
       const entry = await tx.get(id);
       if (entry === null) return accepted;
       first ??= entry;
-      const storedGeneration = generationOf(id, entry.json());
+      let session = entry.json<FastifySession>();
+      const storedGeneration = generationOf(id, session);
       let generation = storedGeneration;
-      let last: Save | undefined;
       for (const save of saves) {
         if (save.expectedGeneration !== generation) continue;
         accepted.add(save);
         generation = generationOf(id, save.session);
-        last = save;
+        const isRenewal = !save.isModified && generation === save.expectedGeneration;
+        session = isRenewal ? this.#renew(session, save) : save.session;
       }
-      if (last === undefined) return accepted;
-      const { session, value } = last;
+      if (accepted.size === 0) return accepted;
       if (generation === null) tx.delete(id);
       else if (generation !== storedGeneration || !isSuperseded(session, { first, entry }))
-        tx.put(id, value, { ttlMs: ttlMsOf(session, this.#defaultTtlMs) });
+        tx.put(id, JSON.stringify(session), { ttlMs: ttlMsOf(session, this.#defaultTtlMs) });
       return accepted;
     });
+  }
+
+  /**
+   * Returns the stored session with the cookie of an unmodified one. `isModified` ignores the cookie,
+   * so the request may have changed its expiry. However, a request that has only read the session
+   * must not shorten the expiry that another request has saved meanwhile.
+   */
+  #renew(stored: FastifySession, { session, isRepeated }: Save): FastifySession {
+    const { cookie } = session;
+    const isLatest =
+      isRepeated || (cookie?.originalExpires ?? null) === (stored.cookie?.expires ?? null);
+    const now = Date.now();
+    const expiryOf = ({ cookie }: Session): number =>
+      cookie?.expires ? new Date(cookie.expires).getTime() : now + this.#defaultTtlMs;
+    const isShorter = expiryOf(session) < expiryOf(stored);
+    return cookie === undefined || (isShorter && !isLatest) ? stored : { ...stored, cookie };
   }
 }
 
@@ -114,9 +152,11 @@ function isSuperseded(
   { first, entry }: { readonly first: Entry; readonly entry: Entry },
 ): boolean {
   if (entry.revision === first.revision) return false;
-  const stored = contentOf(entry.json());
-  return stored !== contentOf(first.json()) || stored === contentOf(session);
+  const stored = entry.json<Session>();
+  return dataOf(stored) !== dataOf(first.json()) || contentOf(stored) === contentOf(session);
 }
+
+const dataOf = (session: Session): string => JSON.stringify({ ...session, cookie: null });
 
 /** The session as JSON, without the timestamps that change in every request. */
 function contentOf(session: Session): string {

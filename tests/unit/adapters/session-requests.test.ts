@@ -214,13 +214,45 @@ describe("@fastify/session", () => {
     }
   });
 
-  test.each([
-    ["overwrites a change", {}, "ann"],
-    ["keeps a change if its path is excluded", { rolling: { excluded: ["/1"] } }, "bob"],
-  ])("a slow request that only reads %s", async (_, options, user) => {
-    const visit = await startSite(fastifyWith(options), t.boat);
+  test("a slow request that only reads keeps another's change", async () => {
+    const visit = await startSite(fastifyWith({}), t.boat);
     const { cookie } = await visit("", logIn("ann"));
     await visit(cookie, () => visit(cookie, ({ session }) => session.set("user", "bob")));
+    expect(await visit(cookie)).toMatchObject({ user: "bob" });
+  });
+
+  test.each([
+    ["renewed", async () => {}, 50 * minuteMs],
+    ["extended", ({ session }) => session.options({ maxAge: 9 * hourMs }), 8 * hourMs],
+  ])(
+    "a slow request that only reads keeps the expiry that another has %s",
+    async (_, other, ms) => {
+      const visit = await startSite(fastifyWith({}), t.boat);
+      const { cookie } = await visit("", logIn("ann"));
+      await visit(cookie, async () => {
+        await wait(50 * minuteMs);
+        await visit(cookie, other);
+      });
+      await wait(ms);
+      expect(await visit(cookie)).toMatchObject({ user: "ann" });
+    },
+  );
+
+  test.each([
+    ["shortens", ({ session }) => session.options({ maxAge: minuteMs }), 2 * minuteMs, "guest"],
+    ["extends", ({ session }) => session.options({ maxAge: 9 * hourMs }), 8 * hourMs, "ann"],
+    [
+      "saves and then shortens",
+      ({ session }) => session.save().then(() => session.options({ maxAge: minuteMs })),
+      2 * minuteMs,
+      "guest",
+    ],
+  ])("a request that only %s its cookie is saved", async (_, action, ms, user) => {
+    const visit = await startSite(fastifyWith({}), t.boat);
+    const { cookie } = await visit("", logIn("ann"));
+    await wait(minuteMs);
+    await visit(cookie, action);
+    await wait(ms);
     expect(await visit(cookie)).toMatchObject({ user });
   });
 

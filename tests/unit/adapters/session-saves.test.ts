@@ -49,6 +49,22 @@ test.each([
   expect(await elapsedMs(times(30, () => "a"))).toBeLessThan(max * differentMs);
 });
 
+const unmodified = (session: object): object => Object.assign(session, { isModified: () => false });
+
+test.each([1, 2])("a renewal keeps a concurrent change, from %d processes", async (count) => {
+  const stores = await storesOf(count);
+  for (const [cart, isRenewalFirst] of [true, false].entries()) {
+    const renewal = unmodified(sessionWith({ cart: "outdated" }));
+    renewal.cookie.path = `/${cart}`;
+    const saves = [
+      () => save(stores[0], renewal),
+      () => save(stores.at(-1), sessionWith({ cart })),
+    ];
+    await Promise.all((isRenewalFirst ? saves : saves.toReversed()).map((one) => one()));
+    expect(await call(stores[0], "get", "a")).toMatchObject({ cart });
+  }
+});
+
 test("with a slow disk, a save waits for at most two commits", async () => {
   await t.restart({ prepare: (server) => (server.nextSyncMs = () => 300) });
   const [store] = await storesOf(1);
