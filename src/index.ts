@@ -37,6 +37,7 @@ export type {
   NamedKey,
   NewKeyOptions,
 } from "./library/named-keys.ts";
+export type { NamespaceOptions } from "./library/namespace.ts";
 export type {
   AddedJob,
   AddOptions,

@@ -38,7 +38,7 @@ export const topics: readonly Topic[] = [
       Boat.get Boat.put Boat.delete Boat.increment Boat.list Boat.pages Boat.count Boat.ttl
       Boat.expire Boat.history Boat.compact Boat.namespace Boat.now Entry Value Range Listed
       ListedKey Version ReadOptions PutOptions DeleteOptions ExpireOptions IncrementOptions
-      ListOptions PagesOptions HistoryOptions
+      ListOptions PagesOptions HistoryOptions NamespaceOptions
     `),
   },
   {

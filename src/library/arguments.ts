@@ -13,7 +13,6 @@ import { storeLimits } from "../operations/command.ts";
 import { isValidIncrement, isValidTtl } from "../operations/validation.ts";
 import { isSignal } from "./abort.ts";
 import { BoatError, shorten } from "./errors.ts";
-import { warnOnce } from "./recipes/warnings.ts";
 
 /** @internal Identifies an argument, or one of its fields, in error messages. */
 export type Argument = { readonly call: string; readonly name: string };
@@ -44,8 +43,7 @@ const noReplacements: Replacements = {};
 
 /**
  * @internal Throws a BoatError unless the value is an object with only the listed fields. Without
- * this check, an unknown field would be silently ignored. If the caller passed a harmless object by
- * mistake, such as a signal, this function warns instead of throwing (see `isIgnorable`).
+ * this check, an unknown field, or a signal in place of the options, would be silently ignored.
  */
 export function checkFields(
   value: object,
@@ -58,25 +56,9 @@ export function checkFields(
   const unknown = given === null ? null : given.find((field) => !fields.includes(field));
   if (unknown === undefined) return;
   const rule = `${what} must be an object with only these fields: ${fields.join(", ")}`;
-  if (given === null && isIgnorable(value)) {
-    const text = `the ${tagOf(value)} is ignored: ${rule}`;
-    return warnOnce("ignored-argument", call === undefined ? text : `${call}: ${text}`);
-  }
   if (unknown === null) throw argumentError(`${rule}; received ${describeValue(value)}`, call);
   const advice = Object.hasOwn(replacements, unknown) ? `use ${replacements[unknown]}` : rule;
   throw argumentError(`\`${shorten(unknown)}\` is unknown; ${advice}`, call);
-}
-
-/**
- * Returns whether an object that was passed in place of the options is safe to ignore. For example,
- * `get(key, signal)` still returns the right result if the signal is ignored. However, a Date, Map
- * or Promise is not safe to ignore, because the caller probably meant such an object to carry
- * options.
- */
-function isIgnorable(value: unknown): boolean {
-  if (typeof value !== "object" || value === null) return false;
-  if (Array.isArray(value) || ArrayBuffer.isView(value)) return false;
-  return !["Date", "Map", "Promise"].includes(tagOf(value));
 }
 
 /**
@@ -132,6 +114,15 @@ export function checkOptions(
 ): void {
   checkFields(options, fields, call, "the options", replacements);
   checkLimits(options, call);
+}
+
+/**
+ * @internal Throws if a condition is present but undefined. Treating such a condition as omitted
+ * would make the write unconditional, as in `ifRevision: entry?.revision` for a missing key.
+ */
+export function checkCondition(options: object, { call, name }: Argument, advice: string): void {
+  if (name in options && (options as Record<string, unknown>)[name] === undefined)
+    throw argumentError(`\`${name}\` is undefined; ${advice}, or omit the field`, call);
 }
 
 /** @internal Creates an error with a message such as "put: `ttlMs` must be …, not "5s"". */

@@ -45,7 +45,7 @@ import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
-import { namespacedRequests } from "./namespace.ts";
+import { checkNamespace, type NamespaceOptions, namespacedRequests } from "./namespace.ts";
 import type { QueueOptions } from "./queue/add-jobs.ts";
 import { Queue } from "./queue/queue.ts";
 import { queueNames } from "./queue/queue-admin.ts";
@@ -466,16 +466,16 @@ export class Boat {
 
   /**
    * Returns a client that prepends `prefix` to every key and to the name of every lock, election,
-   * queue, cache, channel and rate limit.
+   * queue, cache, channel and rate limit. End the prefix with a separator such as `/`. A prefix
+   * that ends in a letter or digit is an error, because `tenant/1` would also cover `tenant/12`.
    *
    * The returned client shares its parent's connection and is closed when the parent is closed.
    * Calling `close` or `dispose` on the returned client does nothing.
    */
-  namespace(prefix: string): Boat {
-    const argument = { call: "namespace", name: "prefix" };
-    checkedKey(prefix, argument);
+  namespace(prefix: string, options: NamespaceOptions = {}): Boat {
+    checkNamespace(prefix, options);
     const whole = this.#host.prefix + prefix;
-    checkedKey(whole, argument);
+    checkedKey(whole, { call: "namespace", name: "prefix" });
     return new Boat(this.#calls, { root: this.#root, prefix: whole });
   }
 
@@ -645,10 +645,10 @@ export class Boat {
   }
 
   /**
-   * Runs the `/readyz` or `/livez` health checks on the embedded node, or on all nodes if the
-   * client was created by `connect`. An unhealthy node is reported in the result and does not make
-   * the call throw. For a readiness probe, keep the default if the embedded node is one of several
-   * members. Otherwise, pass `check: "serving"`.
+   * Tests whether this instance can use the store, for a readiness probe. By default, a client from
+   * `open` runs the `/readyz` checks on its embedded node, and a client from `connect` tests whether
+   * the cluster answers its reads. A failed check is reported in the result and does not make the
+   * call throw.
    */
   health(options: HealthOptions = {}): Promise<Health> {
     return this.#monitor.health(options);

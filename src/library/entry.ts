@@ -32,10 +32,8 @@ export type Entry = {
   readonly expiresAt?: number;
   /**
    * When the key was last written, in Unix milliseconds. Absent in `txn` results and for writes
-   * made below feature level 3.
-   *
-   * The store rounds older timestamps down, so this value can change between reads. To keep two
-   * reads of the same entry equal in a deep comparison, the field is non-enumerable.
+   * made below feature level 3. The store rounds older timestamps down, so this value can change
+   * between reads.
    */
   readonly changedAt?: number;
   /** The value as raw bytes. */
@@ -178,16 +176,16 @@ function viewOf(value: object): Uint8Array | null {
   return isBuffer ? new Uint8Array(value as ArrayBuffer) : null;
 }
 
-/** @internal Returns `{ expiresAt }`, or an empty object if the key has no expiry time. */
-export const timesOf = ({ expiresAt }: KeyTimes): Pick<Entry, "expiresAt"> =>
-  expiresAt === undefined ? {} : { expiresAt };
-
-/**
- * @internal Adds `Entry.changedAt` to the item as a non-enumerable property, so spreading the item
- * does not copy it.
- */
-export const dated = <Item extends object>(item: Item, { changedAt }: KeyTimes): Item =>
-  changedAt === undefined ? item : Object.defineProperty(item, "changedAt", { value: changedAt });
+/** @internal Adds the times that a key has to `item`. A missing time is absent, not undefined. */
+export function withTimes<Item extends object>(
+  item: Item,
+  { expiresAt, changedAt }: KeyTimes,
+): Item {
+  const times: { expiresAt?: number; changedAt?: number } = item;
+  if (expiresAt !== undefined) times.expiresAt = expiresAt;
+  if (changedAt !== undefined) times.changedAt = changedAt;
+  return item;
+}
 
 /** @internal */
 export const entryOf = (stored: StoredValue & { readonly key: string }): Entry =>
@@ -199,15 +197,10 @@ type StoredValue = { readonly revision: number; readonly value: Uint8Array } & K
 export function entryAt(storedKey: string, stored: StoredValue): Entry {
   const key = decodeKey(storedKey);
   // The methods refer only to the value, so that an entry does not keep the whole reply in memory.
-  const { revision, expiresAt, value: bytes } = stored;
+  const { revision, value: bytes } = stored;
   const text = (): string => decoder.decode(bytes);
   const json = <T>(): T => parseJson(decoder.decode(bytes)) as T;
-  // V8 is much slower if a property follows a spread.
-  const entry: Entry =
-    expiresAt === undefined
-      ? { key, revision, bytes, text, json }
-      : { key, revision, expiresAt, bytes, text, json };
-  return dated(entry, stored);
+  return withTimes({ key, revision, bytes, text, json }, stored);
 }
 
 /**
@@ -221,7 +214,7 @@ export function toListed(page: {
 }): Listed<ListedKey> {
   const items: ListedKey[] = page.items.map((item) =>
     item.value === null
-      ? dated({ key: decodeKey(item.key), revision: item.revision, ...timesOf(item) }, item)
+      ? withTimes({ key: decodeKey(item.key), revision: item.revision }, item)
       : entryOf(item as KeyVersion & { value: Uint8Array }),
   );
   const fields = { revision: { value: page.revision }, hasMore: { value: page.hasMore } };

@@ -33,7 +33,7 @@ import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { NestedLocks } from "./nested-locks.ts";
 import { lastStepDelayMsMax, lastStepMs, type ReleaseLimits } from "./recipes/disposal.ts";
 import { sleep } from "./recipes/host.ts";
-import { limitedWarnings, warn } from "./recipes/warnings.ts";
+import { warn } from "./recipes/warnings.ts";
 import { isTraced, traced } from "./tracing.ts";
 
 type Work<T> = (held: Held) => T | Promise<T>;
@@ -76,17 +76,12 @@ export class Holdings {
   /** Lease requests that are still in flight. */
   readonly #grants = new Set<Promise<unknown>>();
   readonly #nested: NestedLocks;
-  readonly #warn: typeof warn;
   #isDisposing = false;
   #hasWarned = false;
   #releases: Promise<unknown> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
-    this.#warn = limitedWarnings(
-      calls.client.clock,
-      "each call's error has the reason as its `cause`",
-    );
     const { client, connection } = calls;
     this.#nested = new NestedLocks(client.clock);
     this.#services = lockServicesOf({
@@ -250,7 +245,6 @@ export class Holdings {
         closed: this.#calls.closed,
         hint: this.#calls.hint,
         clusterFlags: this.#calls.clusterFlags,
-        onUnanswered: ({ message }) => this.#warn("lock-unanswered", message),
         onEnd: () => this.#locks.delete(lock),
       });
       this.#locks.add(lock);

@@ -15,7 +15,7 @@ export type JsonLimit = { readonly lengthMax: number; readonly rule: string };
 type Loss = readonly [what: string, advice: string];
 
 const convert = "convert it to a plain object, or give it a toJSON method";
-const bytesAdvice = "store bytes as the whole value, or encode them as base64";
+const bytesAdvice = "encode it as base64, or `put` the bytes as a value of their own";
 const circularLoss: Loss = ["a circular reference", "omit it"];
 /**
  * Stands for an invalid Date. `toJSON` returns null for such a Date. That null is replaced with
@@ -49,14 +49,9 @@ const { isRawJSON } = JSON as { readonly isRawJSON?: (value: unknown) => boolean
 /**
  * @internal Serializes a value as JSON, or throws a BoatError if data would be lost or the limit is
  * exceeded. As in `JSON.stringify`, undefined fields are omitted. Methods are omitted too, as long
- * as the object also has data fields. `onBuffer` is called if the value contains a Buffer.
+ * as the object also has data fields.
  */
-export function toJson(
-  root: unknown,
-  argument: Argument,
-  limit: JsonLimit,
-  onBuffer?: () => void,
-): string {
+export function toJson(root: unknown, argument: Argument, limit: JsonLimit): string {
   const writer = new JsonWriter(argument, limit, "refuse");
   try {
     writer.writeRoot(root);
@@ -67,7 +62,6 @@ export function toJson(
     const text = `${call}: \`${name}\` cannot be converted to JSON: ${shorten(`${cause}`)}`;
     throw new BoatError(text, { code: "value-not-json", applied: "no", cause });
   }
-  if (writer.hasBuffer) onBuffer?.();
   return writer.text;
 }
 
@@ -87,7 +81,6 @@ export function previewJson(root: unknown): string {
 
 class JsonWriter {
   text = "";
-  hasBuffer = false;
   readonly #argument: Argument;
   readonly #limit: JsonLimit;
   readonly #onLoss: "refuse" | "describe";
@@ -129,9 +122,9 @@ class JsonWriter {
     const isBuffer = ArrayBuffer.isView(value) && "readUInt8" in value;
     if (isBuffer) this.#checkRoom(value.byteLength);
     const converted: unknown = toJSON.call(value, `${key}`);
+    // A Buffer's own JSON form is read back as a plain object, so the Buffer counts as binary data.
     // An application may have replaced `toJSON` with one that returns base64.
-    if (isBuffer && (converted as { type?: unknown } | null)?.type === "Buffer")
-      this.hasBuffer = true;
+    if (isBuffer && (converted as { type?: unknown } | null)?.type === "Buffer") return value;
     return converted === null && tagOf(value) === "Date" ? invalidDate : converted;
   }
 

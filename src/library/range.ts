@@ -12,6 +12,12 @@ export type Range = { readonly prefix?: string; readonly from?: string; readonly
 /** @internal */
 export const rangeFields: readonly (keyof Range)[] = ["prefix", "from", "to"];
 
+/**
+ * @internal A range that contains no key, so every credential may read it. Like any other read, a
+ * read of this range needs a quorum, waits for a restore, and reports the store's revision.
+ */
+export const emptyRange: Range = { prefix: "b", to: "a" };
+
 /** @internal Validates and encodes a range. Error messages prepend `path` to field names. */
 export function encodeRange(range: Range, call: string, path = ""): KeyRange {
   checkFields(range, rangeFields, call, path === "" ? "the range" : `\`${path}\``);

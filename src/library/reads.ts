@@ -27,7 +27,6 @@ import {
 } from "./calls.ts";
 import {
   checkedKey,
-  dated,
   decodeKey,
   type Entry,
   entryAt,
@@ -35,6 +34,7 @@ import {
   type Listed,
   type ListedKey,
   toListed,
+  withTimes,
 } from "./entry.ts";
 import { hasCode, racesLostError, racesMax, replyError } from "./errors.ts";
 import { encodeRange, type Range } from "./range.ts";
@@ -180,7 +180,7 @@ export async function history(
   const limit = checkCount(options.limit, { call, name: "limit" });
   const { items } = await readHistory(reader(calls, options, "history"), encoded, limit);
   return items.map(({ revision, value, author, ...item }) =>
-    dated<Version>(
+    withTimes<Version>(
       {
         ...(value === null
           ? { type: "delete", key: decodeKey(encoded), revision }

@@ -26,6 +26,7 @@ import {
 import {
   type Argument,
   argumentError,
+  checkCondition,
   checkCount,
   checkDelay,
   checkFields,
@@ -280,6 +281,7 @@ export function encodeTransaction(
   transaction: Transaction<AnyTxnStep>,
 ): Extract<Operation, { kind: "txn" }> {
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");
+  checkCondition(transaction, { call, name: "if" }, "pass an array of conditions");
   const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
   const size: TxnSize = { conditions: 0, steps: 0, bytes: 0 };
   const operation: Operation = {

@@ -29,12 +29,12 @@ import { withStack } from "./call-stack.ts";
 import { atOnce, type Calls } from "./calls.ts";
 import {
   type Change,
-  dated,
   decodeKey,
   type Entry,
   encodeKey,
   entryOf,
   isLongerThan,
+  withTimes,
 } from "./entry.ts";
 import {
   BoatError,
@@ -390,7 +390,7 @@ class WatchReader {
         if (previous === null) return toChange(change);
         const replaced = previous[at++];
         if (replaced === undefined) throw compactedError(previousRevision(change.revision));
-        return dated({ ...toChange(change), previous: toEntry(change.key, replaced) }, change);
+        return { ...toChange(change), previous: toEntry(change.key, replaced) };
       }),
     }));
   }
@@ -427,12 +427,9 @@ const isNeverServed = (nodes: readonly NodeReport[]): boolean =>
  * receive the same bytes.
  */
 const toChange = ({ key, value, revision, cursor, ...item }: CursorChange): WatchedChange =>
-  dated<WatchedChange>(
-    value === null
-      ? { type: "delete", key: decodeKey(key), revision, cursor }
-      : { type: "put", ...entryOf({ ...item, key, revision, value: value.slice() }), cursor },
-    item,
-  );
+  value === null
+    ? withTimes<WatchedChange>({ type: "delete", key: decodeKey(key), revision, cursor }, item)
+    : { type: "put", ...entryOf({ ...item, key, revision, value: value.slice() }), cursor };
 
 const toEntry = (key: string, stored: StoredValue | null): Entry | null =>
   stored === null ? null : entryOf({ ...stored, key, value: stored.value.slice() });

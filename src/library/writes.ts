@@ -13,6 +13,7 @@ import {
 } from "../operations/command.ts";
 import {
   checkArgument,
+  checkCondition,
   checkFlag,
   checkIncrement,
   checkOptions,
@@ -37,7 +38,7 @@ export type PutOptions = CallOptions & {
   readonly ifAbsent?: boolean;
   /**
    * Writes only if the key currently has this revision (compare-and-swap). Use 0 to require that
-   * the key does not exist.
+   * the key does not exist. `undefined` is an error.
    */
   readonly ifRevision?: number;
   /** Milliseconds after which the key expires. The TTL keeps running while the cluster is down. */
@@ -55,7 +56,10 @@ export type PutOptions = CallOptions & {
 
 /** Options for `delete`. */
 export type DeleteOptions = CallOptions & {
-  /** Deletes the key only if it currently has this revision. Cannot be used with a range. */
+  /**
+   * Deletes the key only if it currently has this revision. `undefined` is an error. Cannot be used
+   * with a range.
+   */
   readonly ifRevision?: number;
   /**
    * Allows a range that is too large for one request to be deleted in several requests. The
@@ -75,13 +79,14 @@ export type ExpireOptions = CallOptions & {
 /** Options for `increment`. */
 export type IncrementOptions = CallOptions & {
   /**
-   * The key's TTL in milliseconds. The TTL is only set if this increment creates the key, so later
-   * increments do not extend the key's lifetime. Requires feature level 2.
+   * The key's TTL in milliseconds. It is set only if the key has neither an expiry nor a lease, so
+   * later increments do not extend the key's lifetime. Below feature level 10, it is set only if
+   * this increment creates the key.
    */
   readonly ttlMs?: number;
   /**
-   * The key's expiry time, as a Date or in Unix milliseconds. It applies only if this increment
-   * creates the key. Requires feature level 3.
+   * The key's expiry time, as a Date or in Unix milliseconds. It applies under the same
+   * condition as `ttlMs`. Requires feature level 3.
    */
   readonly expiresAt?: Date | number;
 };
@@ -133,8 +138,14 @@ function encodePut(key: string, value: Value, options: PutOptions): Operation {
   return keepLease ? { ...write, kind: "update", expiry: { kind: "keep" } } : write;
 }
 
-function encodeCondition({ ifAbsent, ifRevision }: PutOptions): PutCondition {
+const revisionAdvice =
+  "write `entry?.revision ?? 0` to require that a missing key is still missing";
+
+function encodeCondition(options: PutOptions): PutCondition {
   const call = "put";
+  const { ifAbsent, ifRevision } = options;
+  checkCondition(options, { call, name: "ifAbsent" }, "pass true or false");
+  checkCondition(options, { call, name: "ifRevision" }, revisionAdvice);
   if (checkFlag(ifAbsent, { call, name: "ifAbsent" }) === true) {
     checkArgument(
       ifRevision === undefined,
@@ -219,6 +230,7 @@ export async function deleteKeys(
 ): Promise<number> {
   const call = "delete";
   checkOptions(options, ["ifRevision", "inParts", ...callOptions], call);
+  checkCondition(options, { call, name: "ifRevision" }, revisionAdvice);
   const { ifRevision } = options;
   const inParts = checkFlag(options.inParts, { call, name: "inParts" }) === true;
   if (typeof keys === "string") {

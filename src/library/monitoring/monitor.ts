@@ -14,6 +14,7 @@ import { checkOptions, fieldError } from "../arguments.ts";
 import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
 import { BoatError, closedError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
+import { emptyRange } from "../range.ts";
 import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
 
 /** Options for `health`. */
@@ -21,7 +22,8 @@ export type HealthOptions = CallOptions & {
   /**
    * The check to run. "ready" tests whether the node can serve requests, like `/readyz`. "alive"
    * fails only if the node needs a restart, like `/livez`. "serving" tests whether the cluster
-   * answers this client's reads, even if some nodes are down. Default: "ready".
+   * answers this client's reads, even if some nodes are down. Default: "ready" for a client with an
+   * embedded node, and "serving" otherwise.
    */
   readonly check?: "ready" | "alive" | "serving";
 };
@@ -33,12 +35,6 @@ export type Health = {
   /** A report with one line per check, followed by a summary. */
   readonly text: string;
 };
-
-/**
- * A range that contains no key, so every credential may read it. Like an application's reads, a read
- * of this range needs a quorum and waits for a restore.
- */
-const emptyRange = { prefix: "b", to: "a" } as const;
 
 /** @internal */
 export class Monitor {
@@ -67,7 +63,7 @@ export class Monitor {
 
   async health(options: HealthOptions): Promise<Health> {
     checkOptions(options, [...callOptions, "check"], "health");
-    const { check = "ready", ...rest } = options;
+    const { check = this.#calls.ownNode === null ? "serving" : "ready", ...rest } = options;
     if (check === "serving") return this.#checkServing(rest);
     if (check !== "ready" && check !== "alive") {
       const rule = `"ready", "alive" or "serving", not ${describeValue(check)}`;

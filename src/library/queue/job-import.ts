@@ -261,7 +261,7 @@ export class JobImport {
     checkJobId(keys, id, call);
     const rules = checkJobRules(options, { call, hasId: item.isOwnId });
     const record = { id, failures, expiries: 0, ...rules, addedAt, runAt };
-    const json = checkJobData(keys, data, call);
+    const json = checkJobData(data, call);
     const errors = lastError && [describeThrown(lastError, failures, lastError.at)];
     const value = encodeJob({ ...record, errors }, json, call);
     if (failedAt === undefined) {

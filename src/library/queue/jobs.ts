@@ -47,7 +47,6 @@ import { type JsonLimit, toJson } from "../json-value.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 import type { Host } from "../recipes/host.ts";
-import { warnOnce } from "../recipes/warnings.ts";
 import type { JobTrace } from "../tracing.ts";
 import type { AnyTxnStep, Scheduled, TxnTimedStep } from "../transaction.ts";
 import type { JobError } from "./job-errors.ts";
@@ -430,11 +429,8 @@ function checkCoalescing(options: JobOptions, call: string): Coalescing | null {
 }
 
 /** @internal Validates a job's data and returns it as JSON. */
-export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
-  return toJson(data, { call, name: "data" }, jobLimit, () => {
-    const text = `a job in queue ${JSON.stringify(keys.name)} contains a Buffer. Jobs are stored as JSON, so the handler will receive { type: "Buffer", data: [numbers] }; pass buffer.toString("base64") instead`;
-    warnOnce("buffer-in-job", text);
-  });
+export function checkJobData(data: unknown, call: string): string {
+  return toJson(data, { call, name: "data" }, jobLimit);
 }
 
 /** @internal */
@@ -501,7 +497,7 @@ export function newJob(
     addedAt: now,
     runAt: runAtOf(time),
   };
-  const value = encodeJob(record, checkJobData(keys, data, call), call);
+  const value = encodeJob(record, checkJobData(data, call), call);
   const step = scheduleStep(keys, record, { value, coalesce: coalescing?.mode, ...time });
   return { id, step, bytes: value.length, coalesces: coalescing !== null };
 }

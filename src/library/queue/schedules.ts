@@ -282,7 +282,7 @@ function checkSchedule(
     ...checkJobRules(all, { call, hasId: false }),
     overlap: overlap === "allow" || checksPrevious ? undefined : overlap,
   };
-  const json = checkJobData(keys, data, call);
+  const json = checkJobData(data, call);
   encodeJob(
     { id: jobIdOf(name, 0), failures: 0, expiries: 0, ...rules, schedule: name, addedAt: unixMs() },
     json,

@@ -11,6 +11,7 @@ import type { StorePin } from "../../client/stores/known-store.ts";
 import type { CallWindow } from "../../client/window/call-window.ts";
 import type { Feature } from "../../connection/features.ts";
 import { addAbortListener, removeAbortListener } from "../abort.ts";
+import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { StoreSpace } from "../status.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
@@ -18,7 +19,10 @@ import type { Workers } from "./disposal.ts";
 import type { Latches } from "./latches.ts";
 
 /** @internal */
-export type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
+export type PublicCalls = KeyCalls & {
+  watch(options: WatchOptions): Watch;
+  ttl(key: string, options: CallOptions): Promise<number | null>;
+};
 
 /** @internal */
 export type Host = {

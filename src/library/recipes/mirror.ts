@@ -8,7 +8,7 @@ import { revision as toRevision } from "../../base/ids.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import { type Change, dated, type Entry, encodeBound, encodeKey } from "../entry.ts";
+import { type Change, type Entry, encodeBound, encodeKey } from "../entry.ts";
 import { closedError, quote } from "../errors.ts";
 import type { Watch } from "../watch.ts";
 import { callOnAbort, type Host, notify, sleep } from "./host.ts";
@@ -223,8 +223,7 @@ export class Mirror<T = unknown> {
     const changes: Change[] = [];
     for (const entry of listed) {
       gone.delete(entry.key);
-      if (!isSame(entry, this.#entries.get(entry.key)))
-        changes.push(dated({ ...entry, type: "put" } as const, entry));
+      if (!isSame(entry, this.#entries.get(entry.key))) changes.push({ ...entry, type: "put" });
     }
     for (const key of gone) changes.push({ type: "delete", key, revision });
     const watch = boat.watch({ prefix, after: revision, signal: this.#closed.signal });

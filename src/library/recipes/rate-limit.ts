@@ -77,10 +77,7 @@ export async function rateLimit(
   const { windowMs } = options;
   const sent = await countAtAnyLevel(host, { key, windowMs }, send);
   const { allowed, remaining, retryAfterMs, resetMs = windowMs } = resultOf(sent);
-  const admission: Admission = { allowed, remaining, retryAfterMs };
-  // Make `resetMs` non-enumerable so that it does not break applications that compare this result
-  // with `{ allowed, remaining, retryAfterMs }` by deep equality.
-  return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
+  return { allowed, remaining, retryAfterMs, resetMs };
 }
 
 /** @internal */

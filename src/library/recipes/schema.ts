@@ -3,7 +3,7 @@
  * Valibot and ArkType.
  */
 import { errorMessage } from "../../base/error.ts";
-import { dated, type Entry, timesOf } from "../entry.ts";
+import { type Entry, withTimes } from "../entry.ts";
 import { BoatError, shorten } from "../errors.ts";
 
 /** A validation error reported by a schema. */
@@ -53,10 +53,10 @@ export async function toTypedEntry<T>(
     });
   };
   const issues = result?.issues ?? null;
-  const typed = dated({ key, revision, ...timesOf(entry), bytes, text, json, issues }, entry);
-  // The getter is non-enumerable so that an invalid entry can be copied and printed without
-  // throwing.
-  return Object.defineProperty(typed, "value", { get: value }) as TypedEntry<T>;
+  const typed = withTimes({ key, revision, bytes, text, json, issues }, entry);
+  // An invalid entry's getter is not enumerable, so that the entry can be copied and printed.
+  const property = { get: value, enumerable: issues === null };
+  return Object.defineProperty(typed, "value", property) as TypedEntry<T>;
 }
 
 /**

@@ -1,6 +1,6 @@
 /**
  * `Tx`, which represents one attempt of a `transact` callback. It performs all reads at one
- * revision (read-set.ts) and buffers the writes.
+ * revision (read-revision.ts), records them (read-set.ts) and buffers the writes.
  */
 
 import { noRevision } from "../../base/ids.ts";
@@ -17,19 +17,20 @@ import {
   type Listed,
   type Value,
 } from "../entry.ts";
-import { BoatError, hasCode, quote, replyError } from "../errors.ts";
+import { BoatError, quote, replyError } from "../errors.ts";
 import { explainFullGroup } from "../queue/full-groups.ts";
 import { findJob } from "../queue/job-lookup.ts";
 import type { StoredJob } from "../queue/job-types.ts";
 import type { QueueKeys } from "../queue/jobs.ts";
 import { type QueueOf, type TxJobOptions, TxJobs } from "../queue/tx-jobs.ts";
-import { encodeRange, type Range } from "../range.ts";
+import { emptyRange, encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { ExpiredReads } from "./expired-reads.ts";
 import { ExpiryTimes, type OwnExpiry } from "./expiry-times.ts";
-import type { Host } from "./host.ts";
+import type { Host, PublicCalls } from "./host.ts";
 import { PendingReads, tooLargeError } from "./pending-reads.ts";
+import { ReadRevision } from "./read-revision.ts";
 import { isInexact, ReadSet, rangeOfKey } from "./read-set.ts";
 
 type Write =
@@ -67,9 +68,8 @@ const comparedReadsMax = storeLimits.compareNodesMax - 1;
  */
 export class Tx {
   /**
-   * @internal Set if the attempt must be repeated because it is reading at an outdated revision. If
-   * that revision still contains a key that has expired, `key` names that key. If the revision has
-   * been compacted, `key` is null.
+   * @internal Set if the attempt must be repeated because it is reading at an outdated revision.
+   * `key` names the key that has expired or changed since, or is null if no such key is known.
    */
   outdated: { readonly key: string | null } | null = null;
   /** @internal */
@@ -80,11 +80,7 @@ export class Tx {
   readonly jobs: TxJobs;
   readonly #host: Host;
   readonly #context: TxContext;
-  /**
-   * Resolves to the revision of the first read, or to 0 if that read failed. Null before the first
-   * read.
-   */
-  #revision: Promise<number> | null = null;
+  readonly #revision: ReadRevision;
   readonly #writes = new Map<string, Write>();
   #jobSteps = 0;
   /** The total size of the keys and values in all writes. */
@@ -96,6 +92,13 @@ export class Tx {
   constructor(host: Host, context: TxContext) {
     this.#host = host;
     this.#context = context;
+    this.#revision = new ReadRevision({
+      beforeReads: context.beforeReads,
+      validateReads: () => this.#validateReads(),
+      onUnreadable: () => {
+        this.outdated ??= { key: null };
+      },
+    });
     const reserve = (steps: readonly AnyTxnStep[], call: string): void => {
       this.#grow(
         { steps: steps.length, bytes: steps.reduce((sum, step) => sum + bytesOf(step), 0) },
@@ -215,8 +218,13 @@ export class Tx {
     let write: Write;
     if (earlier === undefined) write = { increment: key, by, ...expiry };
     else if ("increment" in earlier)
-      write = { ...earlier, by: checkIncrement(earlier.by + by, { call, name: "by" }) };
-    else if ("put" in earlier) write = { ...earlier, value: sumOf(key, earlier.value, by) };
+      write = { ...expiry, ...earlier, by: checkIncrement(earlier.by + by, { call, name: "by" }) };
+    else if ("put" in earlier)
+      write = {
+        ...earlier,
+        value: sumOf(key, earlier.value, by),
+        ...(isPermanent(earlier) && expiry),
+      };
     else write = { put: key, value: sumOf(key, null, by), ...expiry };
     this.#write(key, write, call);
   }
@@ -270,15 +278,19 @@ export class Tx {
 
   async #readJob(keys: QueueKeys, id: string): Promise<StoredJob | null> {
     const key = keys.id + id;
-    const listed = await this.#read(rangeOfKey(key), 1, this.#host.root);
+    const { root } = this.#host;
+    const { listed, job } = await this.#revision.atOneRevision(async () => {
+      const listed = await this.#readOnce(rangeOfKey(key), 1, root);
+      const options = { ...this.#context.options(), at: listed.revision };
+      return { listed, job: (await findJob(root, keys, id, options)).job };
+    });
     this.reads.absoluteKeys.set(key, listed[0]?.key === key ? listed[0].revision : 0);
-    const options = { ...this.#context.options(), at: listed.revision };
-    return (await this.#atRevision(findJob(this.#host.root, keys, id, options))).job;
+    return job;
   }
 
   /** @internal */
   get hasRead(): boolean {
-    return this.#revision !== null;
+    return this.#revision.hasRead;
   }
 
   /** @internal */
@@ -335,9 +347,17 @@ export class Tx {
         ? [write.put, write.value.slice()]
         : [write.increment, sumOf(write.increment, stored?.bytes ?? null, write.by)];
     this.#expiryTimes ??= new ExpiryTimes(this.#host, this.#context.options);
-    const keepsExpiry = "increment" in write && stored !== null;
+    const keepsExpiry =
+      "increment" in write && stored !== null && !(await this.#getsExpiry(write, stored));
     const expiresAt = keepsExpiry ? stored.expiresAt : await this.#expiryTimes.get(write);
     return entryOf({ key: encodeKey(key), revision: 0, value, expiresAt });
+  }
+
+  /** Returns whether the increment gives its TTL to the stored key. */
+  async #getsExpiry({ ttlMs }: { readonly ttlMs?: number }, stored: Entry): Promise<boolean> {
+    if (ttlMs === undefined || stored.expiresAt !== undefined) return false;
+    // An entry does not tell whether its key has a lease.
+    return (await this.#host.boat.ttl(stored.key, this.#context.options())) === Infinity;
   }
 
   #write(key: string, write: Write, call: string): void {
@@ -362,47 +382,44 @@ export class Tx {
     this.#bytes += bytes;
   }
 
-  async #read(range: Range, limit: number, calls = this.#host.boat): Promise<Listed> {
+  #read(range: Range, limit: number): Promise<Listed> {
+    return this.#revision.atOneRevision(() => this.#readOnce(range, limit, this.#host.boat));
+  }
+
+  async #readOnce(range: Range, limit: number, calls: PublicCalls): Promise<Listed> {
     if (this.#pending.isCrowded) await null;
     if (this.#pending.refusal !== null) return this.#pending.refusal;
-    const read = (at: number): Promise<Listed> =>
-      this.#pending.refusal ??
-      calls.list(range, { ...afterWrites, ...this.#context.options(), limit, at });
-    // Later reads wait only until the first read has determined the revision, and then run
-    // concurrently.
-    const before = this.#revision ?? this.#context.beforeReads().then(() => 0);
-    const listed = before.then(read);
-    this.#revision = before.then(
-      (at) =>
-        at ||
-        listed.then(
-          ({ revision }) => revision,
-          () => 0,
-        ),
-    );
-    // Avoid an unhandled rejection if no later read awaits this promise. `listed` still reports any
-    // error from `beforeReads`.
-    this.#revision.catch(() => undefined);
-    const entries = await this.#atRevision(listed);
-    if ((await before) === 0) return entries;
     const { expiredReads, options } = this.#context;
+    let isFirst = false;
+    const entries = await this.#revision.send((at) => {
+      isFirst = at === 0;
+      return (
+        this.#pending.refusal ?? calls.list(range, { ...afterWrites, ...options(), limit, at })
+      );
+    });
+    if (isFirst) return entries;
     const expired = await expiredReads.find(this, { calls, range, limit, entries }, options);
     if (expired === null) return entries;
     const key = calls === this.#host.boat ? this.#host.prefix + expired : expired;
+    throw this.#outdate(key, "has expired");
+  }
+
+  /** Returns the current revision, if everything that this attempt has read is the same there. */
+  async #validateReads(): Promise<number> {
+    const { options } = this.#context;
+    const { revision: at } = await this.#host.root.list(emptyRange, options());
+    const key = await this.reads.findChange(this.#host, () => ({ ...options(), at }));
+    if (key !== null) throw this.#outdate(key, "has changed");
+    return at;
+  }
+
+  /** Marks this attempt to be repeated, and returns the error that its read fails with. */
+  #outdate(key: string, event: "has expired" | "has changed"): BoatError {
     this.outdated ??= { key };
-    throw new BoatError(`the key ${quote(key)} has expired, so the transaction will run again`, {
+    return new BoatError(`the key ${quote(key)} ${event}, so the transaction will run again`, {
       code: "conflict",
       applied: "no",
     });
-  }
-
-  async #atRevision<Result>(read: Promise<Result>): Promise<Result> {
-    try {
-      return await read;
-    } catch (error) {
-      if (hasCode(error, "revision-unavailable")) this.outdated ??= { key: null };
-      throw error;
-    }
   }
 
   #checkRuns(call: string): void {
@@ -413,6 +430,9 @@ export class Tx {
     );
   }
 }
+
+const isPermanent = (put: Pick<PutOptions, "ttlMs" | "expiresAt" | "lease">): boolean =>
+  (put.ttlMs ?? put.expiresAt ?? put.lease) === undefined;
 
 function sumOf(key: string, value: Uint8Array | null, by: number): Uint8Array {
   const result = incrementValue(value, by);

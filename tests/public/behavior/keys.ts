@@ -54,6 +54,91 @@ test("a failed condition throws an error that contains the current revision", as
   expect((await t.boat.get("guarded"))?.text()).toBe("2");
 });
 
+test("a condition that is undefined is an error, and nothing is written", async (t) => {
+  t.wrongResult(["48e16b34"], "The write was unconditional.");
+  await t.boat.put("k", "kept");
+  const missing = undefined as never;
+  for (const call of [
+    () => t.boat.put("k", "new", { ifRevision: missing }),
+    () => t.boat.put("k", "new", { ifAbsent: missing }),
+    () => t.boat.delete("k", { ifRevision: missing }),
+    () => t.boat.delete({ prefix: "k" }, { ifRevision: missing }),
+    () => t.boat.txn({ if: missing, do: [{ delete: "k" }] }),
+  ])
+    expect(await errorOf(call)).toMatchObject({ code: "invalid-argument", applied: "no" });
+  expect((await t.boat.get("k"))?.text()).toBe("kept");
+});
+
+test("of two clients that have read a missing key, one wins the compare-and-swap", async (t) => {
+  const clients = [t.boat, t.other];
+  const entries = await Promise.all(clients.map((boat) => boat.get("seat")));
+  const outcomes = await Promise.allSettled(
+    clients.map((boat, at) => boat.put("seat", "", { ifRevision: entries[at]?.revision ?? 0 })),
+  );
+  expect(outcomes.map(({ status }) => status).sort()).toEqual(["fulfilled", "rejected"]);
+});
+
+test("a signal in place of the options is an error", async (t) => {
+  t.wrongResult(["48e16b34"], "The signal was ignored, and the aborted write was applied.");
+  const error = await errorOf(t.boat.put("k", "", AbortSignal.abort() as never));
+  expect([error.code, await t.boat.get("k")]).toEqual(["invalid-argument", null]);
+});
+
+test("a Buffer inside a JSON value is an error", async (t) => {
+  t.wrongResult(["48e16b34"], "It was read back as a plain object.");
+  const file = Buffer.from("hi");
+  const load = (value: object) => () =>
+    t.boat.cache("c").getOrLoad("k", () => value, { ttlMs: 1e5 });
+  for (const call of [() => t.boat.put("k", { file }), load(file), load({ file })])
+    expect(await errorOf(call)).toMatchObject({ code: "value-not-json" });
+});
+
+test("a namespace whose prefix would cover its neighbors needs `widePrefixes`", async (t) => {
+  t.wrongResult(["48e16b34"], "The namespace tenant/1 listed and deleted the keys of tenant/12.");
+  await t.boat.put("tenant/12/order", "");
+  for (const prefix of ["tenant/1", "tenant", "müller", "租户"])
+    expect(await errorOf(() => t.boat.namespace(prefix))).toMatchObject({
+      code: "invalid-argument",
+    });
+  expect(await t.boat.namespace("tenant/1/").list()).toHaveLength(0);
+  const wide = t.boat.namespace("tenant/1", { widePrefixes: true });
+  expect(keysOf(await wide.list())).toEqual(["2/order"]);
+});
+
+test("a copy of a result has all of its fields", async (t) => {
+  t.wrongResult(
+    ["48e16b34"],
+    "`resetMs`, `changedAt` and a mirrored entry's `value` were not enumerable.",
+  );
+  const limit = await t.boat.rateLimit("api", { limit: 5, windowMs: 60_000 });
+  expect(JSON.parse(JSON.stringify(limit)).resetMs).toBeGreaterThan(0);
+  await t.boat.put("k", { a: 1 });
+  expect({ ...(await t.boat.get("k")) }.changedAt).toBeNumber();
+  await using mirror = await t.boat.mirror();
+  expect({ ...mirror.get("k") }).toMatchObject({ value: { a: 1 }, changedAt: expect.any(Number) });
+});
+
+test("an increment gives its TTL to a permanent counter, but keeps a TTL or a lease", async (t) => {
+  t.wrongResult(["48e16b34"], "A counter that had been reset with `put` never expired.");
+  const [ttlMs, hourMs] = [600_000, 3_600_000];
+  const lease = await t.boat.lease({ ttlMs: hourMs });
+  const increments = {
+    plain: (key: string) => t.boat.increment(key, 1, { ttlMs }),
+    txn: (key: string) => t.boat.txn({ do: [{ increment: key, ttlMs }] }),
+    tx: (key: string) => t.boat.transact((tx) => tx.increment(key, 1, { ttlMs })),
+  };
+  for (const [key, increment] of Object.entries(increments))
+    for (const [expiry, leftMs] of [
+      [{}, ttlMs],
+      [{ ttlMs: hourMs }, hourMs],
+      [{ lease }, hourMs],
+    ] as const) {
+      await t.boat.put(key, "0", expiry);
+      await increment(key);
+      expect(await t.boat.ttl(key)).toBeWithin(leftMs / 2, leftMs + 1000);
+    }
+});
+
 test("a delete with ifRevision deletes only that version", async (t) => {
   const { revision } = await t.boat.put("k", "1");
   await t.boat.put("kk", "other");
@@ -71,14 +156,16 @@ test("a delete with ifRevision deletes only that version", async (t) => {
 test.alone(
   "a list carries the store's revision, even when empty, and is still a plain array",
   async (t) => {
+    t.wrongResult(["48e16b34"], "A copy of an entry lacked `changedAt`.");
+    const changedAt = expect.any(Number);
     const first = await t.boat.put("a", "1");
     const { revision } = await t.boat.put("b", "2");
     const entries = await t.boat.list({ prefix: "a" });
     const empty = await t.boat.list({ prefix: "none" });
     expect(Object.keys(entries)).toEqual(["0"]);
     expect(await t.boat.list({}, { keysOnly: true })).toStrictEqual([
-      { key: "a", revision: first.revision },
-      { key: "b", revision },
+      { key: "a", revision: first.revision, changedAt },
+      { key: "b", revision, changedAt },
     ] as never);
     const next = await nextRevision(t);
     for (const list of [entries, empty]) expect(list.revision).toBeWithin(revision, next);
@@ -150,7 +237,7 @@ test.alone("count and history can read both current and past revisions", async (
   ]);
   const deletedAt = versions[0]!.revision;
   expect(deletedAt).toBeWithin(revision + 1, await nextRevision(t));
-  expect(await t.boat.history("k/0000", { limit: 1 })).toEqual([
+  expect(await t.boat.history("k/0000", { limit: 1 })).toMatchObject([
     { type: "delete", key: "k/0000", revision: deletedAt },
   ]);
 });
@@ -242,7 +329,7 @@ test.alone(
         .delete("k", { ifRevision, signal: stop.signal })
         .catch((error) => error);
       stop.abort();
-      expect(await (await failed).settle()).toEqual({ applied: ifRevision === revision });
+      expect(await (await failed).settle()).toMatchObject({ applied: ifRevision === revision });
     }
   },
 );

@@ -30,11 +30,10 @@ test("a lock that is already held fails immediately with waitMs 0, and otherwise
   }
 });
 
-test.simulated("without a quorum, a lock's error has a cause, and the client warns", async (t) => {
-  t.newFeature(["33629a68", "ea85b51c", "f4ce60a5"], "The `cause` of `not-acquired`.");
-  t.warnings.expect("lock-unanswered");
+test.simulated("without a quorum, a free lock fails with the outage's error", async (t) => {
+  t.wrongResult(["48e16b34"], "It failed with `not-acquired`, so every instance skipped the work.");
   await t.other.lock("taken");
-  expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).cause).toBeUndefined();
+  expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).code).toBe("not-acquired");
   const leader = (await t.boat.status()).leader!;
   for (const id of [leader, (leader % 3) + 1]) await t.cluster.kill(id);
   await t.cluster.advance("2s");
@@ -42,14 +41,12 @@ test.simulated("without a quorum, a lock's error has a cause, and the client war
   const now = { waitMs: 0 };
   const calls = [
     t.boat.lock("free", now),
+    t.boat.lock("patient", { waitMs: 500 }),
     t.boat.semaphore("free", 2, now),
     t.boat.elect("free", "me", now),
   ];
-  for (const error of await Promise.all(calls.map(errorOf))) {
-    expect(error).toMatchObject({ name: "TimeoutError", code: "not-acquired", applied: "no" });
-    expect(error.cause).toMatchObject({ name: "TimeoutError", code: "no-leader" });
-  }
-  expect(await t.warnings.count("lock-unanswered")).toBe(3);
+  for (const error of await Promise.all(calls.map(errorOf)))
+    expect(error).toMatchObject({ name: "TimeoutError", code: "no-leader", applied: "no" });
 });
 
 test.simulated("a lock whose request has failed during an outage is free afterward", async (t) => {
@@ -57,7 +54,6 @@ test.simulated("a lock whose request has failed during an outage is free afterwa
     ["33629a68", "ea85b51c", "f4ce60a5", "b07268c6"],
     "The failed request held the lock for its TTL.",
   );
-  t.warnings.expect("lock-unanswered");
   await t.boat.put("k", "v");
   const failed = errorOf(t.boat.lock("report", { ttlMs: 600_000 }));
   await t.sleep(0.5);
@@ -78,7 +74,6 @@ test.simulated("a wait that ends by its signal or by `dispose` causes no warning
   await standby.dispose();
   await t.sleep(100);
   expect(await Promise.all(waits)).toMatchObject([{ code: "aborted" }, { code: "closed" }]);
-  expect(await t.warnings.count("lock-unanswered")).toBe(0);
 });
 
 test("a lock is not acquired after the wait is aborted", async (t) => {

@@ -53,7 +53,7 @@ test("a message can be binary, empty, text or JSON, and as large as a value", as
 test("a prefix covers the channels whose names start with it, inside the namespace", async (t) => {
   isNew(t);
   const rooms = await listen(t.other, { prefix: "rooms/" });
-  const inside = await listen(t.other.namespace("rooms"), { prefix: "" });
+  const inside = await listen(t.other.namespace("rooms", { widePrefixes: true }), { prefix: "" });
   for (const name of ["room", "rooms", "rooms/", "rooms/1"]) await t.boat.publish(name, "a");
   await t.boat.namespace("rooms/").publish("2", "b");
   await t.within(100, () => {

@@ -98,16 +98,53 @@ test("a limited list conflicts only up to its last key, and a missing key confli
   ).toBe(1);
 });
 
+/** Discards the whole history, as other clients' traffic does sooner or later. */
+const compact = async (t: Context): Promise<void> =>
+  await t.other.compact((await t.other.put("unrelated", "")).revision);
+
+test.alone("a compaction between two reads is no conflict", async (t) => {
+  t.wrongResult(["48e16b34"], "Other traffic made a slow callback run again and again.");
+  for (const key of ["a", "list/1"]) await t.boat.put(key, "old");
+  let runs = 0;
+  const seen = await t.boat.transact(async (tx) => {
+    await Promise.all([tx.get("a"), tx.get("missing"), tx.list({ prefix: "list/" })]);
+    const texts = [];
+    for (const key of ["b", "c", "d"]) {
+      await t.other.put(key, "new");
+      if (runs === 0) await compact(t);
+      const entries = await Promise.all([tx.get(key), tx.get("a")]);
+      texts.push(entries.map((entry) => entry?.text()).join());
+    }
+    runs += 1;
+    tx.put("out", "");
+    return texts;
+  });
+  expect([runs, seen]).toEqual([1, times(3, () => "new,old")]);
+  expect((await t.boat.get("b"))?.revision).toBeLessThan((await t.boat.get("out"))!.revision);
+});
+
 test.alone(
-  "the callback is rerun if its revision is compacted, even if it catches the error",
+  "after a compaction, a change to what was read is a conflict, even if the callback catches the error",
   async (t) => {
-    const read = async (tx: Tx) => {
-      await tx.get("a");
-      if (!(await t.boat.get("compacted")))
-        await t.other.compact((await t.other.put("compacted", "")).revision);
-      await tx.get("b").catch(() => undefined);
-    };
-    expect(await runsWith(t, read, async () => undefined)).toBe(2);
+    const changes = [
+      () => t.other.put("a", "new"),
+      () => t.other.delete("a"),
+      () => t.other.put("missing", ""),
+      () => t.other.put("list/2", ""),
+      () => t.other.delete("list/1"),
+    ];
+    for (const change of changes) {
+      await t.boat.delete("missing");
+      for (const key of ["a", "list/1"]) await t.boat.put(key, "old");
+      let runs = 0;
+      // The transaction only reads, so no commit can find the conflict.
+      await t.boat.transact(async (tx) => {
+        await Promise.all([tx.get("a"), tx.get("missing"), tx.list({ prefix: "list/" })]);
+        if (++runs === 1) await change().then(() => compact(t));
+        await tx.get("b").catch(() => undefined);
+      });
+      expect(runs).toBe(2);
+    }
   },
 );
 

@@ -355,11 +355,11 @@ describe("large values with a timeout", () => {
 });
 
 describe("locks and leases", () => {
-  test("a lock that times out in the line is `not-acquired`", async () => {
+  test("a lock that times out in the line fails with `no-answer`", async () => {
     using world = await start({ timeoutMs: 2000 });
     outcomesOf(world.burst({ timeoutMs: 60_000 }));
     await expect(world.boat.lock("l")).rejects.toMatchObject({
-      code: "not-acquired",
+      code: "no-answer",
       message: expect.stringContaining("waited for 2 s behind"),
     });
   });
@@ -404,7 +404,7 @@ describe("locks and leases", () => {
     ]);
     expect(await durationOf(cluster, limited)).toBeWithin(900, 1001);
     await expect(limited).rejects.toMatchObject({
-      code: "not-acquired",
+      code: "no-answer",
       message: expect.stringContaining("waited for 1 s behind"),
     });
     expect(await held).toMatchObject([200, { signal: { aborted: false } }]);

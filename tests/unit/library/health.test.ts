@@ -3,15 +3,17 @@ import { expect, test } from "bun:test";
 import { errorOf, useBench } from "./recipe-support.ts";
 
 const t = useBench();
-const check = "serving";
-const isServing = async (boat) => (await boat.health({ check })).isOk;
+const isServing = async (boat) => (await boat.health()).isOk;
 
-test("a cluster is serving as long as it has a quorum", async () => {
+test("by default, a client without a node is healthy as long as the cluster has a quorum", async () => {
   await t.restart({ nodes: 3 });
   const { leader } = await t.boat.status();
   const [one, other] = [1, 2, 3].filter((id) => id !== leader);
   await t.cluster.kill(one);
-  expect([await isServing(t.boat), (await t.boat.health()).isOk]).toEqual([true, false]);
+  expect([await isServing(t.boat), (await t.boat.health({ check: "ready" })).isOk]).toEqual([
+    true,
+    false,
+  ]);
   await t.cluster.kill(other);
   expect(await isServing(t.boat)).toBe(false);
 });
@@ -25,11 +27,9 @@ test("every valid key is served, but a revoked key or a closed client is not", a
 });
 
 test("an invalid or aborted call throws", async () => {
-  expect((await errorOf(t.boat.health({ check, timeoutMs: "soon" }))).message).toContain(
-    "timeoutMs",
-  );
+  expect((await errorOf(t.boat.health({ timeoutMs: "soon" }))).message).toContain("timeoutMs");
   const aborter = new AbortController();
-  const call = t.boat.health({ check, signal: aborter.signal });
+  const call = t.boat.health({ signal: aborter.signal });
   aborter.abort();
   expect((await errorOf(call)).code).toBe("aborted");
 });

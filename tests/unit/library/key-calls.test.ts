@@ -44,7 +44,9 @@ test("a range too large for one request is deleted only if the caller passes inP
 test("the parts of a delete are small enough even with the prefix of a namespace", async () => {
   const prefix = "ü".repeat(500);
   await fill(prefix, 600);
-  expect(await boat.namespace(prefix).delete({ prefix: "" }, { inParts: true })).toBe(600);
+  expect(
+    await boat.namespace(prefix, { widePrefixes: true }).delete({ prefix: "" }, { inParts: true }),
+  ).toBe(600);
 });
 
 test("a delete that is aborted after some parts does not claim that it had no effect [slow]", async () => {

@@ -201,7 +201,10 @@ test.each([
 
 test.each([
   ["`put` wins", () => t.other.put("hot", "")],
-  ["its revision is compacted", async () => t.other.compact((await t.other.put("b", "")).revision)],
+  [
+    "`put` wins and is compacted",
+    async () => t.other.compact((await t.other.put("hot", "")).revision),
+  ],
 ])("`transact` survives 110 runs in which %s, and warns repeatedly [slow]", async (_, disturb) => {
   let runs = 0;
   await t.boat.transact(async (tx) => {

@@ -17,7 +17,7 @@ test("a rate limit is exact under contention, uses one request per call, and lea
 
 test("a rate limit uses a sliding window, and `retryAfterMs` is the time until the call would be allowed", async () => {
   const call = (cost: number) => t.boat.rateLimit("api", { limit: 3, windowMs: 1000, cost });
-  expect(await call(1)).toEqual({ allowed: true, remaining: 2, retryAfterMs: 0 });
+  expect(await call(1)).toEqual({ allowed: true, remaining: 2, retryAfterMs: 0, resetMs: 1000 });
   await t.cluster.advance(600);
   await call(2);
   const [one, two] = await Promise.all([call(1), call(2)]);

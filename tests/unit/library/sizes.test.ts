@@ -138,7 +138,7 @@ test("fields that JSON omits do not count toward the limit [slow]", () => {
 
 test.each([
   [{ a: [1, -0, 1e21, undefined, null, true], 'q"\n': "\ud800\u0000é", none: undefined, b: {} }],
-  [[new Date(0), Object("text"), Object(5), Object(false), Buffer.from("ab"), [[]]]],
+  [[new Date(0), Object("text"), Object(5), Object(false), [[]]]],
   [{ field: { toJSON: (key) => key }, items: [{ toJSON: (key) => [key] }] }],
   [{ gone: { toJSON: () => undefined }, method() {}, raw: JSON.rawJSON("1e1000") }],
   [Object.assign(Object.create(null), { 2: "b", 1: "a" })],

@@ -47,7 +47,11 @@ test.each<[string, unknown, string]>([
   ["a function with toJSON", Object.assign(() => 1, { toJSON: () => null }), "null"],
   ["boxed values", [Object(1), Object("a"), Object(true)], '[1,"a",true]'],
   ["the same object twice", [shared, { shared }], '[{"a":1},{"shared":{"a":1}}]'],
-  ["a nested Buffer", [Buffer.of(1)], '[{"type":"Buffer","data":[1]}]'],
+  [
+    "a Buffer with a toJSON of its own",
+    [Object.assign(Buffer.of(1), { toJSON: () => "AQ==" })],
+    '["AQ=="]',
+  ],
   [
     "objects from another realm",
     runInNewContext("({ a: [{}], b: new Date(0) })"),

@@ -339,8 +339,8 @@ test.each(
       "key-empty",
     ],
     [
-      `namespace: \`prefix\` must be at most 1572864 bytes long; received "${"n".repeat(40)}…" (1572865 characters)`,
-      () => boat.namespace("n").namespace("n".repeat(1_572_864)),
+      `namespace: \`prefix\` must be at most 1572864 bytes long; received "${"/".repeat(40)}…" (1572865 characters)`,
+      () => boat.namespace("/").namespace("/".repeat(1_572_864)),
       "key-too-long",
     ],
     ...["lock", "leader", "observe", "rateLimit"].map((call) => [

@@ -164,7 +164,7 @@ test("`compact` throws if the store rejects it, and `dispose` returns a result o
   expect(
     await refusalOf(answer(boat.compact(9), committed({ kind: "revision-unavailable" }))),
   ).toContain("revision-unavailable");
-  expect([await boat.namespace("n").dispose({}), client.close.mock.calls]).toEqual([
+  expect([await boat.namespace("n/").dispose({}), client.close.mock.calls]).toEqual([
     { cutJobs: [] },
     [],
   ]);
@@ -323,7 +323,10 @@ test.each([[undefined], [{}]])(
     const create = stub(observers, "ClusterObserver", () => ({ observe: async () => [], close }));
     const { calls } = play(node);
     const monitor = new Monitor(calls, { list: async () => [] });
-    expect(await monitor.health({})).toEqual({ isOk: true, text: "readyz check passed\n" });
+    expect(await monitor.health(node ? {} : { check: "ready" })).toEqual({
+      isOk: true,
+      text: "readyz check passed\n",
+    });
     expect(create.mock.lastCall[0]).toMatchObject({
       nodes: node ? [nodes[1]] : nodes,
       followsMembers: !node,

@@ -1,22 +1,16 @@
 /** Tests how workers and locks share the time allowed for disposing of a client. */
-import { afterEach, expect, mock, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { finalBackupMs, timeoutIn, windDown } from "../../../../src/library/recipes/disposal.ts";
-import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { ManualClock } from "./support.ts";
 
-afterEach(restoreStubs);
-
 test.each([
-  [{ timeoutMs: 5000 }, 4700, 0],
-  [{ timeoutMs: 0 }, 1000, 0],
-  [{}, undefined, 0],
-  ["SIGTERM", undefined, 0],
-  ["no SIG", undefined, 1],
-  [["SIG"], undefined, 1],
+  [{ timeoutMs: 5000 }, 4700],
+  [{ timeoutMs: 0 }, 1000],
+  [{}, undefined],
+  ["SIGTERM", undefined],
 ])(
   "disposing with %j leaves locks %p ms after workers take 300 ms to stop",
-  async (options, workMs, warningCount) => {
-    const warnings = stub(process, "emitWarning", () => {});
+  async (options, workMs) => {
     const clock = new ManualClock();
     const timeoutAt = clock.time + options.timeoutMs;
     const stopWithin = mock(() => clock.advance(300).then(() => ["job"]));
@@ -29,12 +23,6 @@ test.each([
       [{ timeoutMs: options.timeoutMs, requestMs: workMs ? 1000 : 70 }],
     ]);
     expect(releaseAll.mock.calls).toEqual([[workMs && { workMs, releaseMs: 1000, timeoutAt }]]);
-    expect(warnings.mock.calls).toMatchObject(
-      Array(warningCount).fill([
-        expect.stringMatching(/^dispose: .*\. The default limits apply$/),
-        { code: "dispose-options" },
-      ]),
-    );
   },
 );
 

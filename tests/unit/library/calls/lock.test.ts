@@ -32,7 +32,7 @@ describe("a lock", () => {
       "lock",
       unanswered,
       { blockedMs: 1 },
-      `${late} the request timed out while this process's event loop`,
+      "TimeoutError no-answer no: the request timed out while this process's event loop",
     ],
     [
       "lock",
@@ -44,7 +44,7 @@ describe("a lock", () => {
       "lock",
       unanswered,
       { nodes: ["refused", "answered"] },
-      `${late} no response to the request for the lock "l": too few nodes answered: 1 of 2`,
+      `TimeoutError no-leader no: no response to the request for the lock "l": too few nodes answered: 1 of 2`,
     ],
   ])("explains why it was not acquired: %s, %j, %j", async (kind, outcome, state, text) => {
     const { holdings, locks, signal, listeners } = play(state);

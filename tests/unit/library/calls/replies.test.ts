@@ -233,10 +233,7 @@ test("a version has an author and timestamps only if the store recorded them", a
     { key: "k", revision: 1, value: new Uint8Array() },
   ];
   const [deleted, put] = await reads.history(answering({ kind: "history", items }), "k", {});
-  expect([{ ...deleted }, deleted.changedAt]).toEqual([
-    { type: "delete", key: "k", revision: 2, author: "app" },
-    5,
-  ]);
+  expect(deleted).toEqual({ type: "delete", key: "k", revision: 2, author: "app", changedAt: 5 });
   expect(["type", "author", "changedAt", "expiresAt"].filter((name) => name in put)).toEqual([
     "type",
   ]);

@@ -359,17 +359,22 @@ describe("a transaction run", () => {
     );
   });
 
-  test("keeps the TTL of the write that creates a counter", async () => {
+  test("keeps the first TTL that a counter gets", async () => {
     const tx = play().newTx();
     tx.delete("deleted");
     tx.put("put", 1);
-    for (const ttlMs of [100, 200])
-      for (const key of ["deleted", "put", "new"]) tx.increment(key, 2, { ttlMs });
-    tx.increment("plain");
     (await tx.get("put")).bytes.fill(0);
+    tx.put("leased", 1, { lease: { id: 7 } });
+    tx.increment("late");
+    for (const ttlMs of [100, 200])
+      for (const key of ["deleted", "put", "leased", "late", "new"])
+        tx.increment(key, 2, { ttlMs });
+    tx.increment("plain");
     expect(tx.steps()).toStrictEqual([
       { put: "deleted", value: bytes("4"), ttlMs: 100 },
-      { put: "put", value: bytes("5") },
+      { put: "put", value: bytes("5"), ttlMs: 100 },
+      { put: "leased", value: bytes("5"), lease: { id: 7 } },
+      { increment: "late", by: 5, ttlMs: 100 },
       { increment: "new", by: 4, ttlMs: 100 },
       { increment: "plain", by: 1 },
     ]);

@@ -138,17 +138,18 @@ test("a worker cannot start while its client is being disposed of", async () => 
   expect((await starting).code).toBe("closed");
 });
 
-test.each([
-  ["SIGTERM", []],
-  [5000, ["dispose-options"]],
-  [{ timeout: 5000 }, ["dispose-options"]],
-  [{ timeoutMs: "5s" }, ["dispose-options"]],
-])("dispose(%j) uses the default timeout instead of throwing", async (options, codes) => {
+test("`dispose` can be a signal's listener", async () => {
   await startJob(() => t.cluster.advance("9s"));
-  expect(await t.boat.namespace("n/").dispose(options)).toEqual({ cutJobs: [] });
-  expect(await t.boat.dispose(options)).toEqual({ cutJobs: [] });
-  expect(warnings.map(({ code }) => code)).toEqual(codes);
+  expect(await t.boat.dispose("SIGTERM")).toEqual({ cutJobs: [] });
 });
+
+test.each([[5000], ["soon"], [{ timeout: 5000 }], [{ timeoutMs: "5s" }]])(
+  "dispose(%j) is an error, and the client stays open",
+  async (options) => {
+    await expect(t.boat.dispose(options)).rejects.toMatchObject({ code: "invalid-argument" });
+    expect(await t.boat.get("k")).toBeNull();
+  },
+);
 
 test("no job runs twice during rolling restarts of three busy workers", async () => {
   const restarts = sweep({ sample: 4, whole: 20 });
