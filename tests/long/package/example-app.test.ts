@@ -71,6 +71,26 @@ describe.skipIf(lacksProgram("node"))("the example application", () => {
     expect(await eventually("the exit", () => instance.exitCode)).toBe(0);
   });
 
+  test("the first member answers its probes while it waits for the others, and can be stopped", async () => {
+    const { folder, start } = createProject();
+    ensureSecretFile(join(folder, "secret"));
+    const PEERS = [1, 2].map((id) => `${id}=${nodeAddress(id)}`).join();
+    const startMember = (id: number) =>
+      start(id, { PEERS, ID: `${id}`, ADVERTISE: nodeAddress(id), SECRET_FILE: "secret" });
+    const untilAlive = () =>
+      eventually("it is alive", async () => (await visit(1, "/livez"))?.status === 200 || null);
+    const stopped = startMember(1);
+    await untilAlive();
+    stopped.kill("SIGTERM");
+    expect([await stopped.exited, await stopped.stdout.text()]).toEqual([0, ""]);
+
+    const first = startMember(1);
+    await untilAlive();
+    startMember(2);
+    const { value } = await first.stdout.getReader().read();
+    expect(`${Buffer.from(value)}`).toBe("the cluster is serving\n");
+  });
+
   test("repairs a member's damaged journal", async () => {
     const { folder, start } = createProject();
     ensureSecretFile(join(folder, "secret"));
