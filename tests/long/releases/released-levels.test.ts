@@ -217,7 +217,7 @@ describe.each(oldestAndNewest(recordings))("the files written by $release", (sto
     ],
     [
       "the export is imported",
-      ["client", "import", join(recording.folder, "export.jsonl")],
+      ["client", "import", join(recording.folder, "export.jsonl"), "--without-auth"],
       recorded,
     ],
   ])("%s", async (_, words, expected) => {
