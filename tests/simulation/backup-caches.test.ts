@@ -144,7 +144,7 @@ test("a revision between many writes to a cache can be restored", async () => {
   expect(await keysIn(target, moment)).toEqual(["a", "~z"]);
 });
 
-test("a busy cache causes few files and no lag, and delays no other change", async () => {
+test("a busy cache and messages cause few files and no lag, and delay no other change", async () => {
   const [site, { target, files }] = [await createFilled(), memoryTarget()];
   const { source, unixMs } = site.destination;
   const clock = site.options.nodes.clock;
@@ -153,6 +153,7 @@ test("a busy cache causes few files and no lag, and delays no other change", asy
   const changes = () => [...files.keys()].filter((name) => name.endsWith(".changes")).length;
   for (let second = 0; second < 25; second++) {
     await site.put(entry(second), "x".repeat(10_000));
+    await site.boat.publish("chat", "x".repeat(10_000));
     await site.cluster.advance("1s");
     if (second > 2) expect(backup.status().lagMs).toBeLessThan(500);
   }
@@ -221,9 +222,14 @@ test("old keys under the channels' prefix are restored, and stay in later backup
   await saved.backUp(old);
   await site.restore(old);
   await site.backUp(later);
-  await site.put("~boat-channel/c/", "1");
+  for (const name of ["d", "c"]) await site.put(`~boat-channel/${name}/`, "1");
+  await site.boat.delete("~boat-channel/d/");
+  await site.put("~boat-channel/e/", "1");
+  await site.boat.delete("~boat-channel/e/");
+  const moment = { kind: "revision", revision: site.store().keys.revision - 1 };
   await site.backUp(later);
   expect(await keysIn(later)).toEqual(["~boat-channel/a/", "~boat-channel/b", "~boat-channel/c/"]);
+  expect(await keysIn(later, moment)).toContain("~boat-channel/e/");
   // A message deletes its channel's key.
   await site.boat.publish("a", "text");
   await site.backUp(later);

@@ -138,7 +138,10 @@ test("a prefix restore that would leave out saved jobs fails before it writes", 
   expect(await versions()).toEqual(before);
   for (const { key } of await boat.list()) await boat.delete(key);
   await restoreBackup(restore);
-  expect(await work()).toEqual([1]);
+  // A newer job is no reason to fail, because no saved job is missing.
+  await boat.queue("q").add(2);
+  await restoreBackup(restore);
+  expect(await work()).toEqual([1, 2]);
 });
 
 test("a prefix restore fails if an application creates one of its queues after the check", async () => {

@@ -731,6 +731,19 @@ test("without an operator key, a backup omits the users and a restore cannot pro
   ]);
 });
 
+test("the restore of one key fails if the key has expired, and leaves a newer value alone", async () => {
+  const [site, { target }] = [await createSite(), memoryTarget()];
+  await site.put("session", "saved", { kind: "ttl", ttlMs: 1000 });
+  await site.backUp(target);
+  await site.cluster.advance("2s");
+  await site.put("session", "new");
+  const failure = await failureOf(site.restore(target, { key: "session" }));
+  expect([failure?.reason, site.content()]).toEqual([
+    expect.stringContaining("whose TTL has expired"),
+    ["session=new"],
+  ]);
+});
+
 test("restoring some protected keys into another cluster needs authentication there, or consent", async () => {
   const [old, open, guarded] = [await createSite(), await createSite(), await createSite()];
   const { target } = memoryTarget();

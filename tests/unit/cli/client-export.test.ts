@@ -266,6 +266,15 @@ describe("client import", () => {
     expect((await client(["import", "-"], { cluster, stdin: clock })).exit).toBe(0);
   });
 
+  test("resumes a queue that an interrupted import of the same export has begun", async () => {
+    const cluster = new FakeCluster();
+    cluster.write("queue/mail/:import", "9 queue/mail/:repeat/a");
+    const schedules = ["a", "b"].map((name) => `{"key":"queue/mail/:repeat/${name}","value":""}`);
+    const stdin = `{"export":"rusty-boat","version":1,"revision":9}${schedules}{"end":"rusty-boat","keys":2}`;
+    expect((await client(["import", "-"], { cluster, stdin })).exit).toBe(0);
+    expect(contents(cluster)).toBe("queue/mail/:repeat/b=");
+  });
+
   test("fails if an application creates one of its queues after the check", async () => {
     const cluster = new FakeCluster();
     const { submit } = cluster;

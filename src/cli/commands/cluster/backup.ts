@@ -237,7 +237,10 @@ async function runBackup(
   }
 }
 
-/** Saves the writes that were acknowledged between the last poll and the signal. */
+/**
+ * Saves the writes that were acknowledged between the last poll and the signal. Throws if there are
+ * such writes and they cannot be saved. It is no error if the nodes have stopped too.
+ */
 async function saveLastChanges(
   { context, connection, timeoutMs }: OperationScope,
   stopped: Backup,
@@ -252,14 +255,16 @@ async function saveLastChanges(
     connection: { ...connection, interruptedBy },
     timeoutMs: lastReadMsOf(timeoutMs),
   });
+  let isBehind = false;
   try {
-    if ((await source.currentRevision()) > revision)
-      await new Backup({ ...options, source }).catchUp(stopped);
+    isBehind = (await source.currentRevision()) > revision;
+    if (isBehind) await new Backup({ ...options, source }).catchUp(stopped);
   } catch (failure) {
     if (!(failure instanceof OperatorError || failure instanceof Interrupted)) throw failure;
     await context.messages.printLine(
       `warning: any writes after revision ${revision} may be missing from the backup until it runs again`,
     );
+    if (isBehind) throw failure;
   }
 }
 
