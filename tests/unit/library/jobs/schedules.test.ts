@@ -146,6 +146,25 @@ test.each([{}, { group: "g" }])(
   },
 );
 
+test.each(["wait", "skip"])(
+  "an explicit overlap of %p overrides a default group",
+  async (overlap) => {
+    const queue = t.boat.queue("q", { defaults: { group: "g" } });
+    await queue.repeat("s", 0, { everyMs: 1000, overlap });
+    const [schedule] = await queue.schedules();
+    expect([schedule.overlap, schedule.group]).toEqual([overlap, undefined]);
+  },
+);
+
+test("an imported schedule gets the default overlap, and a timing that `repeat` accepts", async () => {
+  const queue = t.boat.queue("q");
+  const into = queue.startImport();
+  const options = { cron: "*/90 * * * *", group: "g" };
+  const items = [{ kind: "schedule", id: "s", data: 0, options, nextAt: t.cluster.timeOfDay }];
+  await into.commit({ id: "batch", items }, await into.start("source", true));
+  expect(await queue.schedules()).toMatchObject([{ cron: "0 * * * *", overlap: "wait" }]);
+});
+
 test("a stored schedule keeps running even if `repeat` would reject its timing", async () => {
   const [queue, key] = [t.boat.queue("q"), "queue/q/:repeat/s"];
   await queue.repeat("s", 0, { cron: "0 7 * * *" });

@@ -308,6 +308,20 @@ test("every other invalid argument has a specific error message, and nothing is 
   expect(await boat.count({ prefix: "queue/" })).toBe(0);
 });
 
+test.each(
+  Object.entries({
+    add: (data) => q.add(data),
+    "add with failedWith": (data) => q.add(data, { failedWith: { message: "no" } }),
+    addMany: (data) => q.addMany([{ data: 1 }, { data }]),
+    "tx.add": (data) => inTx((tx) => tx.add(q, data)),
+    repeat: (data) => q.repeat("s", data, { everyMs: 1000 }),
+  }),
+)("%s rejects a Buffer in a job's data", async (_call, send) => {
+  for (const data of [Buffer.from("a"), { files: [Buffer.from("a")] }])
+    expect((await errorOf(() => send(data))).code).toBe("value-not-json");
+  expect(await boat.count({ prefix: "queue/" })).toBe(0);
+});
+
 test("`setLimits` names the limit that is not a positive integer", async () => {
   for (const [name, given] of Object.entries({
     running: { running: 0 },
