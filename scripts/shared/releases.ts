@@ -30,6 +30,9 @@ export const releaseNames = [
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
+/** The release whose programs must keep working. The data of all releases must keep opening. */
+export const lastRelease: ReleaseName = releaseNames.at(-1)!;
+
 const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   c388a25: "c388a2582f688f96af4d092330c532bec61a268d",
   f6f3598a: "f6f3598a1e70e51123b8c9d5e0d5e37ecdc46ec5",

@@ -9,9 +9,6 @@ const ownTree = join(import.meta.dir, "..", "..");
 /** The built tree to test. If it is not set, the suite tests the source files of its own tree. */
 const tree = process.env["SUITE_BUILD"];
 
-/** The name of the release that is tested, or null for a build that is not a release. */
-export const release = process.env["SUITE_RELEASE"] || null;
-
 /** Whether the suite and the product come from the same commit. */
 export const isOwnBuild = tree === undefined || tree === ownTree;
 

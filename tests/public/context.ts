@@ -1,10 +1,9 @@
 /** What a test of the suite can use. Every test receives a `Context` as its argument `t`. */
 import { expect } from "bun:test";
-import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat, DisposeOptions } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 import { poll } from "../support/harness/poll.ts";
-import { type CommandResult, isOwnBuild, release, run } from "./build.ts";
+import { type CommandResult, isOwnBuild, run } from "./build.ts";
 import type { Mark } from "./results.ts";
 import type { Setup } from "./setups.ts";
 import type { Warnings } from "./warnings.ts";
@@ -28,7 +27,6 @@ export class Context {
   /** A test fails if the process emits a warning that was not passed to `warnings.expect`. */
   readonly warnings: Pick<Warnings, "expect" | "count">;
   readonly marks: Mark[] = [];
-  isExpectedToHang = false;
   readonly #setup: Setup;
   readonly #clients: Boat[] = [];
   readonly #ended = new AbortController();
@@ -130,23 +128,17 @@ export class Context {
     });
   }
 
-  /** Declares that the test fails with these releases, because they lack the feature. */
-  newFeature(releases: readonly ReleaseName[], reason: string): void {
-    this.marks.push({ kind: "new feature", releases, reason });
+  /** Declares that the test fails with the last release, which lacks the feature. */
+  newFeature(reason: string): void {
+    this.marks.push({ kind: "new feature", reason });
   }
 
-  /**
-   * Declares that the test fails with these releases, because their result was wrong. Set `hangs`
-   * in a quick `test.alone` that fails by waiting forever, so that it is cut short there.
-   */
-  wrongResult(releases: readonly ReleaseName[], reason: string, { hangs = false } = {}): void {
-    this.marks.push({ kind: "wrong result", releases, reason });
-    this.isExpectedToHang ||= hangs && releases.some((name) => name === release);
+  /** Declares that the test fails with the last release, whose result was wrong. */
+  wrongResult(reason: string): void {
+    this.marks.push({ kind: "wrong result", reason });
   }
 
   async end(): Promise<void> {
-    // A call that hangs on a shared client ends only when that client is replaced.
-    if (this.isExpectedToHang) await this.killLeader();
     this.#ended.abort();
     for (const client of this.#clients) client.close();
     await Promise.all(this.#clients.map((client) => client.dispose()));

@@ -16,13 +16,11 @@ for (const file of findFiles("behavior/*.ts", import.meta.dir).sort()) await imp
 
 const { SUITE_SETUPS = "testCluster", SUITE_RESULTS } = process.env;
 
-/** How long a test may take, and how long if it is known to hang with the tested release. */
-const limitsMs = { usual: 120_000, hanging: 1500 } as const;
+/** How long a test may take. */
+const limitMs = 120_000;
 
 async function runWithLimit({ body }: Behavior, context: Context): Promise<void> {
   const running = body(context);
-  // A test declares its marks before its first `await`.
-  const limitMs = context.isExpectedToHang ? limitsMs.hanging : limitsMs.usual;
   const { promise, reject } = Promise.withResolvers<never>();
   const timer = setTimeout(reject, limitMs, new Error(`the test did not end in ${limitMs} ms`));
   await Promise.race([running, promise]).finally(() => clearTimeout(timer));

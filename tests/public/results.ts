@@ -1,12 +1,11 @@
 /**
- * How another program runs the suite. Released copies of the suite are run in this way too, so
- * these names and fields must not change.
+ * How another program runs the suite. The last release's copy is run in this way too, so these names
+ * and fields must still work with it.
  *
  * The program starts `bun test tests/public` with these environment variables:
  *
  * - SUITE_SETUPS: the setups to use, separated by commas.
  * - SUITE_BUILD: the built tree to test.
- * - SUITE_RELEASE: the name of that tree, if it is a release.
  * - SUITE_HOSTS: 1 if the suite runs in fresh namespaces. The setup `udp` or `websocket`, but only
  *   one of them, can then put each node on a host of its own.
  * - SUITE_RESULTS: a file to which the suite appends one `Result` per line, as JSON.
@@ -22,10 +21,9 @@ export const setupNames = [
 ] as const;
 export type SetupName = (typeof setupNames)[number];
 
-/** Explains why a test fails with some releases. */
+/** Explains why a test fails with the last release. */
 export type Mark = {
   readonly kind: "new feature" | "wrong result";
-  readonly releases: readonly string[];
   readonly reason: string;
 };
 

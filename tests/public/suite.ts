@@ -1,6 +1,6 @@
 /**
  * Declares the tests in behavior/, which describe the documented behavior of the product. They use
- * only public calls, so that they can run in every setup and against every release.
+ * only public calls, so that they can run in every setup and against the last release.
  *
  *     test("a deleted key is gone", async (t) => { await t.boat.delete("k"); … });
  *

@@ -1,58 +1,51 @@
-/** Tests how the results of the public suite are judged when it runs against another build. */
+/** Tests how the differences from the last release are judged. */
 import { expect, test } from "bun:test";
-import {
-  findBrokenPromises,
-  findRegressions,
-  findWrongMarks,
-} from "../support/differential/suite.ts";
+import { join } from "node:path";
+import { accepted, findBreaks } from "../support/differential/accepted.ts";
+import { compareOutcomes } from "../support/differential/probe.ts";
+import { findWrongMarks } from "../support/differential/suite.ts";
 
 const passed = (name, ...marks) => ({ name, setup: "embedded", error: null, marks });
 const failed = (name, ...marks) => ({ ...passed(name, ...marks), error: "no" });
-const mark = (kind, release) => ({ kind, releases: [release], reason: "" });
-const namesOf = (results) => results.map(({ name }) => name);
 
-test("a test must be marked for a release if and only if it fails with it in some setup", () => {
-  const known = mark("new feature", "r1");
+test("a test must be marked if and only if it fails with the release in some setup", () => {
+  const mark = { kind: "new feature", reason: "" };
   const results = [
     passed("same"),
-    failed("new", known),
-    { ...passed("new", known), setup: "udp" },
+    failed("new", mark),
+    { ...passed("new", mark), setup: "udp" },
     failed("changed"),
-    failed("marked for another release", mark("wrong result", "r2")),
-    passed("stale", known),
+    passed("stale", mark),
   ];
-  expect(findWrongMarks(results, "r1")).toEqual([
+  expect(findWrongMarks(results)).toEqual([
     expect.stringMatching(/^not marked .* "changed"/),
-    expect.stringMatching(/^not marked .* "marked for another release"/),
-    'stale mark: "stale" passes with r1',
+    'stale mark: "stale" passes with the release',
   ]);
 });
 
-test("a test that passes with one release and fails with a later one is a break, even if it is marked", () => {
-  const before = [
-    passed("broken"),
-    failed("never worked"),
-    failed("fixed"),
-    { ...passed("never worked"), setup: "udp" },
-  ];
-  const after = [
-    failed("broken", mark("wrong result", "r2")),
-    failed("never worked"),
-    passed("fixed"),
-  ];
-  expect(namesOf(findRegressions(before, after))).toEqual(["broken"]);
+test("a changed result or a new error is a difference, but a new field or a newly accepted call is not", () => {
+  const refused = { error: "invalid-argument" };
+  const before = {
+    same: { a: 1 },
+    extended: { a: 1 },
+    allowed: refused,
+    changed: [1],
+    refused: {},
+  };
+  const after = { same: { a: 1 }, extended: { a: 1, b: 2 }, allowed: 1, changed: [2], refused };
+  const outcomes = [before, after].map((one) => new Map(Object.entries(one)));
+  expect(compareOutcomes(...outcomes).map(({ probe }) => probe)).toEqual(["changed", "refused"]);
 });
 
-test("a released test may fail only if the current suite says that its result was wrong", () => {
-  const released = [
-    passed("same"),
-    ...["corrected", "extended", "other", "deleted"].map((name) => failed(name)),
-  ];
-  const current = [
-    failed("corrected", mark("wrong result", "r1")),
-    failed("extended", mark("new feature", "r1")),
-    passed("other", mark("wrong result", "r0")),
-  ];
-  const broken = findBrokenPromises(released, { current, release: "r1" });
-  expect(namesOf(broken)).toEqual(["extended", "other", "deleted"]);
+test("each accepted difference names one upgrade step, and any other difference is a break", async () => {
+  const changelog = await Bun.file(join(import.meta.dir, "../../CHANGELOG.md")).text();
+  const [, section] = /^### Upgrade steps\n(.*?)^##+ (?!#)/ms.exec(
+    changelog.replaceAll(/^#### .*/gm, ""),
+  );
+  const steps = section.split("\n");
+  const unnamed = accepted.filter(
+    ({ step }) => steps.filter((one) => one.includes(step)).length !== 1,
+  );
+  expect(unnamed).toEqual([]);
+  expect(findBreaks(['suite "a put is read back" (embedded): no'])).toHaveLength(1);
 });

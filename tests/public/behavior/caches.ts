@@ -1,15 +1,10 @@
 /** Caches, whose entries the store evicts. */
 import { expect } from "bun:test";
-import { releaseNames } from "../../../scripts/shared/releases.ts";
-import type { Context } from "../context.ts";
 import { errorOf, gate, test, times } from "../suite.ts";
 
-const withoutCaches = releaseNames.slice(0, releaseNames.indexOf("5338acee") + 1);
-const isNew = (t: Context): void => t.newFeature(withoutCaches, "There were no caches.");
 const minute = { ttlMs: 60_000 };
 
 test("a cache's entries are shared by all clients, and can be deleted and cleared", async (t) => {
-  isNew(t);
   const [pages, other] = [t.boat.cache("pages"), t.other.cache("pages")];
   expect(await pages.put("a", { n: 1 })).toBe(true);
   expect(await pages.put("ü", "text", minute)).toBe(true);
@@ -22,7 +17,6 @@ test("a cache's entries are shared by all clients, and can be deleted and cleare
 });
 
 test("`clear` leaves other caches alone, even if their names start with its own", async (t) => {
-  isNew(t);
   const caches = ["a", "a/b", "ab"].map((name) => t.boat.cache(name));
   for (const cache of caches) await cache.put("k", "v");
   await caches[0].clear();
@@ -32,7 +26,6 @@ test("`clear` leaves other caches alone, even if their names start with its own"
 });
 
 test("calls on a cache's entry keep their order, also as a client's first calls", async (t) => {
-  isNew(t);
   const cache = (await t.connect()).cache("pages");
   const text = async () => (await cache.get("k"))?.text();
   const calls = [cache.put("k", "1"), cache.delete("k"), cache.put("k", "2"), cache.clear()];
@@ -41,7 +34,6 @@ test("calls on a cache's entry keep their order, also as a client's first calls"
 });
 
 test("a value that is too large for a cache removes the previous one", async (t) => {
-  isNew(t);
   const cache = t.boat.cache("pages");
   await cache.put("k", "old");
   expect(await cache.put("k", new Uint8Array(2 << 20))).toBe(false);
@@ -49,7 +41,6 @@ test("a value that is too large for a cache removes the previous one", async (t)
 });
 
 test("`getOrLoad` loads once, and gives the same JSON for a miss and a hit", async (t) => {
-  isNew(t);
   let loads = 0;
   const load = () => ({ load: ++loads, at: new Date(0) });
   const read = (boat = t.boat) => boat.cache("pages").getOrLoad("k", load, minute);
@@ -59,7 +50,6 @@ test("`getOrLoad` loads once, and gives the same JSON for a miss and a hit", asy
 });
 
 test("a write during `getOrLoad` wins over the loaded value", async (t) => {
-  isNew(t);
   const cache = t.boat.cache("pages");
   const [started, finished] = [gate(), gate()];
   const load = async () => {
@@ -77,7 +67,6 @@ test("a write during `getOrLoad` wins over the loaded value", async (t) => {
 });
 
 test.withKeys("a named key covers the caches whose names start with its prefix", async (t) => {
-  isNew(t);
   const secret = await t.boat.createKey(t.unique("app"), { write: "app/" });
   const boat = await t.connect({ secret });
   expect(await boat.cache("app/pages").put("k", "v")).toBe(true);
@@ -89,7 +78,6 @@ test.withKeys("a named key covers the caches whose names start with its prefix",
 test.withKeys(
   "a full cache evicts its oldest entries, and leaves space for other data",
   async (t) => {
-    isNew(t);
     const secret = await t.boat.createKey(t.unique("app"), { write: "app/", quotaBytes: 200_000 });
     const boat = (await t.connect({ secret })).namespace("app/");
     const [cache, page] = [boat.cache("pages"), "x".repeat(10_000)];
@@ -105,7 +93,6 @@ test.withKeys(
 );
 
 test.simulated("`getOrLoad` warns and loads during an outage", async (t) => {
-  isNew(t);
   t.warnings.expect("cache-failing");
   for (const id of [1, 2, 3]) t.cluster.kill(id);
   const began = t.now;

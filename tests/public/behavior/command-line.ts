@@ -48,11 +48,6 @@ test.real.long.alone(
 test.real.long.alone(
   "`client watch` fails if the changes that it needs have been compacted",
   async (t) => {
-    t.wrongResult(
-      ["33629a68", "ea85b51c"],
-      "On a node without a port, the command waited forever.",
-      { hangs: true },
-    );
     const { revision } = await t.boat.put("k", "1");
     await t.boat.put("k", "2");
     await t.boat.compact((await t.boat.put("k", "3")).revision);

@@ -62,7 +62,6 @@ const spaces = [
 
 for (const [name, declare, start] of spaces) {
   declare(`no record changes while ${name} is nearly full`, async (t) => {
-    t.wrongResult(["ea85b51c"], "Completed jobs lost their data at 3/4 of the quota.");
     const space = await start(t);
     await using boat = space.boat;
     const readRecords = await storeRecords(boat);

@@ -40,7 +40,6 @@ for (const [how, interrupt] of Object.entries(interruptions)) {
   test.simulated(
     `a handler that cleans up slowly after its job ${how} still counts toward \`concurrency\``,
     async (t) => {
-      t.wrongResult(["ea85b51c"], "The next job started one second after the abort.");
       const queue = t.boat.queue("q");
       const started = gate();
       let running = 0;
@@ -65,7 +64,6 @@ for (const [how, interrupt] of Object.entries(interruptions)) {
   test.simulated.long(
     `a handler that hangs after its job ${how} does not block its worker forever`,
     async (t) => {
-      t.wrongResult(["33629a68"], "The handler kept its slot, so the worker ran no more jobs.");
       const queue = t.boat.queue("q");
       const started = gate();
       let runs = 0;
@@ -113,7 +111,6 @@ async function runWithCrashes(t, isFatal: (running: number) => boolean): Promise
 test.simulated.long(
   "a job that crashes its process unless it runs alone is completed in a busy queue",
   async (t) => {
-    t.wrongResult(["ea85b51c"], "The job never had its worker to itself, so it failed.");
     expect(await runWithCrashes(t, (running) => running > 1)).toBe("completed");
   },
 );
@@ -130,7 +127,6 @@ test.simulated.long(
 );
 
 test("a handler can keep its own `addedAt` and `snoozes` on its job", async (t) => {
-  t.wrongResult(["b07268c6"], "These properties were read-only.");
   const queue = t.boat.queue("q");
   await queue.work((job) => ({ ...Object.assign(job, job.data) }), { attempts: 1, ...silent });
   const own = { addedAt: "yesterday", snoozes: 5 };

@@ -31,7 +31,7 @@ test("a lock that is already held fails immediately with waitMs 0, and otherwise
 });
 
 test.simulated("without a quorum, a free lock fails with the outage's error", async (t) => {
-  t.wrongResult(["48e16b34"], "It failed with `not-acquired`, so every instance skipped the work.");
+  t.wrongResult("It failed with `not-acquired`, so every instance skipped the work.");
   await t.other.lock("taken");
   expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).code).toBe("not-acquired");
   const leader = (await t.boat.status()).leader!;
@@ -50,10 +50,6 @@ test.simulated("without a quorum, a free lock fails with the outage's error", as
 });
 
 test.simulated("a lock whose request has failed during an outage is free afterward", async (t) => {
-  t.wrongResult(
-    ["33629a68", "ea85b51c", "f4ce60a5", "b07268c6"],
-    "The failed request held the lock for its TTL.",
-  );
   await t.boat.put("k", "v");
   const failed = errorOf(t.boat.lock("report", { ttlMs: 600_000 }));
   await t.sleep(0.5);
@@ -64,7 +60,6 @@ test.simulated("a lock whose request has failed during an outage is free afterwa
 });
 
 test.simulated("a wait that ends by its signal or by `dispose` causes no warning", async (t) => {
-  t.wrongResult(["b07268c6"], "The client warned of an outage.");
   await t.other.lock("taken");
   const standby = await t.connect();
   const stop = new AbortController();
@@ -188,9 +183,6 @@ test("`observe` yields the current leader of an election, and then each new one"
 });
 
 test.alone("`observe` continues after the changes that it has missed are compacted", async (t) => {
-  t.wrongResult(["33629a68", "ea85b51c"], "On a node without a port, `observe` waited forever.", {
-    hangs: true,
-  });
   const leaders = t.boat.observe("e");
   expect((await leaders.next()).value).toBeNull();
   await t.other.elect("e", "me", async () => {

@@ -1,11 +1,6 @@
 /** Publishing messages, and subscribing to channels. */
 import { expect } from "bun:test";
-import { releaseNames } from "../../../scripts/shared/releases.ts";
-import type { Context } from "../context.ts";
 import { errorOf, gate, test, times } from "../suite.ts";
-
-const withoutChannels = releaseNames.slice(0, releaseNames.indexOf("5338acee") + 1);
-const isNew = (t: Context): void => t.newFeature(withoutChannels, "There were no channels.");
 
 /** Subscribes, and returns the list to which the messages and the callbacks' calls are added. */
 async function listen(boat, channel, options = {}) {
@@ -19,7 +14,6 @@ async function listen(boat, channel, options = {}) {
 }
 
 test("subscribers get the new messages of their channel once, and in the same order", async (t) => {
-  isNew(t);
   await t.boat.publish("news", "earlier");
   const [own, other] = [await listen(t.boat, "news"), await listen(t.other, "news")];
   await Promise.all(["new", "newsletter", "news/"].map((name) => t.boat.publish(name, "other")));
@@ -34,7 +28,6 @@ test("subscribers get the new messages of their channel once, and in the same or
 });
 
 test("a message can be binary, empty, text or JSON, and as large as a value", async (t) => {
-  isNew(t);
   const got = [];
   await t.other.subscribe("ü", (message) => got.push(message));
   const large = new Uint8Array(3 << 19).fill(7);
@@ -51,7 +44,6 @@ test("a message can be binary, empty, text or JSON, and as large as a value", as
 });
 
 test("a prefix covers the channels whose names start with it, inside the namespace", async (t) => {
-  isNew(t);
   const rooms = await listen(t.other, { prefix: "rooms/" });
   const inside = await listen(t.other.namespace("rooms", { widePrefixes: true }), { prefix: "" });
   for (const name of ["room", "rooms", "rooms/", "rooms/1"]) await t.boat.publish(name, "a");
@@ -63,7 +55,6 @@ test("a prefix covers the channels whose names start with it, inside the namespa
 });
 
 test("a handler's promise is awaited, and its error does not end the subscription", async (t) => {
-  isNew(t);
   const [first, seen] = [gate(), []];
   const handler = async (message) => {
     seen.push(message.text());
@@ -80,7 +71,6 @@ test("a handler's promise is awaited, and its error does not end the subscriptio
 });
 
 test("a subscription ends quietly when it is closed or aborted", async (t) => {
-  isNew(t);
   const [stop, seen] = [new AbortController(), []];
   const aborted = await listen(t.other, "news", { signal: stop.signal });
   const subscription = await t.other.subscribe("news", (message) => {
@@ -97,7 +87,6 @@ test("a subscription ends quietly when it is closed or aborted", async (t) => {
 });
 
 test.withKeys("a named key covers channels, and needs only read access to subscribe", async (t) => {
-  isNew(t);
   const connect = async (name, rights) =>
     t.connect({ secret: await t.boat.createKey(t.unique(name), rights) });
   const writer = await connect("writer", { write: "app/" });
@@ -115,7 +104,6 @@ test.withKeys("a named key covers channels, and needs only read access to subscr
 });
 
 test.withKeys("a subscription ends with an error when its key is revoked", async (t) => {
-  isNew(t);
   const secret = await t.boat.createKey(t.unique("reader"), { read: "app/" });
   const [reader, seen] = [await t.connect({ secret }), []];
   const subscription = await reader.subscribe("app/news", () => seen.push("message"), {
@@ -129,7 +117,6 @@ test.withKeys("a subscription ends with an error when its key is revoked", async
 });
 
 test.withKeys("a named key at its quota can still publish", async (t) => {
-  isNew(t);
   const secret = await t.boat.createKey(t.unique("app"), { write: "app/", quotaBytes: 100_000 });
   const boat = await t.connect({ secret });
   const [seen, text] = [await listen(boat, "app/news"), "x".repeat(150_000)];
@@ -139,7 +126,6 @@ test.withKeys("a named key at its quota can still publish", async (t) => {
 });
 
 test.simulated("a failover neither adds nor drops a message, and no key remains", async (t) => {
-  isNew(t);
   const subscribers = [await listen(t.boat, "news"), await listen(t.other, "news")];
   await t.boat.publish("news", "1");
   await Promise.all([t.boat.publish("news", "2"), t.cluster.killLeader()]);
@@ -150,7 +136,6 @@ test.simulated("a failover neither adds nor drops a message, and no key remains"
 });
 
 test.simulated("a replaced store counts as missed messages", async (t) => {
-  isNew(t);
   t.warnings.expect("store-replaced");
   const seen = await listen(t.other, "news");
   await t.boat.publish("news", "old");

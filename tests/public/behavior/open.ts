@@ -62,8 +62,7 @@ test.embedded.long(
 
 test.embedded.long(
   "after a few thousand jobs and a shutdown, `inspect` still shows the first writes",
-  async (t) => {
-    t.wrongResult(["ea85b51c"], "A single node deleted its log at every snapshot.");
+  async () => {
     const data = temporaryFolder();
     const boat = await open({ data, ...quiet });
     for (const price of ["10", "12"]) await boat.put("price", price);

@@ -1,6 +1,5 @@
 /** Pausing, limits, groups, schedules and changes to many jobs at once. */
 import { expect } from "bun:test";
-import { releaseNames } from "../../../scripts/shared/releases.ts";
 import { library } from "../build.ts";
 import { collect, none, silent } from "../jobs.ts";
 import { errorOf, gate, test, times } from "../suite.ts";
@@ -9,7 +8,7 @@ const odd = "ü~%/";
 const idsOf = (jobs: readonly { id: string }[]) => jobs.map(({ id }) => id);
 
 test("`setLimits` replaces all limits, and `limits` and `summary` report them", async (t) => {
-  t.wrongResult(releaseNames, "Even without `merge: false`, the omitted limits were removed.");
+  t.wrongResult("Even without `merge: false`, the omitted limits were removed.");
   const queue = t.boat.queue("q");
   const limits = { running: 20, runningPerGroup: 2, rate: { jobs: 10, windowMs: 1000 } };
   await queue.setLimits(limits);
@@ -32,7 +31,6 @@ test("`setLimits` replaces all limits, and `limits` and `summary` report them", 
 });
 
 test("a paused group starts no jobs, even after the queue is resumed, while other groups continue", async (t) => {
-  t.newFeature(["33629a68"], "Groups could not be paused or listed.");
   const queue = t.boat.queue("q");
   await queue.pause({ group: odd });
   const seen = await collect(queue);
@@ -50,7 +48,6 @@ test("a paused group starts no jobs, even after the queue is resumed, while othe
 });
 
 test("waitingPerGroup rejects only new jobs for the group that is full", async (t) => {
-  t.newFeature(["33629a68"], "There was no `waitingPerGroup`.");
   const queue = t.boat.queue("q");
   await queue.setLimits({ waitingPerGroup: 2 });
   await queue.add(0, { group: odd, id: "a" });
@@ -116,7 +113,6 @@ test("a schedule adds one job for each run, however many workers there are, unti
 });
 
 test("selectors cancel, retry and discard the jobs of one group, and `remove` deletes the rest", async (t) => {
-  t.newFeature(["33629a68"], "There were no selectors by group or state, and no `remove`.");
   const queue = t.boat.queue("q");
   const addAll = (name: string) =>
     queue.addMany(["a", "b", "c"].map((group) => ({ data: 0, id: `${group} ${name}`, group })));

@@ -61,7 +61,6 @@ for (const call of ["dispose", "stop"]) {
     test.simulated(
       `\`${call}\` waits for a handler that is cleaning up after its job ${how}`,
       async (t) => {
-        t.wrongResult(["ea85b51c"], "The handler was abandoned one second after the abort.");
         const started = gate();
         let isClean = false;
         const handler = async (_, { signal }) => {

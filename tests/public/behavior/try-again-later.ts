@@ -5,11 +5,7 @@ import type { Context } from "../context.ts";
 import { collect, none, silent } from "../jobs.ts";
 import { errorOf, gate, test, times, untilAborted } from "../suite.ts";
 
-const isNew = (t: Context, feature: string): void =>
-  t.newFeature(["33629a68", "ea85b51c"], feature);
-
 test("a snoozed job runs again later, without using an attempt or committing its writes", async (t) => {
-  isNew(t, "SnoozeError");
   const queue = t.boat.queue("q");
   await queue.setLimits({ waitingPerGroup: 1 });
   await queue.add(0, { id: "a", attempts: 1, group: "g" });
@@ -30,7 +26,6 @@ test("a snoozed job runs again later, without using an attempt or committing its
 });
 
 test.simulated("a job that is snoozed until a time is delayed, even in a full group", async (t) => {
-  isNew(t, "SnoozeError");
   const queue = t.boat.queue("q");
   await queue.setLimits({ waitingPerGroup: 1 });
   await queue.add(0, { id: "a", group: "g" });
@@ -46,8 +41,7 @@ test.simulated("a job that is snoozed until a time is delayed, even in a full gr
 
 test.simulated(
   "a SnoozeError rejects a time that is missing, ambiguous or not a number",
-  async (t) => {
-    isNew(t, "SnoozeError");
+  async () => {
     const invalid = [
       {},
       1000,
@@ -63,7 +57,6 @@ test.simulated(
 );
 
 test("a job counts how often a stopping worker interrupted it, and keeps its attempts", async (t) => {
-  isNew(t, "the `interruptions` field");
   const queue = t.other.queue("q");
   await queue.addMany(["a", "b"].map((id) => ({ id, data: 0, attempts: 1 })));
   for (let round = 0; round < 3; round++) {
@@ -93,7 +86,6 @@ for (const [name, selector] of Object.entries({ queue: {}, group: { group: "g" }
   };
 
   test(`workers resume by themselves when the pause of a ${name} ends`, async (t) => {
-    isNew(t, "the `forMs` option of `pause`");
     const queue = t.boat.queue("q");
     const startedAt = t.now;
     await t.other.queue("q").pause({ ...selector, forMs: 400 });
@@ -103,7 +95,6 @@ for (const [name, selector] of Object.entries({ queue: {}, group: { group: "g" }
   });
 
   test.simulated(`a timed pause of a ${name} extends a pause, but never shortens it`, async (t) => {
-    isNew(t, "the `forMs` option of `pause`");
     const queue = t.boat.queue("q");
     await queue.add(0, { group: "g" });
     const after = async (options: object) => {
@@ -124,14 +115,12 @@ for (const [name, selector] of Object.entries({ queue: {}, group: { group: "g" }
   });
 
   test.simulated(`the longest of many concurrent pauses of a ${name} wins`, async (t) => {
-    isNew(t, "the `forMs` option of `pause`");
     const queue = t.boat.queue("q");
     await Promise.all(times(30, (at) => queue.pause({ ...selector, forMs: 10_000 * (at + 1) })));
     expect((await stateOf(t)).leftS).toBe(300);
   });
 
   test.simulated(`the pause of a ${name} survives a restart, and then ends`, async (t) => {
-    isNew(t, "the `forMs` option of `pause`");
     const queue = t.boat.queue("q");
     await queue.pause({ ...selector, forMs: 20_000 });
     await queue.add("x", { group: "g" });
@@ -146,7 +135,6 @@ for (const [name, selector] of Object.entries({ queue: {}, group: { group: "g" }
 }
 
 test.simulated("`pause` accepts a time that has passed, but not a missing one", async (t) => {
-  isNew(t, "the `forMs` option of `pause`");
   const queue = t.boat.queue("q");
   await queue.pause({ forMs: -5 });
   for (const forMs of [undefined, Number.NaN, "1s"])

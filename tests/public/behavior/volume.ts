@@ -7,7 +7,6 @@ const many = 150_000;
 test.simulated.long(
   "a transaction can read, write and increment its keys any number of times",
   async (t) => {
-    t.wrongResult(["33629a68"], "Reads beyond 100,000 were rejected, although 0.3.0 allowed them.");
     await t.boat.transact(async (tx) => {
       tx.put("k", 0);
       for (let count = 0; count < many; count++) {
@@ -21,7 +20,6 @@ test.simulated.long(
 
 test.simulated.long("a transaction without a timeout is retried until it commits", async (t) => {
   t.warnings.expect("transact-conflicts");
-  t.wrongResult(["33629a68"], "It gave up after 100 runs, although a later run would commit.");
   let runs = 0;
   await t.boat.transact(async (tx) => {
     await tx.get("k");

@@ -119,10 +119,7 @@ test("a watch ends when its signal is aborted or the client is closed", async (t
   expect(await closed).toEqual({ done: true, value: undefined });
 });
 
-const withoutPort = "On a node without a port, a watch retried forever instead of failing.";
-
 test.alone("a watch that needs compacted changes fails, and can restart from a list", async (t) => {
-  t.wrongResult(["33629a68", "ea85b51c"], withoutPort, { hangs: true });
   const { revision: after } = await putAll(t, "a");
   await putAll(t, "b");
   await t.other.compact((await putAll(t, "c")).revision);
@@ -138,7 +135,6 @@ test.alone("a watch that needs compacted changes fails, and can restart from a l
 });
 
 test.alone("a mirror that falls behind a compaction catches up", async (t) => {
-  t.wrongResult(["33629a68", "ea85b51c"], withoutPort, { hangs: true });
   await t.other.put("k", "old");
   // The schema runs between the mirror's list and the start of its watch.
   const validate = async (value: unknown) => {
@@ -159,10 +155,6 @@ test.alone("a mirror that falls behind a compaction catches up", async (t) => {
 test.simulated(
   "a mirror is current when it reports the last change of an interruption",
   async (t) => {
-    t.wrongResult(
-      ["b07268c6"],
-      "`isCurrent` became true only after the last call of the listener.",
-    );
     const mirror = await t.boat.mirror({ prefix: "c/" });
     const applied: string[] = [];
     mirror.onChange(({ changes }) => mirror.isCurrent && applied.push(...keysOf(changes)));

@@ -1,16 +1,8 @@
 /** What a busy web application needs: renewing TTLs, slow scans, and a limit on failed jobs. */
 import { expect } from "bun:test";
-import type { Context } from "../context.ts";
 import { errorOf, keysOf, test, times } from "../suite.ts";
 
-const isNew = (t: Context, feature: string): void =>
-  t.newFeature(
-    ["33629a68", "ea85b51c", "f4ce60a5", "b07268c6", "d64cebbd", "8238368c"],
-    `There was no \`${feature}\`.`,
-  );
-
 test("`expire` replaces a key's lease or TTL, keeps its value, and never creates a key", async (t) => {
-  isNew(t, "expire");
   expect(await t.boat.expire("k", { ttlMs: 600_000 })).toBe(false);
   const lease = await t.boat.lease({ ttlMs: 60_000 });
   const { revision } = await t.boat.put("k", "v", { lease, ifAbsent: true });
@@ -28,7 +20,6 @@ test("`expire` replaces a key's lease or TTL, keeps its value, and never creates
 });
 
 test("`expire` writes nothing unless it gets exactly one valid expiry", async (t) => {
-  isNew(t, "expire");
   const { revision } = await t.boat.put("k", "v", { ttlMs: 600_000 });
   for (const [options, text] of [
     [undefined, "expire: `ttlMs` or `expiresAt` is required"],
@@ -45,7 +36,6 @@ test("`expire` writes nothing unless it gets exactly one valid expiry", async (t
 });
 
 test.alone("a compaction breaks a `pages` scan, unless the scan is `live`", async (t) => {
-  isNew(t, "live");
   const keys = times(2100, (at) => `u/${1000 + at}`);
   for (let at = 0; at < keys.length; at += 300)
     await t.boat.txn({ do: keys.slice(at, at + 300).map((put) => ({ put, value: "" })) });
@@ -77,7 +67,6 @@ test.alone("a compaction breaks a `pages` scan, unless the scan is `live`", asyn
 });
 
 test("workers with `keepFailedCount` discard the oldest failed jobs", async (t) => {
-  isNew(t, "keepFailedCount");
   const queue = t.boat.queue("q");
   const fail = () => Promise.reject(new Error("broken"));
   const options = { attempts: 1, keepFailedCount: 2, onError() {} };
@@ -96,7 +85,6 @@ test("workers with `keepFailedCount` discard the oldest failed jobs", async (t) 
 test.withKeys(
   "`expire` and `keepFailedCount` need only the right to write their prefix",
   async (t) => {
-    isNew(t, "expire");
     const boat = await t.connect({
       secret: await t.boat.createKey(t.unique("web"), { write: "web/" }),
     });

@@ -1,17 +1,17 @@
-/** Runs all probes against two versions of the library and reports the differences. */
+/** Runs all probes against the last release and this checkout, and reports the differences. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { buildLibrary, root } from "../../../scripts/shared/programs.ts";
-import { buildRelease, type ReleaseName } from "../../../scripts/shared/releases.ts";
-import { type Accepted, accepted } from "./accepted.ts";
+import { buildRelease, lastRelease, type ReleaseName } from "../../../scripts/shared/releases.ts";
+import { type Accepted, findAccepted } from "./accepted.ts";
 import { cronProbes } from "./cron.ts";
 import { exampleProbes, readExamples } from "./examples.ts";
 import { methodProbes } from "./methods.ts";
 import { optionProbes } from "./options.ts";
 import { type Build, compareOutcomes, formatDifference, isRefusal, type Probes } from "./probe.ts";
 import { programProbes } from "./programs.ts";
-import { canRunSuite, compareWithSuite } from "./suite.ts";
+import { compareWithSuite } from "./suite.ts";
 import { typeProbes } from "./types.ts";
 
 export const kinds = [
@@ -26,9 +26,6 @@ export const kinds = [
 export type Kind = (typeof kinds)[number];
 
 export type Comparison = {
-  readonly old: ReleaseName;
-  /** The later release, or null to use the current checkout. */
-  readonly new: ReleaseName | null;
   /** Seeds for generating the random programs and cron expressions. */
   readonly seeds: readonly number[];
   readonly kinds?: readonly Kind[];
@@ -67,38 +64,32 @@ function probesFor(
   };
 }
 
-const acceptedBetween = ({ old, new: later }: Comparison): readonly Accepted[] =>
-  accepted.filter(
-    ({ releases }) => releases.includes(old) && (later === null || !releases.includes(later)),
-  );
-
-export async function compareReleases(comparison: Comparison): Promise<Report> {
+export async function compareWithRelease(comparison: Comparison): Promise<Report> {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-differential-"));
   const { emitWarning } = process;
   // Warnings are suppressed, because a new warning is not a breaking change.
   process.emitWarning = () => undefined;
   try {
-    const old = await install(comparison.old, join(folder, "old"));
-    const later = await install(comparison.new, join(folder, "new"));
-    const probes = probesFor(old, (await buildRelease(comparison.old)).tree, comparison.seeds);
-    const entries = acceptedBetween(comparison);
+    const old = await install(lastRelease, join(folder, "old"));
+    const later = await install(null, join(folder, "new"));
+    const probes = probesFor(old, (await buildRelease(lastRelease)).tree, comparison.seeds);
     const report: Report = { counts: {}, breaks: [], accepted: new Map() };
+    const judge = (text: string): void => {
+      const entry = findAccepted(text);
+      if (entry === undefined) report.breaks.push(text);
+      else report.accepted.getOrInsert(entry, []).push(text);
+    };
     for (const kind of comparison.kinds ?? kinds) {
       if (kind === "suite") {
-        if (!canRunSuite(comparison.old)) continue;
-        const { passedCount, breaks } = await compareWithSuite(comparison.old, comparison.new);
+        const { passedCount, differences } = await compareWithSuite();
         report.counts.suite = passedCount;
-        report.breaks.push(...breaks);
+        differences.forEach(judge);
         continue;
       }
       const before = await probes[kind](old, null);
       const after = await probes[kind](later, before);
       report.counts[kind] = [...before.values()].filter((one) => !isRefusal(one)).length;
-      for (const text of compareOutcomes(before, after).map(formatDifference)) {
-        const entry = entries.find(({ pattern }) => pattern.test(text));
-        if (entry === undefined) report.breaks.push(text);
-        else report.accepted.set(entry, [...(report.accepted.get(entry) ?? []), text]);
-      }
+      compareOutcomes(before, after).map(formatDifference).forEach(judge);
     }
     return report;
   } finally {

@@ -1,18 +1,16 @@
 /**
- * `bun run verify differential`: checks that programs written for one release produce the same
- * results on a later release.
+ * `bun run verify differential`: checks that programs written for the last release produce the
+ * same results with this checkout.
  */
 import { choice, integer, parseCommandLine } from "../../../scripts/shared/command-line.ts";
-import { releaseNames } from "../../../scripts/shared/releases.ts";
-import { compareReleases, kinds } from "./compare.ts";
+import { lastRelease } from "../../../scripts/shared/releases.ts";
+import { compareWithRelease, kinds } from "./compare.ts";
 
 const { flags } = parseCommandLine({
   name: "verify differential",
-  description: `Runs the public suite, examples, type tests, random programs and unusual arguments against a release and against a later one,
+  description: `Runs the public suite, examples, type tests, random programs and unusual arguments against the last release and this checkout,
 and compares the results. Exit code 1: a difference is neither marked in the suite nor listed in tests/support/differential/accepted.ts.`,
   flags: {
-    old: choice(releaseNames, "the earlier release (default: the last one)"),
-    new: choice(releaseNames, "the later release (default: this checkout)"),
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 100 }),
     only: choice(kinds, "run one kind of probe"),
@@ -21,17 +19,14 @@ and compares the results. Exit code 1: a difference is neither marked in the sui
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const first = flags.first ?? 1 + Math.floor(Math.random() * 1e9);
-const old = flags.old ?? releaseNames.at(-1)!;
-print(`${old} against ${flags.new ?? "this checkout"}, ${flags.seeds} seeds from ${first} on`);
+print(`${lastRelease} against this checkout, ${flags.seeds} seeds from ${first} on`);
 
-const { counts, accepted, breaks } = await compareReleases({
-  old,
-  new: flags.new ?? null,
+const { counts, accepted, breaks } = await compareWithRelease({
   seeds: Array.from({ length: flags.seeds }, (_, at) => first + at),
   kinds: flags.only === undefined ? kinds : [flags.only],
 });
 for (const text of breaks) print(`BREAK ${text}`);
-for (const [{ reason }, texts] of accepted) print(`accepted, ${texts.length} times: ${reason}`);
+for (const [{ step }, texts] of accepted) print(`accepted, ${texts.length} times: ${step}`);
 const compared = Object.entries(counts).map(([kind, count]) => `${kind} ${count}`);
-print(`${breaks.length} breaks; probes that ${old} accepts: ${compared.join(", ")}`);
+print(`${breaks.length} breaks; probes that ${lastRelease} accepts: ${compared.join(", ")}`);
 process.exit(breaks.length === 0 ? 0 : 1);

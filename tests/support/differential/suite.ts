@@ -3,13 +3,9 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { buildExecutable, buildLibrary, root } from "../../../scripts/shared/programs.ts";
-import { buildRelease, type ReleaseName, releaseNames } from "../../../scripts/shared/releases.ts";
+import { buildRelease, lastRelease, type ReleaseName } from "../../../scripts/shared/releases.ts";
 import { type Result, type SetupName, setupNames } from "../../public/results.ts";
 import { inNamespaces } from "../harness/hosts/namespaces.ts";
-
-/** Returns whether the suite supports a release. Releases before 0.4.0 lack too many of its calls. */
-export const canRunSuite = (name: ReleaseName): boolean =>
-  releaseNames.indexOf(name) >= releaseNames.indexOf("33629a68");
 
 /** The setups in which releases are compared. A soak run uses all of them. */
 const comparedSetups: readonly SetupName[] =
@@ -41,7 +37,6 @@ async function spawnSuite({
   const env = {
     ...process.env,
     SUITE_BUILD: await treeOf(build),
-    SUITE_RELEASE: build ?? "",
     SUITE_SETUPS: setups.join(),
     SUITE_HOSTS: isOnHosts === true ? "1" : "",
   };
@@ -84,82 +79,37 @@ const errorLengthMax = 500;
 export const formatFailure = ({ name, setup, error }: Result): string =>
   `"${name}" (${setup}): ${error?.replaceAll(/\s+/g, " ").slice(0, errorLengthMax)}`;
 
-const marksFor = ({ marks }: Result, release: string): Result["marks"] =>
-  marks.filter(({ releases }) => releases.includes(release));
-
 /**
- * Checks that exactly the tests that fail with a release are marked for it. A test that fails
- * without a mark means that behavior has changed since the release.
+ * Checks that exactly the tests that fail with the last release are marked. A test that fails
+ * without a mark means that behavior has changed unnoticed.
  */
-export function findWrongMarks(results: readonly Result[], release: string): string[] {
+export function findWrongMarks(results: readonly Result[]): string[] {
   return [...Map.groupBy(results, ({ name }) => name)].flatMap(([name, ofTest]) => {
     const failure = ofTest.find(hasFailed);
-    const isMarked = ofTest.some((result) => marksFor(result, release).length > 0);
+    const isMarked = ofTest.some(({ marks }) => marks.length > 0);
     if (failure !== undefined && !isMarked)
-      return `not marked as a new feature or a wrong result of ${release}: ${formatFailure(failure)}`;
-    return failure === undefined && isMarked ? `stale mark: "${name}" passes with ${release}` : [];
+      return `not marked as a new feature or a wrong result: ${formatFailure(failure)}`;
+    return failure === undefined && isMarked ? `stale mark: "${name}" passes with the release` : [];
   });
 }
 
-/** Returns the tests that passed in `before` and fail in `after`, in the same setup. */
-export const findRegressions = (before: readonly Result[], after: readonly Result[]): Result[] =>
-  after.filter(
-    (result) =>
-      hasFailed(result) &&
-      before.some(
-        (old) => old.name === result.name && old.setup === result.setup && !hasFailed(old),
-      ),
-  );
-
 /**
- * Returns the failures of a release's own copy of the suite on a later build. A released test may
- * fail only if it expects a wrong result. The test of the same name in the current suite, whose
- * results are `current`, must then say so.
+ * Runs the current suite against the last release, and that release's own copy against this
+ * checkout, so that editing a test cannot hide a break.
  */
-export function findBrokenPromises(
-  released: readonly Result[],
-  { current, release }: { readonly current: readonly Result[]; readonly release: string },
-): Result[] {
-  const corrected = current
-    .filter((result) => marksFor(result, release).some(({ kind }) => kind === "wrong result"))
-    .map(({ name }) => name);
-  return released.filter((result) => hasFailed(result) && !corrected.includes(result.name));
-}
-
-/**
- * Runs a release's own copy of the suite against a later build, and describes the failures that the
- * current suite does not excuse. Its marks are read from a run against the release `marksFrom`.
- */
-export async function runReleasedSuite(
-  old: ReleaseName,
-  { later, marksFrom }: { readonly later: ReleaseName | null; readonly marksFrom: ReleaseName },
-): Promise<readonly string[]> {
+export async function compareWithSuite(): Promise<{
+  readonly passedCount: number;
+  readonly differences: readonly string[];
+}> {
   const setups = comparedSetups;
-  const { tree } = await buildRelease(old);
-  const released = await runSuite({ suite: tree, build: later, setups });
-  const current = await runSuite({ suite: root, build: marksFrom, setups });
-  const broken = findBrokenPromises(released, { current, release: old });
-  return broken.map((result) => `of ${old}: ${formatFailure(result)}`);
-}
-
-/** Compares a release with a later release, or with this checkout if `later` is null. */
-export async function compareWithSuite(
-  old: ReleaseName,
-  later: ReleaseName | null,
-): Promise<{ readonly passedCount: number; readonly breaks: readonly string[] }> {
-  const setups = comparedSetups;
-  const current = await runSuite({ suite: root, build: old, setups });
-  const breaks = findWrongMarks(current, old);
-  // The suite's ordinary run shows that this checkout passes it. Marks do not excuse a release.
-  if (later !== null) {
-    const after = await runSuite({ suite: root, build: later, setups });
-    breaks.push(...findRegressions(current, after).map(formatFailure));
-  }
-  const { tree } = await buildRelease(old);
-  if (existsSync(join(tree, "tests", "public")))
-    breaks.push(...(await runReleasedSuite(old, { later, marksFrom: old })));
+  const current = await runSuite({ suite: root, build: lastRelease, setups });
+  const { tree } = await buildRelease(lastRelease);
+  const released = await runSuite({ suite: tree, build: null, setups });
   return {
     passedCount: current.filter((result) => !hasFailed(result)).length,
-    breaks: breaks.map((text) => `suite ${text}`),
+    differences: [
+      ...findWrongMarks(current).map((text) => `current suite, ${text}`),
+      ...released.filter(hasFailed).map((result) => `suite ${formatFailure(result)}`),
+    ],
   };
 }

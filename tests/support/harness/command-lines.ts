@@ -2,12 +2,11 @@
  * Command lines that exercise every CLI command, and a function that runs them against a real
  * cluster. They are the input for tests/long/releases/compatibility.test.ts.
  *
- * For each new command or kind of result, add a line with `only: "unreleased"`. Never change or
- * remove a line that belongs to a release.
+ * Add a line for each new command or kind of result. Changing or removing a line that the last
+ * release has run is a difference, which tests/support/differential/accepted.ts must list.
  */
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { type ReleaseName, releaseNames } from "../../../scripts/shared/releases.ts";
 import { eventually, jitVariables, temporaryFolder } from "./real-cluster.ts";
 
 export type CommandLine = {
@@ -17,8 +16,6 @@ export type CommandLine = {
    * result. The output is JSON unless the line includes `--sexpr` or `--no-json`.
    */
   readonly line: string;
-  /** The first release that supports this line (see `hasLine`). By default, all releases do. */
-  readonly only?: ReleaseName | "unreleased";
   /** The expected exit code. Defaults to 0. */
   readonly exit?: number;
   /** Also accepts exit code 1, which the command can return on a busy machine. */
@@ -33,15 +30,6 @@ export type CommandLine = {
   /** A string that must appear in stdout. */
   readonly prints?: string;
 };
-
-/**
- * Returns whether a release supports a command line. Each release supports the lines of all earlier
- * releases, except that f6f3598a does not support the lines added in c388a25.
- */
-export function hasLine(release: ReleaseName, { only = release }: CommandLine): boolean {
-  if (only === "unreleased" || (release === "f6f3598a" && only === "c388a25")) return false;
-  return releaseNames.indexOf(only) <= releaseNames.indexOf(release);
-}
 
 type Session = {
   readonly folder: string;
@@ -59,60 +47,49 @@ type Step = string | CommandLine | ((session: Session) => unknown);
 
 const lineOf = (step: string | CommandLine): CommandLine =>
   typeof step === "string" ? { line: step } : step;
-const only = (release: ReleaseName | "unreleased", ...lines: readonly (string | CommandLine)[]) =>
-  lines.map((line) => ({ ...lineOf(line), only: release }));
 const fails = (exit: number, line: string): CommandLine => ({ line, exit });
 
 const clientSteps: readonly Step[] = [
   "client put a 1",
-  ...only(
-    "c388a25",
-    // The old flags must accept the values that are printed in the old output fields.
-    "client put a 2 --if-rev {index}",
-    "client get a",
-    "client put a 3 --if-rev={rev}",
-    { line: "client watch a --from {index} --count 1", prints: '"value":"3"' },
-    "client get a --rev",
-    `client txn '(if (= (rev "a") {rev}) (put "a" "4"))'`,
-    { line: "client", stdin: '(put "a" "5" (if-rev {index}))\n(list "a" (hold))\nget a --rev\n' },
-    "client history a",
-    "client watch --from {first} --count 1",
-    "client ls a",
-    { line: "client get a --no-rev", prints: '"value":"5"' },
-    { line: "client get a --no-json", environment: { RUSTY_BOAT_REV: "1" } },
-    { line: "client put a 6", environment: { RUSTY_BOAT_IF_REV: "1" }, exit: 1 },
-    fails(1, "client put a 6 --if-rev 1"),
-    "client get a --rev --sexpr",
-    `client lock l -- sh -c '"$0" client txn "(if (= (rev \\"$RUSTY_BOAT_LOCK_KEY\\") $RUSTY_BOAT_FENCING_TOKEN) (put \\"a\\" \\"6\\"))"' {program}`,
-  ),
-  ...only(
-    "f6f3598a",
-    "client get a --revision",
-    "client put a 7 --if-revision {revision}",
-    "client get a --at {revision}",
-    "client ls --at {revision}",
-    "client watch a --from {revision} --prev --count 1",
-    `client txn '(if (= (revision "a") {revision}) (do (list "a") (delete-range "z")))'`,
-    "client del --prefix z",
-    "client lease grant 1h --lease 9000",
-    fails(1, "client lease grant 1h --lease 9000"),
-    fails(1, "client get a --at 99999"),
-    "client lock s --limit 2 -- {program} client lock s --limit 2 --show",
-  ),
+  // The old flags must accept the values that are printed in the old output fields.
+  "client put a 2 --if-rev {index}",
+  "client get a",
+  "client put a 3 --if-rev={rev}",
+  { line: "client watch a --from {index} --count 1", prints: '"value":"3"' },
+  "client get a --rev",
+  `client txn '(if (= (rev "a") {rev}) (put "a" "4"))'`,
+  { line: "client", stdin: '(put "a" "5" (if-rev {index}))\n(list "a" (hold))\nget a --rev\n' },
+  "client history a",
+  "client watch --from {first} --count 1",
+  "client ls a",
+  { line: "client get a --no-rev", prints: '"value":"5"' },
+  { line: "client get a --no-json", environment: { RUSTY_BOAT_REV: "1" } },
+  { line: "client put a 6", environment: { RUSTY_BOAT_IF_REV: "1" }, exit: 1 },
+  fails(1, "client put a 6 --if-rev 1"),
+  "client get a --rev --sexpr",
+  `client lock l -- sh -c '"$0" client txn "(if (= (rev \\"$RUSTY_BOAT_LOCK_KEY\\") $RUSTY_BOAT_FENCING_TOKEN) (put \\"a\\" \\"6\\"))"' {program}`,
+  "client get a --revision",
+  "client put a 7 --if-revision {revision}",
+  "client get a --at {revision}",
+  "client ls --at {revision}",
+  "client watch a --from {revision} --prev --count 1",
+  `client txn '(if (= (revision "a") {revision}) (do (list "a") (delete-range "z")))'`,
+  "client del --prefix z",
+  "client lease grant 1h --lease 9000",
+  fails(1, "client lease grant 1h --lease 9000"),
+  fails(1, "client get a --at 99999"),
+  "client lock s --limit 2 -- {program} client lock s --limit 2 --show",
   "client put b text --ttl 1h",
   "client put c 1 --if-absent --sexpr",
   "client put t 1 --ttl 1h --sexpr",
   { line: "client put v --stdin", stdin: "value" },
   // `inspect --at 100` must find a binary value. On a busy machine, `j` is imported after entry 100.
-  ...only("unreleased", { line: "client import -", stdin: '{"key":"w","value":{"b64":"/w=="}}\n' }),
+  { line: "client import -", stdin: '{"key":"w","value":{"b64":"/w=="}}\n' },
   "client cas c 1 2",
   "client incr c 5",
-  ...only(
-    "af227e35",
-    "client expire t --ttl 1h",
-    "client expire t --expires-at 2040-01-31T17:00Z",
-    fails(1, "client expire missing --ttl 1h"),
-  ),
+  "client expire t --ttl 1h",
+  "client expire t --expires-at 2040-01-31T17:00Z",
+  fails(1, "client expire missing --ttl 1h"),
   "client mput d 1 e 2",
   `client txn '(if (exists "c") (do (get "c") (incr "c") (put "f" "1") (delete "d") (delete "z")) (get "a"))'`,
   "client del e",
@@ -144,14 +121,11 @@ const clientSteps: readonly Step[] = [
     const lines = [first, ...keys, '{"end":"rusty-boat","keys":2}'];
     writeFileSync(join(folder, "export.jsonl"), `${lines.join("\n")}\n`);
   },
-  ...only(
-    "c388a25",
-    { line: "client import export.jsonl --check", prints: '"keys":2,"lines":4' },
-    { line: "client import export.jsonl --skip 2", prints: '"keys":1,' },
-    fails(1, "client get i"),
-    { line: "client import - --check --sexpr", stdin: '{"key":"k","value":"1"}\n' },
-    { line: "client import - --check", stdin: "no export\n", exit: 2 },
-  ),
+  { line: "client import export.jsonl --check", prints: '"keys":2,"lines":4' },
+  { line: "client import export.jsonl --skip 2", prints: '"keys":1,' },
+  fails(1, "client get i"),
+  { line: "client import - --check --sexpr", stdin: '{"key":"k","value":"1"}\n' },
+  { line: "client import - --check", stdin: "no export\n", exit: 2 },
   "client import export.jsonl",
   "client import export.jsonl --sexpr",
   "client get j",
@@ -174,9 +148,9 @@ const clientSteps: readonly Step[] = [
   fails(2, "client txn '(frobnicate)'"),
   fails(7, "client import missing.jsonl"),
   fails(127, "client lock l -- ./missing"),
-  ...only("33629a68", "client queue add added 1 --id a"),
+  "client queue add added 1 --id a",
   "client bench --ops 1100 --keys 2 --clients 8",
-  ...only("f6f3598a", "client compact 2"),
+  "client compact 2",
 ];
 
 const clusterSteps: readonly Step[] = [
@@ -186,7 +160,8 @@ const clusterSteps: readonly Step[] = [
   fails(3, "cluster status"),
   "cluster restart 1",
   ({ waitForEvent }) => waitForEvent(/"event":"leader"/),
-  ...only("f6f3598a", { line: "cluster doctor", mayBeDegraded: true }, "cluster rotate-secret"),
+  { line: "cluster doctor", mayBeDegraded: true },
+  "cluster rotate-secret",
   // Inject the faults into a learner so that they cause no election. An election would make the
   // data files differ from run to run.
   "cluster add --learner",
@@ -199,31 +174,23 @@ const clusterSteps: readonly Step[] = [
   "cluster restart 2",
   "cluster promote 2",
   "cluster status",
-  ...only(
-    "c388a25",
-    "cluster add --nodes {address} --cluster-id {cluster}",
-    "cluster replace {node} --nodes {address}",
-    "cluster remove {node}",
-  ),
-  ...only(
-    "f6f3598a",
-    { line: "cluster add", environment: { RUSTY_BOAT_NODES: "127.0.0.1:24999" } },
-    "cluster replace {node}",
-    "cluster remove {node}",
-  ),
-  ...only(
-    "10694993",
-    "cluster upgrade",
-    "client put b other --keep-lease",
-    fails(3, "cluster add --cluster-id 000000000001"),
-    fails(3, "cluster replace 2 --secret-file secret"),
-  ),
+  "cluster add --nodes {address} --cluster-id {cluster}",
+  "cluster replace {node} --nodes {address}",
+  "cluster remove {node}",
+  { line: "cluster add", environment: { RUSTY_BOAT_NODES: "127.0.0.1:24999" } },
+  "cluster replace {node}",
+  "cluster remove {node}",
+  "cluster upgrade",
+  "client put b other --keep-lease",
+  fails(3, "cluster add --cluster-id 000000000001"),
+  fails(3, "cluster replace 2 --secret-file secret"),
   "cluster transfer 1",
   "cluster status --sexpr",
   "client status",
-  ...only("33629a68", "cluster show", "cluster show leader --sexpr"),
-  ...only("c388a25", { line: "cluster watch --every 100ms", isEndless: true }),
-  ...only("f6f3598a", "cluster client-secret --role reader"),
+  "cluster show",
+  "cluster show leader --sexpr",
+  { line: "cluster watch --every 100ms", isEndless: true },
+  "cluster client-secret --role reader",
   "cluster client-secret --secret-file secret",
   fails(2, "cluster partition 1/99"),
   fails(1, "cluster remove 99"),
@@ -244,11 +211,8 @@ const fileSteps: readonly Step[] = [
   "node --id 1 --check --secret-file secret --sexpr",
   "node --id 9 --check --insecure --data other --join {address} --replaces 2",
   "inspect data/node1.log",
-  ...only(
-    "33629a68",
-    { line: "inspect data/node1.log --brief --no-json", prints: "(committed " },
-    "inspect data/node1.log --records",
-  ),
+  { line: "inspect data/node1.log --brief --no-json", prints: "(committed " },
+  "inspect data/node1.log --records",
   "inspect data/node1.log --key a",
   "inspect data/node1.log --at 100",
   "inspect data/node1.log --summary",
@@ -260,15 +224,12 @@ const fileSteps: readonly Step[] = [
   fails(2, "inspect missing.log"),
   fails(1, "inspect data/node1.log --at 99999"),
   "cluster recover --dry-run",
-  ...only(
-    "c388a25",
-    { line: "inspect data/node1.log --kind mark,peer", prints: '"durable":' },
-    { line: "cluster recover --from 1 --out one --nodes 1", prints: '"nodes":[1]' },
-  ),
-  ...only("f6f3598a", {
+  { line: "inspect data/node1.log --kind mark,peer", prints: '"durable":' },
+  { line: "cluster recover --from 1 --out one --nodes 1", prints: '"nodes":[1]' },
+  {
     line: "cluster recover --from 1 --out two",
     environment: { RUSTY_BOAT_NODES: "127.0.0.1:24999" },
-  }),
+  },
   ({ folder }) => {
     for (const copy of ["moved", "accepted", "damaged", "torn"])
       cpSync(join(folder, "data"), join(folder, copy), { recursive: true });
@@ -276,25 +237,20 @@ const fileSteps: readonly Step[] = [
     truncateSync(join(folder, "torn", "node1.log"), bytes.length - 5);
     writeFileSync(join(folder, "damaged", "node1.log"), bytes.fill(0x55, 2000, 2004));
   },
-  ...only("c388a25", "node --id 2 --data moved --moved", "cluster up --data moved --moved"),
-  ...only(
-    "f6f3598a",
-    "node --id 2 --data accepted --accept-copied-data",
-    "cluster up --data accepted --accept-copied-data",
-  ),
+  "node --id 2 --data moved --moved",
+  "cluster up --data moved --moved",
+  "node --id 2 --data accepted --accept-copied-data",
+  "cluster up --data accepted --accept-copied-data",
   "inspect torn/node1.log",
   "inspect torn/node1.log --verify",
   fails(6, "inspect damaged/node1.log --verify"),
-  ...only(
-    "c388a25",
-    "inspect damaged/node1.log --repair-copy saved",
-    fails(2, "inspect damaged/node1.log --repair-copy saved"),
-    "inspect saved/node1.log --verify",
-    "cluster recover --data saved --dry-run --no-json",
-    fails(6, "node --id 1 --data saved --insecure --listen {address} --no-json"),
-    "inspect data/node1.log --repair-copy whole",
-    "inspect whole/node1.log --verify",
-  ),
+  "inspect damaged/node1.log --repair-copy saved",
+  fails(2, "inspect damaged/node1.log --repair-copy saved"),
+  "inspect saved/node1.log --verify",
+  "cluster recover --data saved --dry-run --no-json",
+  fails(6, "node --id 1 --data saved --insecure --listen {address} --no-json"),
+  "inspect data/node1.log --repair-copy whole",
+  "inspect whole/node1.log --verify",
 ];
 
 export type LineResult = CommandLine & {
@@ -308,17 +264,16 @@ export const objectsIn = (text: string): readonly Record<string, unknown>[] =>
   text.split("\n").flatMap((line) => (line.startsWith('{"') ? [JSON.parse(line)] : []));
 
 /**
- * Runs the command lines that `release` supports, or all lines if it is null, in an empty folder.
+ * Runs the command lines in an empty folder.
  * Uses ports `basePort - 1` through `basePort + 9`. The last result is from `cluster up`.
  */
 export async function runCommandLines(options: {
   readonly program: string;
-  readonly release: ReleaseName | null;
   readonly basePort: number;
   /** Called once while the cluster is running, after the client commands. */
   readonly whileRunning?: () => Promise<void>;
 }): Promise<readonly LineResult[]> {
-  const { program, release, basePort } = options;
+  const { program, basePort } = options;
   const folder = temporaryFolder();
   writeFileSync(join(folder, "secret"), `peer:${"ab".repeat(32)}\n`, { mode: 0o600 });
   const values: Session["values"] = { program, address: `127.0.0.1:${basePort}` };
@@ -369,7 +324,6 @@ export async function runCommandLines(options: {
         continue;
       }
       const line = lineOf(step);
-      if (release !== null && !hasLine(release, line)) continue;
       const exit = line.exit ?? 0;
       const result = { ...line, exit, ...(await start(line).ended) };
       results.push(result);

@@ -4,7 +4,6 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { ReleaseName } from "../../../scripts/shared/releases.ts";
 import { headSymbol, parseSexp, type Sexp } from "../../../src/base/sexpr.ts";
 import { type LineResult, objectsIn } from "./command-lines.ts";
 import { fieldTypes } from "./public-surface.ts";
@@ -46,16 +45,10 @@ export const unexpectedResults = (all: readonly LineResult[]) =>
     return !isExitExpected || !stdout.includes(prints);
   });
 
-export const shapesPath = (release: ReleaseName): string =>
-  join(import.meta.dir, `../fixtures/results-${release}.jsonl`);
+/** The fixtures that tests/support/fixtures/record-results.ts has recorded from the last release. */
+export const shapesPath: string = join(import.meta.dir, "../fixtures/released-results.jsonl");
+export const surfacePath: string = join(import.meta.dir, "../fixtures/released-surface.txt");
 
-/** Returns the path of the fixture that lists the release's public interface. */
-export const surfacePath = (release: ReleaseName): string =>
-  join(import.meta.dir, `../fixtures/surface-${release}.txt`);
-
-/**
- * Returns the shapes of the output that a release printed for its command lines, as recorded by
- * tests/support/fixtures/record-results.ts.
- */
-export const recordedShapes = (release: ReleaseName): readonly ResultShape[] =>
-  objectsIn(readFileSync(shapesPath(release), "utf8")) as readonly ResultShape[];
+/** Returns the shapes of the output that the last release printed for its command lines. */
+export const recordedShapes = (): readonly ResultShape[] =>
+  objectsIn(readFileSync(shapesPath, "utf8")) as readonly ResultShape[];
