@@ -284,10 +284,11 @@ export class JobRun {
       return "completed";
     };
     // Batched completions have no conditions and cannot conflict, so the job's slot can be freed
-    // before the commit finishes.
+    // before the commit finishes. A job that wrote through `tx` keeps its slot, because the next
+    // job must see those writes.
     const shared = (change: Change) => {
       const result = completions.send(change);
-      this.#onHandled(false);
+      if (steps.length === 0) this.#onHandled(false);
       return result;
     };
     const kept = {

@@ -332,21 +332,29 @@ test("`stop` immediately cuts off a job that is waiting for space, and reports t
 });
 
 test.each([
-  [1, 1],
-  [2, 2],
-])(
-  "with concurrency %d, %d completion(s) that write the same key can be in flight",
-  async (concurrency, count) => {
-    const { runs } = await start({ concurrency }, (change) => change.if);
-    await give("abc");
-    for (const id of "abc") {
-      runs[id].tx.put("k", 1);
-      await runs[id].end();
-    }
-    await s.answer("txn", committed());
-    expect(s.open()).toHaveLength(count);
-  },
-);
+  ["writes through `tx`", (tx) => tx.put("k", 1), ["a"]],
+  ["adds a job through `tx`", (tx) => tx.add({ name: "r", add() {} }, 1), ["a"]],
+  ["writes nothing", () => undefined, ["a", "b"]],
+])("only writes keep a slot until the commit: a job that %s", async (_, use, started) => {
+  const { runs } = await start({ concurrency: 1 }, (change) => change.if);
+  await give("ab");
+  use(runs.a.tx);
+  await runs.a.end();
+  expect(Object.keys(runs)).toEqual(started);
+  await s.answer("txn", committed({ entries: [] }));
+  expect(Object.keys(runs)).toEqual(["a", "b"]);
+});
+
+test("the completions of jobs in different slots are in flight together if they write the same key", async () => {
+  const { runs } = await start({ concurrency: 3 }, (change) => change.if);
+  await give("abc");
+  for (const id of "abc") {
+    runs[id].tx.put("k", 1);
+    await runs[id].end();
+  }
+  await s.answer("txn", committed());
+  expect(s.open()).toHaveLength(2);
+});
 
 test("a later job does not overtake a job whose lease must be renewed before it starts", async () => {
   const { runs } = await start({ concurrency: 2, ttlMs: 900 }, (change) => change.if);
