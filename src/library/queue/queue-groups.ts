@@ -33,7 +33,7 @@ export type GroupInfo = {
   readonly pausedUntil?: number;
   /**
    * The size of the group's jobs in all states, as the `bytesPerGroup` limit counts it. Missing if
-   * the node runs an earlier release. The property is enumerable only if the queue has that limit.
+   * the node runs an earlier release.
    */
   readonly bytes?: number;
 };
@@ -84,10 +84,7 @@ async function queryGroups(
   const sized = await ifSupported(root.queryQueue({ ...query, topic }, options));
   if (sized === null)
     return (await root.queryQueue({ ...query, topic: "groups" }, options)).items.map(withName);
-  // Applications that were written before groups had sizes compare them for deep equality.
-  return sized.items.map(({ bytes, ...counts }) =>
-    Object.defineProperty(withName(counts), "bytes", { value: bytes, enumerable: sized.hasLimit }),
-  );
+  return sized.items.map(withName);
 }
 
 /** @internal Returns the counts for one group. They are all zero if the group has no jobs. */

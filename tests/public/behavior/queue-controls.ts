@@ -31,6 +31,7 @@ test("`setLimits` replaces all limits, and `limits` and `summary` report them", 
 });
 
 test("a paused group starts no jobs, even after the queue is resumed, while other groups continue", async (t) => {
+  t.wrongResult(["48e16b34"], "A group's `bytes` was not enumerable.");
   const queue = t.boat.queue("q");
   await queue.pause({ group: odd });
   const seen = await collect(queue);
@@ -38,7 +39,9 @@ test("a paused group starts no jobs, even after the queue is resumed, while othe
   await queue.resume();
   await t.within(2000, async () => {
     expect([seen, (await queue.summary()).blockedBy]).toEqual([["b"], "pause"]);
-    expect(await queue.groups()).toEqual([{ group: odd, ...none, waiting: 1, isPaused: true }]);
+    expect((await queue.groups()).map((group) => ({ ...group }))).toEqual([
+      { group: odd, ...none, waiting: 1, isPaused: true, bytes: expect.any(Number) },
+    ]);
   });
   await queue.resume({ group: odd });
   await t.within(100, async () => {

@@ -234,7 +234,14 @@ test.each([4, 2])(
     await t.cluster.advance(100);
     expect(reports).toEqual([
       [
-        { id, data: "a", attempt: 1 },
+        {
+          id,
+          data: "a",
+          attempt: 1,
+          isLastAttempt: false,
+          snoozes: 0,
+          addedAt: expect.any(Number),
+        },
         { result: "sent", waitedMs: near(700), ranMs: near(300) },
       ],
     ]);

@@ -128,7 +128,7 @@ test("in a full group, a job can still be added again, retried, and finish with 
   expect(await outcomeOf(adding)).toBe("group-full");
 });
 
-test("`bytes` is enumerable, and groups with only completed jobs are listed, only if the limit is set", async () => {
+test("groups with only completed jobs are listed only if the limit is set", async () => {
   const queue = t.boat.queue("q");
   await queue.add(0, { group: "done", id: "a" });
   await queue.add(0, { group: "late", delayMs: 1e6 });
@@ -136,7 +136,7 @@ test("`bytes` is enumerable, and groups with only completed jobs are listed, onl
   await queue.result("a");
   const late = { group: "late", waiting: 0, delayed: 1, running: 0, failed: 0, isPaused: false };
   const before = await queue.groups();
-  expect(before).toEqual([late]);
+  expect(before).toEqual([{ ...late, bytes: expect.any(Number) }]);
   await queue.setLimits({ bytesPerGroup });
   expect(await queue.groups()).toEqual([
     { ...late, bytes: before[0].bytes },

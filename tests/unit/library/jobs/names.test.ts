@@ -76,20 +76,21 @@ test("the traces of adding and running a job contain its name", async () => {
   expect(names).toEqual(["a", "b", "c", "a", "b"]);
 });
 
-test("a handler sees when its job was added and how often it was snoozed, but not as enumerable fields", async () => {
+test("a handler sees when its job was added and how often it was snoozed, even in a copy", async () => {
   const queue = t.boat.queue("q");
   await queue.add(0, { id: "a" });
   const { addedAt } = (await queue.get("a")).times;
   const seen = [];
   const handler = async (job) => {
-    seen.push([job.attempt, job.snoozes, job.addedAt, Object.keys(job).join()]);
+    const { attempt, snoozes, addedAt, isLastAttempt } = JSON.parse(JSON.stringify({ ...job }));
+    seen.push([attempt, snoozes, addedAt, isLastAttempt]);
     if (seen.length === 2) await fail();
     throw new SnoozeError({ delayMs: seen.length < 4 ? 100 : 60_000 });
   };
   await queue.work(handler, silent);
   await t.cluster.advance("5s");
   const counts = ["1 0", "1 1", "2 1", "2 2"].map((pair) => pair.split(" ").map(Number));
-  expect(seen).toEqual(counts.map((pair) => [...pair, addedAt, "id,data,attempt"]));
+  expect(seen).toEqual(counts.map((pair) => [...pair, addedAt, false]));
   expect(await queue.get("a")).toMatchObject({ attempts: 1, snoozes: 3 });
 });
 

@@ -50,8 +50,8 @@ test("`counts`, `list` and `groups` report each group separately", async () => {
       { id: `${odd} ${state}`, state },
     ]);
   expect(await queue.groups({ limit: 2 })).toEqual([
-    { group: "a/b", ...one, waiting: 2, isPaused: false },
-    { group: "a", ...one, isPaused: false },
+    { group: "a/b", ...one, waiting: 2, isPaused: false, bytes: expect.any(Number) },
+    { group: "a", ...one, isPaused: false, bytes: expect.any(Number) },
   ]);
   expect((await queue.groups()).at(-1).group).toBe(odd);
 });

@@ -335,7 +335,13 @@ test("a job that fails in a full store gets a minimal record", async () => {
 test("each handler gets its own copy of the data, and `group` is present only if the job has one", () => {
   const taken = take({ data: [1] });
   taken.toJob({}).data.pop();
-  expect({ ...taken.toJob({}) }).toStrictEqual({ id: "a", data: [1], attempt: 1 });
+  expect({ ...taken.toJob({ isLastAttempt: true }) }).toStrictEqual({
+    id: "a",
+    data: [1],
+    attempt: 1,
+    isLastAttempt: true,
+    snoozes: 0,
+  });
   expect(take({ group: "g" }).toJob({}).group).toBe("g");
   const malformed = new TakenJob(s.host, keys, entry(key, "x".repeat(100_001))).toJob({});
   expect([malformed.id, malformed.data.length]).toEqual([stamp(900), 100_000]);
