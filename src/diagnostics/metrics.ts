@@ -239,7 +239,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_job_data_dropped_total"],
     type: "counter",
-    help: "Completed jobs whose data was dropped to make space for other writes.",
+    help: "Jobs whose data or error details were dropped to make space for other writes.",
     samples: ({ status: { space } }) => (space === null ? [] : (space.droppedJobs ?? 0)),
   },
   {

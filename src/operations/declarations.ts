@@ -176,7 +176,10 @@ const declarations = {
     ...wrappedStep,
     level: 5,
     targets: noKeys,
-    reads: ({ state, prefix }) => (state === "failed" ? [failedJobsOf(prefix)] : []),
+    reads({ state, prefix }) {
+      if (state === "completed") return completionNotesOf(prefix);
+      return state === "failed" ? [failedJobsOf(prefix)] : [];
+    },
     // `isUpkeep` makes an exception for the action "retry".
     writes: "upkeep",
   },
@@ -310,6 +313,11 @@ const failedJobsOf = (prefix: string): KeyRange => ({
   from: "",
   to: "",
 });
+
+function completionNotesOf(queuePrefix: string): Keys {
+  const { done, recent } = queueKeysOf(queueNameOf(queuePrefix)!);
+  return [done, recent].map((prefix) => ({ prefix, from: "", to: "" }));
+}
 
 function pausesOf(queue: string): Keys {
   const { paused, pausedGroup } = queueKeysOf(queue);

@@ -28,7 +28,10 @@
  *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
  *    waiting run may use the reserve (keys/reserve.ts). A transaction records a put of a channel's
  *    key even if it deletes the key again (channel-keys.ts), and named keys cover channels too.
- * 10. "incr" gives its expiry to a key that has neither an expiry nor a lease (increment.ts).
+ * 10. "incr" gives its expiry to a key that has neither an expiry nor a lease (increment.ts). A
+ *    coalesced job gets the new name, and replaces its key's failed jobs when it starts
+ *    (queues/failed-runs.ts). Completed jobs have TTLs (queues/completed-ttls.ts). The details of
+ *    errors give way to other writes (queues/droppable-parts.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

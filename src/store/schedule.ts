@@ -73,6 +73,7 @@ export type Scheduled = {
   readonly stamp: string;
   readonly value: Uint8Array;
   readonly due: number;
+  readonly lease?: LeaseId;
 };
 
 const duePattern = /^[0-9a-f]{12}/;
@@ -189,7 +190,10 @@ export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: 
   const { into } = step;
   const { value } = entry;
   view.delete(entry.key);
-  const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry, view.rules) };
+  // A claimed note must still expire together with its jobs (queues/completed-ttls.ts).
+  const lease = view.rules.expiresCompletedJobs ? entry.lease : undefined;
+  const arrival = arrivalAfter(step, entry, view.rules);
+  const next = { due: dueOf(step, now), value, arrival, lease };
   return { key: putDue(view, (stamp) => into + stamp, next).key, value };
 }
 
@@ -261,10 +265,10 @@ function* entriesBelow(
 ): Generator<Scheduled, undefined> {
   for (const key of view.keysFrom(from)) {
     if (!key.startsWith(prefix) || (to !== undefined && key >= to)) return;
-    const value = view.peek(key)?.value;
+    const stored = view.peek(key);
     const stamp = key.slice(prefix.length + skipped);
     const due = Number.parseInt(duePattern.exec(stamp)?.[0] ?? "0", 16);
-    if (value !== undefined) yield { key, stamp, value, due };
+    if (stored !== undefined) yield { key, stamp, value: stored.value, due, lease: stored.lease };
   }
 }
 
@@ -340,6 +344,11 @@ export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
   return entries;
 }
 
+type DueKey = Pick<Scheduled, "due" | "value"> & {
+  readonly arrival?: string | undefined;
+  readonly lease?: LeaseId | undefined;
+};
+
 /**
  * Writes a key that becomes due at `due`. Returns the key and its stamp, the part that encodes the
  * key's due time and arrival order.
@@ -347,11 +356,7 @@ export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
 function putDue(
   view: WritableView,
   keyOf: (stamp: string) => string,
-  {
-    due,
-    value,
-    arrival,
-  }: { readonly due: number; readonly value: Uint8Array; readonly arrival?: string | undefined },
+  { due, value, arrival, lease = noLease }: DueKey,
 ): Pick<Scheduled, "key" | "stamp"> {
   const start = formatDue(due);
   let position = view.writes.size;
@@ -361,7 +366,7 @@ function putDue(
     const stamp = start + (given ?? formatArrival(view.writeRevision, position++));
     const key = keyOf(stamp);
     if (view.peek(key) !== undefined) continue;
-    view.put(key, value, noLease);
+    view.put(key, value, lease);
     return { key, stamp };
   }
 }

@@ -193,7 +193,7 @@ export function setLevel(
 export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimits): void {
   assert(level >= store.level, "the feature level never decreases");
   changeCharges(store, { level });
-  store.queues.setLevel(level);
+  store.queues.setLevel(level, store.slices);
   store.levelLimits = limits;
   updateLimits(store);
   const { keys, queues, slices } = store;

@@ -71,6 +71,7 @@ import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
 import { TransactionLeases } from "./leases/transaction-leases.ts";
 import { Coalescer } from "./queues/coalesce.ts";
+import { type CompletionNote, expireCompletedJobs, noteOf } from "./queues/completed-ttls.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { updateQueues } from "./queues/level-4/group-index.ts";
@@ -82,7 +83,7 @@ import { sweep } from "./queues/sweep.ts";
 import { type QueueTake, takeJobs } from "./queues/take-jobs.ts";
 import { finishJobChanges } from "./queues/transaction-end.ts";
 import { replyBytes } from "./reply-bytes.ts";
-import { applyScheduleStep, type Take } from "./schedule.ts";
+import { applyScheduleStep, type Schedule, type Take } from "./schedule.ts";
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
@@ -142,6 +143,7 @@ export function applyTransaction(
     full ?? planDrops(store, view.hasPut ? shortageOfWrites(store, otherWrites, origins) : null);
   if (drops.kind === "store-full") return drops;
   if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
+  if (view.notes !== null) expireCompletedJobs(view, leases, view.notes);
   dropPayloadsOfAuthor(store, view);
   for (const [queue, count] of view.crashes ?? []) addCrashes(view, queue, count);
   const revision = view.writeRevision;
@@ -217,6 +219,8 @@ class TransactionView implements QueueView {
   coalescer: Coalescer | null = null;
   /** The expired job leases that the transaction has claimed, by queue. */
   crashes: Map<string, number> | null = null;
+  /** The notes about completed jobs that the transaction has scheduled. */
+  notes: CompletionNote[] | null = null;
   hasIndexWork = false;
   /**
    * True if the transaction has written a key or value that exceeds the size limit. Request
@@ -343,6 +347,11 @@ class TransactionView implements QueueView {
     this.hasOversizedWrite ||=
       key.length > storeLimits.keyBytesMax || value.length > storeLimits.valueBytesMax;
     this.#onChanged(key);
+  }
+
+  /** Attaches a key that the transaction has written to a TTL. */
+  setTtl(key: string, ttl: LeaseId): void {
+    this.writes.set(key, { ...this.writes.get(key)!, lease: ttl });
   }
 
   delete(key: string): void {
@@ -473,7 +482,7 @@ function runOperation(
         // unambiguous, because nothing else makes a "schedule" step fail with "out-of-range".
         if (!view.groupCaps.admit(operation)) return "out-of-range";
       }
-      return applyScheduleStep(view, operation, leases);
+      return runSchedule(leases, view, operation);
     case "take": {
       const queue = view.rules.enforcesLimits ? queueOfTake(operation) : undefined;
       if (queue === undefined) return runPlainTake(leases, view, operation);
@@ -487,6 +496,16 @@ function runOperation(
     default:
       return unreachable(operation);
   }
+}
+
+function runSchedule(leases: TransactionLeases, view: TransactionView, step: Schedule): TimedReply {
+  const reply = applyScheduleStep(view, step, leases);
+  const [item] = reply.items;
+  const note = item && view.rules.expiresCompletedJobs ? noteOf(step, item.key) : null;
+  if (note === null) return reply;
+  view.notes ??= [];
+  view.notes.push(note);
+  return reply;
 }
 
 /** Runs a "take" step that does not claim a queue's waiting jobs. */

@@ -4,9 +4,9 @@
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
-import { droppableBytesOf } from "../../operations/queues/job-record.ts";
+import { droppableBytesOf } from "../../operations/queues/droppable-parts.ts";
 import { queueNameOf } from "../../operations/queues/queue-keys.ts";
-import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
+import { type QueueRules, queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { droppableCharge, IndexGrowth } from "../../operations/sizes/index-charges.ts";
 import {
   attachedKeyBytes,
@@ -35,7 +35,7 @@ export type SizedKey = Pick<KeyVersion, "key" | "value" | "lease" | "expiresAt">
 
 /** Adds up the size of keys, their leases and their queues' index. Add the keys in sorted order. */
 export class Size {
-  /** The part of `bytes` that is data of completed jobs, which a full store can drop. */
+  /** The part of `bytes` that a full store can drop (queues/droppable-parts.ts). */
   droppableBytes = 0;
   indexBytes = 0;
   /** The part of `indexBytes` that is freed when all that data is dropped. */
@@ -44,6 +44,7 @@ export class Size {
   readonly leases = new Set<LeaseId>();
   readonly #totals = emptyTotals();
   readonly #options: SizeOptions;
+  readonly #queueRules: QueueRules;
   /** Sorted keys arrive queue by queue, so only the current queue's groups are remembered. */
   #queue: { readonly name: string; readonly index: IndexGrowth } | null = null;
   readonly #batches: Batches;
@@ -53,6 +54,7 @@ export class Size {
   constructor(options: SizeOptions) {
     this.#options = options;
     this.rules = sizeRulesAt(options.level);
+    this.#queueRules = queueRulesAt(options.level);
     this.#batches = new Batches(options.batchKeysMax);
   }
 
@@ -75,9 +77,9 @@ export class Size {
   }
 
   add(items: readonly SizedKey[]): void {
-    const { level, becomesTtl } = this.#options;
+    const { becomesTtl } = this.#options;
     const totals = this.#totals;
-    const { dropsData } = queueRulesAt(level);
+    const { dropsData } = this.#queueRules;
     for (const item of items) {
       const { key, lease, expiresAt } = item;
       const value = item.value!;
@@ -102,12 +104,12 @@ export class Size {
     const name = queueNameOf(key);
     if (name === undefined) return;
     if (this.#queue?.name !== name)
-      this.#queue = { name, index: new IndexGrowth(this.rules.indexCharges) };
+      this.#queue = { name, index: new IndexGrowth(this.rules.indexCharges, this.#queueRules) };
     this.indexBytes += this.#queue.index.add({ name, key, value }, undefined);
   }
 
   #addDroppable(key: string, value: Uint8Array): void {
-    const bytes = droppableBytesOf(key, value);
+    const bytes = droppableBytesOf(key, value, this.#queueRules);
     this.droppableBytes += bytes;
     if (bytes > 0) this.droppableIndexBytes += droppableCharge(key.length);
   }

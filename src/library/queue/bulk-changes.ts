@@ -105,7 +105,7 @@ async function* retryPages(
   if (selection.group !== undefined)
     return yield* pagesAtAnyLevel(root, keys, { action, selection }, options);
   const now = async (): Promise<number> => (await root.readTime(options)).unixMs;
-  const untilRevision = await presentRevision(root, keys, options);
+  const untilRevision = await presentRevision(root, keys.failed, options);
   const failedUntil =
     selection.olderThanMs === undefined ? undefined : (await now()) - selection.olderThanMs;
   yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil }, options);

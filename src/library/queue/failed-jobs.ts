@@ -147,7 +147,7 @@ type Resolution = {
 
 /**
  * @internal Retries or deletes one failed job. A retry resets the job's attempt count. Returns
- * false if the job has changed since `entry` was read.
+ * false if the job has been retried or deleted since `entry` was read.
  */
 export async function resolveFailedJob(
   boat: KeyCalls,
@@ -155,7 +155,15 @@ export async function resolveFailedJob(
   resolution: Resolution,
   options: CallOptions,
 ): Promise<boolean> {
-  return await resolveTogether(boat, keys, [resolution], options);
+  if (await resolveTogether(boat, keys, [resolution], options)) return true;
+  // The store may only have dropped the details of the job's errors, which happens at most once.
+  const { record: before } = failedJob(keys, resolution.entry);
+  const entry = before.errors === undefined ? null : await boat.get(resolution.entry.key, options);
+  if (entry === null) return false;
+  const { record } = failedJob(keys, entry);
+  const isSameFailure =
+    record.errors === undefined && failureTimeOf(record) === failureTimeOf(before);
+  return isSameFailure && (await resolveTogether(boat, keys, [{ ...resolution, entry }], options));
 }
 
 /**

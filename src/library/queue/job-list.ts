@@ -119,7 +119,11 @@ export async function listJobs(
     if (jobs !== null) return jobs;
   }
   return await atOneRevision({}, async () => {
-    const revision = await presentRevision(boat, keys, limits);
+    const revision = await presentRevision(
+      boat,
+      state === "completed" ? keys.id : keys.failed,
+      limits,
+    );
     const now = await readQueueTime(calls, keys, limits);
     const reader = { boat, keys, at: { ...limits, at: revision } };
     const sources = await sourcesOf(reader, { state, now });

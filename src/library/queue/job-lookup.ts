@@ -7,7 +7,7 @@
  */
 
 import { realTimeMin } from "../../operations/clock-operations.ts";
-import { finishedAtOf, parseEndNote } from "../../operations/queues/job-record.ts";
+import { finishedAtOf, parseEndNote, randomIdPattern } from "../../operations/queues/job-record.ts";
 import {
   arrivalOfStamp,
   type JobPosition,
@@ -26,14 +26,7 @@ import { decodeKey, type Entry, type ListedKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { atOneRevision } from "../reads.ts";
 import { describeJob, type JobInfo, type StoredJob } from "./job-types.ts";
-import {
-  checkJobId,
-  malformedJob,
-  parseJob,
-  type QueueCalls,
-  type QueueKeys,
-  randomIdPattern,
-} from "./jobs.ts";
+import { checkJobId, malformedJob, parseJob, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { readQueueTime } from "./older-levels.ts";
 
 const searchedPageKeys = 1000;

@@ -18,18 +18,18 @@ export type Job<Data = unknown> = {
   readonly attempt: number;
   /**
    * In a handler, true if the job is on its last attempt, so that throwing fails the job
-   * permanently. In `onError`, true if the job has failed permanently. This property is
-   * non-enumerable and is always set by workers.
+   * permanently. In `onError`, true if the job has failed permanently. Workers always set
+   * this property.
    */
   readonly isLastAttempt?: boolean;
   /**
-   * When the job was added, in Unix milliseconds. This property is non-enumerable. It is absent
-   * only if the job's producer supports no more than feature level 2.
+   * When the job was added, in Unix milliseconds. Absent only if the job's producer supports no
+   * more than feature level 2.
    */
   readonly addedAt?: number;
   /**
-   * The number of times the job has been snoozed with a SnoozeError. This property is
-   * non-enumerable and is always set by workers.
+   * The number of times the job has been snoozed with a SnoozeError. Workers always set this
+   * property.
    */
   readonly snoozes?: number;
   /** The job's group, if it has one. */
@@ -91,7 +91,10 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   /** The number of times the job was snoozed. Absent if it never was, or if it has completed. */
   readonly snoozes?: number;
   readonly times: JobTimes;
-  /** The errors from failed attempts, oldest first. */
+  /**
+   * The errors from failed attempts, oldest first. The store drops them if it needs the space. A
+   * failed job then has one error, with the beginning of its last message.
+   */
   readonly errors: readonly JobError[];
   /** The last value that the handler passed to `progress`. Cleared when the job is requeued. */
   readonly progress?: unknown;

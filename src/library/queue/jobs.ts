@@ -9,6 +9,7 @@ import { storeLimits } from "../../operations/command.ts";
 import {
   groupOf,
   RecordFields,
+  randomIdPattern,
   rankOf,
   successorMark,
 } from "../../operations/queues/job-record.ts";
@@ -106,9 +107,10 @@ export type JobOptions = JobTime &
     readonly name?: string;
     /**
      * A coalescing key, such as "page/7". Jobs with the same key run one at a time. If a job with
-     * this key has not been claimed yet, it gets the new data but keeps its `name`, and no job is
-     * added. Otherwise the new job waits until the earlier one has ended. At most 236 bytes. Cannot
-     * be combined with `id` or `group`. Requires feature level 8.
+     * this key has not been claimed yet, it gets the new data and `name`, and no job is added.
+     * Otherwise the new job waits until the earlier one has ended. When the new job starts, it
+     * replaces the key's failed job. At most 236 bytes. Cannot be combined with `id` or `group`.
+     * Requires feature level 8.
      */
     readonly coalesce?: string;
     /**
@@ -305,9 +307,6 @@ export function attemptLimit(
   const deadline = unixMs() + (timeoutMs ?? Number.POSITIVE_INFINITY);
   return (attempts) => attempts < racesMax && unixMs() < deadline;
 }
-
-/** @internal */
-export const randomIdPattern = /^[0-9a-f]{24}$/;
 
 /** @internal The due time of a `schedule` step, either relative or absolute. */
 export type DueTime = { readonly delayMs: number } | { readonly runAt: number };
@@ -549,15 +548,15 @@ export function scheduleStep(
 
 /**
  * @internal Returns the current revision, so that the caller can make several reads at that
- * revision. It is taken from the reply to a request that lists the failed jobs. As a side effect,
- * that request makes the store delete any failed jobs whose TTL has expired before it replies.
+ * revision. It is taken from the reply to a request that lists the keys under `prefix`. As a side
+ * effect, that request makes the store delete those keys whose TTL has expired before it replies.
  */
 export const presentRevision = async (
   root: KeyCalls,
-  keys: QueueKeys,
+  prefix: string,
   options: CallOptions,
 ): Promise<number> =>
-  (await root.list({ prefix: keys.failed }, { ...options, limit: 1, keysOnly: true })).revision;
+  (await root.list({ prefix }, { ...options, limit: 1, keysOnly: true })).revision;
 
 /**
  * @internal Returns the trace context for a requeued job. The job's next run links to the original

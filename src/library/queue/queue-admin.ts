@@ -119,12 +119,18 @@ export async function countJobs(
   }
   // The counts do not depend on wall-clock time, so a dummy clock is enough.
   const calls = { root: boat, unixMs: () => 0 };
-  return (await atOneRevision({}, () => readCounts(calls, keys, options))).counts;
+  return (await atOneRevision({}, () => readCounts(calls, keys, keys.failed, options))).counts;
 }
 
-async function readCounts(calls: QueueCalls, keys: QueueKeys, options: CallOptions) {
+/** The result leaves out the expired jobs under `prefix`. */
+async function readCounts(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  prefix: string,
+  options: CallOptions,
+) {
   const boat = calls.root;
-  const at = await presentRevision(boat, keys, options);
+  const at = await presentRevision(boat, prefix, options);
   const now = await readQueueTime(calls, keys, options);
   const count = async (...ranges: Range[]): Promise<number> => {
     const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
@@ -168,7 +174,7 @@ export async function explainQueue(
 ): Promise<ExplainedQueue> {
   checkOptions(options, callOptions, "summary");
   return await atOneRevision({}, async () => {
-    const { counts, at, now } = await readCounts(calls, keys, options);
+    const { counts, at, now } = await readCounts(calls, keys, keys.all, options);
     const { root } = calls;
     const read = { ...options, at };
     const query = { topic: "groups", prefix: encodeKey(keys.all), limit: 1 } as const;

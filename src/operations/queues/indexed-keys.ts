@@ -1,12 +1,6 @@
 /** Reads from a queue's key and its value what the in-memory metadata needs to know about them. */
 import { type ByteRange, viewOf } from "../../base/bytes.ts";
-import {
-  droppableBytesIn,
-  finishedAtOf,
-  isCompletedRange,
-  isSuccessorRecord,
-  RecordFields,
-} from "./job-record.ts";
+import { finishedAtOf, isCompletedRange, isSuccessorRecord, RecordFields } from "./job-record.ts";
 import {
   formatGroup,
   isGroupOfSchedule,
@@ -38,12 +32,7 @@ export type IndexedKey =
   | { readonly kind: "running" | "paused"; readonly group: string }
   | { readonly kind: "failed"; readonly group: string; readonly failure: string };
 
-export type CompletedKey = {
-  readonly kind: "completed";
-  readonly group: string;
-  readonly record: RecordFields;
-  readonly droppableBytes: number;
-};
+export type CompletedKey = { readonly kind: "completed"; readonly group: string };
 
 /** Returns null if the metadata only needs the key's size. */
 export function parseIndexedKey(
@@ -54,10 +43,8 @@ export function parseIndexedKey(
 ): IndexedKey | CompletedKey | null {
   if (kind === "id") {
     if (!isCompletedRange(value)) return null;
-    const record = new RecordFields(viewOf(value));
-    const name = record.text("group");
-    const group = name ? formatGroup(name) : noGroup;
-    return { kind: "completed", group, record, droppableBytes: droppableBytesIn(record) };
+    const name = new RecordFields(viewOf(value)).text("group");
+    return { kind: "completed", group: name ? formatGroup(name) : noGroup };
   }
   if (kind === "ranked" || kind === "grouped") {
     const job = parseRanked(key, kind, queuesPrefix.length + queue.length + nameEnd.length);

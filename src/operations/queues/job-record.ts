@@ -14,7 +14,7 @@ import {
   sliceForReading,
   toBinaryString,
 } from "../../base/bytes.ts";
-import { formatGroup, groupOfSchedule, parseQueueKey } from "./queue-keys.ts";
+import { formatGroup, groupOfSchedule } from "./queue-keys.ts";
 import { plainRank } from "./timed-steps.ts";
 
 /**
@@ -252,33 +252,8 @@ export const endNoteMark = "~";
 export const parseEndNote = (value: Uint8Array): RecordFields | null =>
   value[0] === endNoteMark.charCodeAt(0) ? new RecordFields(value.subarray(1)) : null;
 
-/**
- * A completed job's data is only worth dropping if it is at least this large. Dropping less would
- * not save enough space to justify the write.
- */
-const payloadBytesMin = 256;
-/**
- * Minimum total size of the fields that every completed job has (`id`, `failures`, `expiries` and
- * `end`). A job record shorter than this size plus `payloadBytesMin` cannot hold enough data to be
- * worth dropping. The store can therefore skip such a record without parsing it.
- */
-const otherFieldsBytesMin = 64;
-
-/**
- * Returns the number of bytes that dropping a completed job's data would free, or 0 if the data is
- * not worth dropping.
- */
-export function droppableBytesIn(record: RecordFields): number {
-  if (record.length < otherFieldsBytesMin + payloadBytesMin) return 0;
-  const dataBytes = record.lengthOf("data");
-  return dataBytes < payloadBytesMin ? 0 : dataBytes + ',"data":'.length;
-}
-
-/** Like `droppableBytesIn`, but accepts any key and value. */
-export const droppableBytesOf = (key: string, value: Uint8Array): number =>
-  isCompletedRecord(value) && parseQueueKey(key)?.kind === "id"
-    ? droppableBytesIn(new RecordFields(value))
-    : 0;
+/** Matches the IDs that the library generates. */
+export const randomIdPattern = /^[0-9a-f]{24}$/;
 
 /** The value of `overlap` in a coalescing job that has never been claimed (queues/coalesce.ts). */
 export const successorMark = "successor";

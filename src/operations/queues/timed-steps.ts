@@ -60,8 +60,9 @@ export type TimedStep =
       /** The group to record in the key (queue-keys.ts). Requires level 4 and a `rank`. */
       readonly group?: string | undefined;
       /**
-       * If the group has a job that has never been claimed, the step replaces that job's data instead
-       * of adding a job (queues/coalesce.ts). The value in the reply is then `{"id":ID}`, with that
+       * If the group has a job that has never been claimed, the step replaces that job's data, and from
+       * level 10 on its name, instead of adding a job (queues/coalesce.ts).
+       * The value in the reply is then `{"id":ID}`, with that
        * job's ID. Requires level 8 and the `group` of a schedule.
        */
       readonly coalesce?: CoalesceMode | undefined;

@@ -10,6 +10,7 @@
 import { unreachable } from "../../base/assert.ts";
 import { rangeOf } from "../../base/bytes.ts";
 import { quotaBytesOf, type StateCapacity } from "../../machine/quota.ts";
+import { type DropRules, droppableIn } from "../queues/droppable-parts.ts";
 import {
   type IndexedKey,
   noGroup,
@@ -80,7 +81,7 @@ export const seventhLevelCharges: IndexCharges = (structure, length) => {
   }
 };
 
-/** Returns the charge for a completed job whose data can be dropped. It is the same at all levels. */
+/** Returns the charge for a job that has a part that can be dropped. It is the same at all levels. */
 export const droppableCharge = (keyLength: number): number => 32 + keyLength + (keyLength >> 2);
 
 /** The most that one key with names of valid length can add to the charges. */
@@ -148,9 +149,11 @@ type NewKey = { readonly name: string; readonly key: string; readonly value: Uin
 /** Calculates the charges for a series of new keys, without building their index. */
 export class IndexGrowth {
   readonly #charges: IndexCharges;
+  readonly #rules: DropRules;
   readonly #created = new Set<string>();
 
-  constructor(charges: IndexCharges) {
+  constructor(charges: IndexCharges, rules: DropRules) {
+    this.#rules = rules;
     this.#charges = charges;
   }
 
@@ -158,11 +161,14 @@ export class IndexGrowth {
   add({ name, key, value }: NewKey, queue: ExistingQueue | undefined): number {
     const prefix = queuePrefixOf(name);
     let bytes = queue === undefined ? this.#once("queue", prefix, name.length) : 0;
-    const indexed = parseIndexedKey(name, queueKindOf(key, prefix.length), key, rangeOf(value));
+    const kind = queueKindOf(key, prefix.length);
+    const range = rangeOf(value);
+    if (droppableIn(kind, key.length, range, this.#rules) !== null)
+      bytes += droppableCharge(key.length);
+    const indexed = parseIndexedKey(name, kind, key, range);
     if (indexed === null) return bytes;
     const { group } = indexed;
     if (indexed.kind === "completed") {
-      if (indexed.droppableBytes > 0) bytes += droppableCharge(key.length);
       if (group === noGroup || queue?.completedGroups?.has(group)) return bytes;
       if (!queue?.completedGroups) bytes += this.#once("completedGroups", prefix, 0);
       return bytes + this.#once("completedGroup", prefix + group, group.length);

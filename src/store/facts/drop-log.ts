@@ -1,4 +1,4 @@
-/** Tells the operator that the store has dropped the data of completed jobs (queues/payloads.ts). */
+/** Tells the operator that the store has dropped data or errors of jobs (queues/payloads.ts). */
 import { formatBytes } from "../../base/byte-size.ts";
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
@@ -34,7 +34,7 @@ export class DropLog {
     const size = formatBytes(dropped.bytes - before.bytes);
     report(
       "job-data-dropped",
-      `n${me} dropped the data of ${jobs} completed ${jobs === 1 ? "job" : "jobs"} (${size}) to make space for other writes. IDs and results are kept`,
+      `n${me} dropped the data or error details of ${jobs} ${jobs === 1 ? "job" : "jobs"} (${size}) to make space for other writes. IDs and results are kept`,
     );
   }
 }

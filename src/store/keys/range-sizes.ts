@@ -7,7 +7,7 @@
 import type { ByteRange } from "../../base/bytes.ts";
 import { cachesPrefix } from "../../operations/cache-keys.ts";
 import { lockPrefixes, rateLimitPrefix } from "../../operations/limits.ts";
-import { droppableBytesOf } from "../../operations/queues/job-record.ts";
+import { type DropRules, droppableBytesOf } from "../../operations/queues/droppable-parts.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../../operations/rights.ts";
 import type { Slices } from "./slices.ts";
 
@@ -19,7 +19,7 @@ type Segment = {
    * not in `#uncounted`.
    */
   bytes: number;
-  /** The part of `bytes` that is data of completed jobs, which the store can drop. */
+  /** The part of `bytes` that the store can drop (queues/droppable-parts.ts). */
   droppableBytes: number;
   /**
    * `covers` is the number of tracked intervals that contain this segment. `bounds` is the number
@@ -44,6 +44,8 @@ export const rateLimitIntervals: Intervals = [prefixInterval(rateLimitPrefix)];
 export const cacheIntervals: Intervals = [prefixInterval(cachesPrefix)];
 
 export class RangeSizes {
+  /** What counts as droppable at the store's feature level. `QueueTable.setLevel` changes it. */
+  dropRules: DropRules = { dropsErrors: false };
   readonly #segments: Segment[] = [{ from: "", bytes: 0, droppableBytes: 0, covers: 0, bounds: 1 }];
   readonly #uncounted = new Set<Segment>();
 
@@ -124,7 +126,7 @@ export class RangeSizes {
         const key = remaining.next().value!;
         const { value } = keys.peek(key)!;
         segment.bytes += keys.itemBytes(key.length, value.length);
-        segment.droppableBytes += droppableBytesOf(key, value);
+        segment.droppableBytes += droppableBytesOf(key, value, this.dropRules);
       });
     }
     this.#uncounted.clear();

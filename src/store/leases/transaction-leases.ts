@@ -80,6 +80,16 @@ export class TransactionLeases {
   }
 
   /**
+   * Creates a TTL for a transaction that is certain to commit, and that writes `key` with this TTL.
+   * The store's clock must be set.
+   */
+  holdTtl(key: string, ttlMs: number): LeaseId {
+    const id = this.newId(key, { kind: "ttl", ttlMs });
+    this.#leases.ttls.hold(id, this.#newTtls.get(id)!);
+    return id;
+  }
+
+  /**
    * Prepares the leases for the transaction's commit. Each new lease is created only if it has at
    * least one key.
    *

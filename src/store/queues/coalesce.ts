@@ -1,6 +1,7 @@
 /**
  * Implements "schedule" steps with `coalesce` (feature level 8), which give their data to the job
- * that is already waiting with the same coalescing key, if there is one.
+ * that is already waiting with the same coalescing key, if there is one. At feature level 10 and
+ * above, that job also gets the new name.
  *
  * The jobs of a coalescing key are stored like the runs of a schedule that must not overlap, so
  * workers of earlier releases keep them in their group, which runs one job at a time. A group's
@@ -43,7 +44,12 @@ export class Coalescer {
 
     const record = new RecordFields(stored.value);
     const given = new RecordFields(step.value);
-    const updated = record.withFieldOf(given, "data");
+    const withData = record.withFieldOf(given, "data");
+    const withOption = (value: Uint8Array, name: string): Uint8Array => {
+      const json = given.json(name);
+      return json === record.json(name) ? value : new RecordFields(value).with({ [name]: json });
+    };
+    const updated = view.rules.coalescesNames ? withOption(withData, "name") : withData;
     const idRecord = fromBinaryString(`{"id":${record.json("id") ?? null}}`);
     const replyFor = (newKey: string): TimedReply => {
       const items = [{ key: newKey, value: idRecord }];
@@ -54,9 +60,7 @@ export class Coalescer {
       return replyFor(key);
     }
 
-    const runAt = given.json("runAt");
-    const value =
-      runAt === record.json("runAt") ? updated : new RecordFields(updated).with({ runAt });
+    const value = withOption(updated, "runAt");
     const unique = keys.id + record.text("id");
     if (view.committed.has(key)) this.restartedJobs += 1;
     view.delete(key);

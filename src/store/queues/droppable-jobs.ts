@@ -1,21 +1,21 @@
 /**
- * The index of the completed jobs whose data the store may drop when it needs space. It is derived
- * from the keys and is not stored in snapshots.
+ * The index of the jobs that have data or errors that the store may drop when it needs space. It is
+ * derived from the keys and is not stored in snapshots.
  */
 
-import { finishedAtOf, type RecordFields } from "../../operations/queues/job-record.ts";
+import type { Droppable } from "../../operations/queues/droppable-parts.ts";
 import { digits } from "../../operations/queues/timed-steps.ts";
 import { KeysByAge } from "../keys/keys-by-age.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
 import type { RangeSizes } from "../keys/range-sizes.ts";
 
-const finishedAtMax = 16 ** digits - 1;
+const timeMax = 16 ** digits - 1;
 
 export class DroppableJobs {
-  /** The number of bytes that dropping the data of all these jobs would free. */
+  /** The number of bytes that dropping these parts of all jobs would free. */
   bytes = 0;
   /**
-   * The jobs whose data has been dropped since the store was loaded, and the bytes that this has
+   * The jobs that have lost a part since the store was loaded, and the bytes that this has
    * freed. These counters are not replicated.
    */
   readonly dropped = { jobs: 0, bytes: 0 };
@@ -24,7 +24,7 @@ export class DroppableJobs {
    * higher levels.
    */
   byKey: OrderedKeys | null = new OrderedKeys();
-  /** The same keys, ordered by the jobs' finish times. */
+  /** The keys of all these jobs, ordered by `Droppable.since`. */
   readonly byAge = new KeysByAge();
   readonly #sizes: RangeSizes;
 
@@ -32,20 +32,16 @@ export class DroppableJobs {
     this.#sizes = sizes;
   }
 
-  /** Adds (`by` is 1) or removes (`by` is -1) a job, of which `bytes` bytes can be dropped. */
-  count(
-    { key, record, bytes }: Readonly<{ key: string; record: RecordFields; bytes: number }>,
-    by: 1 | -1,
-  ): void {
-    // A job without a finish time was completed by an older release, so it counts as the oldest.
-    const finishedAt = Math.min(finishedAtOf(record) ?? 0, finishedAtMax);
+  /** Adds (`by` is 1) or removes (`by` is -1) a job. */
+  count(key: string, { bytes, since }: Droppable, by: 1 | -1): void {
+    const time = Math.min(since, timeMax);
     this.bytes += by * bytes;
     this.#sizes.addDroppable(key, by * bytes);
     if (by < 0) {
-      this.byAge.remove(key, finishedAt);
+      this.byAge.remove(key, time);
       this.byKey?.remove(key);
     } else {
-      this.byAge.add(key, finishedAt);
+      this.byAge.add(key, time);
       this.byKey?.add(key);
     }
   }

@@ -9,7 +9,11 @@
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../../operations/command.ts";
 import { noGroup } from "../../operations/queues/indexed-keys.ts";
-import { RecordFields, withoutSuccessorMark } from "../../operations/queues/job-record.ts";
+import {
+  isSuccessorRecord,
+  RecordFields,
+  withoutSuccessorMark,
+} from "../../operations/queues/job-record.ts";
 import {
   groupedRunningKey,
   isGroupOfSchedule,
@@ -35,6 +39,7 @@ import {
   type Take,
   waitMs,
 } from "../schedule.ts";
+import { deletedRunsMax, deleteFailedRun } from "./failed-runs.ts";
 import type { Group } from "./group-table.ts";
 import { type IndexedJob, type JobIndex, lastStartOf, turnOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
@@ -105,7 +110,9 @@ export function startJobs(
   const hasUnseenChanges = view.jobKeys.length > 0;
   const candidates =
     index === null ? inOrder(view, step, now) : inRoundRobinOrder(view, index, step, now);
-  const { starts, hasMore } = choosePage(view, step, candidates);
+  const page = choosePage(view, step, candidates);
+  const starts = index === null ? page.starts : replaceFailedRuns(view, index, page.starts);
+  const hasMore = page.hasMore || starts.length < page.starts.length;
   const run = { leaseEnd: dueOf(step, now), label: step.label ?? "" };
   const items = starts.map(({ key, stamp, value, group }): Item => {
     if (group === noGroup)
@@ -129,6 +136,27 @@ export function startJobs(
   const outcome = { items, nextMs: nextDueMs(view, index, step, now) };
   const isBlocked = index !== null && leavesFullGroup(index, starts);
   return isBlocked ? { ...outcome, blockedBy: "running" } : outcome;
+}
+
+/**
+ * Deletes the failed jobs that the successors among `starts` replace (failed-runs.ts). Returns the
+ * jobs that can start now, which are fewer if there are too many failed jobs for one step.
+ */
+function replaceFailedRuns(
+  view: QueueView,
+  { keys }: JobIndex,
+  starts: readonly Start[],
+): readonly Start[] {
+  if (!view.rules.replacesFailedRuns) return starts;
+  let deleted = 0;
+  for (const [at, { group, value }] of starts.entries()) {
+    if (!isGroupOfSchedule(group) || !isSuccessorRecord(new RecordFields(value))) continue;
+    for (const id of view.queues.failedRuns.idsOf(keys.name, group)) {
+      if (deleted++ === deletedRunsMax) return starts.slice(0, at);
+      deleteFailedRun(view, keys, id);
+    }
+  }
+  return starts;
 }
 
 /**

@@ -69,7 +69,9 @@ test("a nearly full store keeps every record after the upgrade, until a write ne
     jobs,
     jobs,
   ]);
-  expect(lines).toContainEqual(expect.stringContaining(`dropped the data of ${jobs} completed`));
+  expect(lines).toContainEqual(
+    expect.stringContaining(`dropped the data or error details of ${jobs} job`),
+  );
 });
 
 test.skipIf(lacksRelease("ea85b51c"))(

@@ -91,10 +91,10 @@ test("data is dropped only for a write that needs the space, with a log line and
   await boat.put("c", "x".repeat(2000));
   await t.cluster.advance("50s");
   expect(lines().map(({ text }) => text)).toEqual([
-    expect.stringContaining("dropped the data of 3 completed jobs (5.9 KiB)"),
+    expect.stringContaining("dropped the data or error details of 3 jobs (5.9 KiB)"),
   ]);
   await t.cluster.advance("15s");
-  expect(lines()[1].text).toContain("dropped the data of 1 completed job (");
+  expect(lines()[1].text).toContain("dropped the data or error details of 1 job (");
   const activity = server.replica.activity({ id: 1, after: 0, entriesAfter: 0 });
   const metrics = formatMetrics([{ at: 0, node: 1, address: "", activity, error: null }], {
     hasNodeLabel: false,

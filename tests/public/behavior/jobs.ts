@@ -289,3 +289,35 @@ test.alone("a worker keeps finding jobs after the store has been compacted", asy
     await t.other.compact((await t.other.put("k", "")).revision);
   }
 });
+
+test("an ID is free once `keepIdMs` has passed, even without a worker", async (t) => {
+  t.wrongResult(["48e16b34"], "Only a worker freed the ID, so the new job was dropped.");
+  const queue = t.boat.queue("q");
+  await queue.add(1, { id: "report", keepIdMs: 300 });
+  const worker = await queue.work(() => undefined);
+  await queue.result("report");
+  await worker.stop();
+  await t.within(2000, async () => expect((await queue.add(2, { id: "report" })).added).toBe(true));
+});
+
+test("a coalesced job runs under the last name, and replaces its key's failed job", async (t) => {
+  t.wrongResult(["48e16b34"], "It kept the first name, and a retry ran the outdated job last.");
+  const queue = t.boat.queue("q");
+  const failing = await queue.work(() => Promise.reject(new Error()), { attempts: 1, ...silent });
+  await errorOf(queue.result((await queue.add(1, { coalesce: "doc" })).id));
+  await failing.stop();
+  await queue.add(2, { coalesce: "doc", name: "update" });
+  const { id } = await queue.add(3, { coalesce: "doc", name: "remove" });
+  await queue.work(({ name, data }) => [name, data]);
+  expect([await queue.result(id), await queue.retry({ all: true })]).toEqual([["remove", 3], 0]);
+});
+
+test("a copy of a job has all its fields", async (t) => {
+  t.wrongResult(["48e16b34"], "`isLastAttempt`, `addedAt` and `snoozes` were not enumerable.");
+  const queue = t.boat.queue("q");
+  const job = { id: "a", name: "mail", group: "acme" };
+  await queue.add(1, job);
+  await queue.work((given) => ({ ...given }));
+  const facts = { attempt: 1, isLastAttempt: false, snoozes: 0, addedAt: expect.any(Number) };
+  expect(await queue.result("a")).toEqual({ ...job, ...facts, data: 1 });
+});

@@ -1,6 +1,6 @@
 /**
  * Checks the guarantee of `coalesce` under crashes, prefetching, retries, cancellations, failovers
- * and a full store. The calls' results say which data each job must run with, and a watch shows
+ * and a full store. The calls' results say which data and name each job must run with, and a watch shows
  * which jobs are waiting and running at every revision.
  */
 import { type Random, seededRandom } from "../../../src/base/random.ts";
@@ -137,6 +137,7 @@ class CoalescingRun {
     return {
       data: { page, version: ++this.#version, padding: "x".repeat(this.#pick(0, 0, 300)) },
       coalesce: page,
+      name: `version ${this.#version}`,
       priority: this.#pick(0, 0, -1, 1),
       delayMs: this.#pick(0, 0, 20, 500),
       restartDelay: this.#pick(false, false, true),
@@ -216,7 +217,12 @@ class CoalescingRun {
   }
 
   #checkRuns(): void {
-    for (const { id, data } of this.#runs) {
+    const lastVersions = new Map<string, number>();
+    for (const { id, name, data } of this.#runs) {
+      demand(name === `version ${data.version}`, "results", `${id} ran under the name ${name}`);
+      const last = lastVersions.get(data.page) ?? 0;
+      demand(data.version >= last, "results", `version ${data.version} ran after version ${last}`);
+      lastVersions.set(data.page, data.version);
       const isNewest = data.version === this.#newest.get(id)?.version;
       demand(isNewest, "results", `${id} ran with the outdated version ${data.version}`);
       demand(this.#claimed.has(id), "results", `the watch has not seen ${id} start`);

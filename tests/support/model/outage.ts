@@ -5,7 +5,9 @@
  */
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { Boat, Job, JobContext, Queue, Worker } from "../../../src/index.ts";
+import { unlessFull } from "../../../src/library/queue/jobs.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { quotaBytesOf } from "../../../src/machine/quota.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { addGroups, fill, leaderStore, useUpJobReserve } from "./programs/ballast.ts";
@@ -130,6 +132,7 @@ class OutageRun {
     const isDone = counts.waiting + counts.delayed === 0 && this.#runs.size >= plan.jobs;
     demand(isDone, "progress", `${this.#runs.size} jobs have run, and ${show(counts)} are left`);
     if (plan.quota === "of a named key") return;
+    if (plan.level >= 10) this.#checkErrorsGiveWay();
     const ownLockBytes = this.#takeLocks();
     const hasLocks = plan.reserve === "used by locks" || ownLockBytes > 0.35 * reserveBytes;
     demand(hasLocks, "results", `only ${ownLockBytes} bytes of locks fit`);
@@ -137,6 +140,19 @@ class OutageRun {
     const growthMax = reserveBytes + plan.jobs * 2 * Math.max(plan.idLength, 24) + 10_000;
     const growth = usedBytes(leaderStore(testbed)) - fullBytes;
     demand(growth <= growthMax, "results", `the full store has grown by ${growth} bytes`);
+  }
+
+  /** A write may be refused only if it needs more space than the stored stack traces take. */
+  #checkErrorsGiveWay(): void {
+    const testbed = this.#testbed;
+    const entries = testbed.await(this.#operator.list({ prefix: `queue/${name}/:` }));
+    const traces = entries.reduce((sum, one) => sum + one.text().split('"stack":').length - 1, 0);
+    const store = leaderStore(testbed);
+    const spareBytes = quotaBytesOf(store.quota!) - usedBytes(store) + traces * stack.length;
+    if (spareBytes < 2000) return;
+    const reply = testbed.await(unlessFull(this.#operator.put("session", "x".repeat(1000))));
+    demand(reply !== null, "results", `${traces} stack traces do not give way`);
+    testbed.await(this.#operator.delete("session"));
   }
 
   #addJobs(): void {

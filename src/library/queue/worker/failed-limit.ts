@@ -70,7 +70,7 @@ export async function limitFailedJobs(
  */
 async function discardExcess(store: Store, jobsMax: number): Promise<void> {
   const { root, keys, limits } = store;
-  const at = await presentRevision(root, keys, limits);
+  const at = await presentRevision(root, keys.failed, limits);
   const total = await root.count({ prefix: keys.failed }, { ...limits, at });
   const excess = Math.min(total - jobsMax, roundJobsMax);
   if (excess <= 0) return;

@@ -1,7 +1,8 @@
 /**
  * Background maintenance that every worker performs: requeuing jobs whose lease has expired,
  * deleting completed jobs after their retention period, and keeping delayed jobs aligned with their
- * `runAt`.
+ * `runAt`. From feature level 10 on, completed jobs also expire without a worker
+ * (store/queues/completed-ttls.ts).
  *
  * The worker reads the queue only when one of these tasks is due, so maintaining an empty queue
  * costs nothing.

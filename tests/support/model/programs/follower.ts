@@ -12,6 +12,7 @@ import { replyMs } from "../reference/starts.ts";
 import { type Bytes, namespace, newState, type State, unlimited } from "../reference/state.ts";
 import { type Deadline, mayHavePassed, pass } from "../reference/time.ts";
 import { onEvents, onForgotten, onReleased } from "../reference/workers.ts";
+import { leaderStore } from "./ballast.ts";
 import { type Crew, leaseMs } from "./crew.ts";
 import { queueOf } from "./library.ts";
 import type { Testbed } from "./testbed.ts";
@@ -66,7 +67,7 @@ export class Follower {
     this.#operator = parts.operator;
     this.#hasQuota = parts.hasQuota;
     this.#syncedAt = parts.testbed.now;
-    this.state = newState(parts.testbed.cluster.clock.unixMs());
+    this.state = newState(parts.testbed.cluster.clock.unixMs(), leaderStore(parts.testbed).level);
   }
 
   sync(): void {

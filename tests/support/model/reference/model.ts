@@ -10,7 +10,7 @@ import {
   add,
   callQueue,
   exceedsGroupCap,
-  expireFailed,
+  expireJobs,
   groupBytesOf,
   isOpen,
   type Job,
@@ -43,7 +43,8 @@ export function expire(state: State): void {
     followMoments(clock, jobDeadlines(state));
   expireKeys(store.keys, clock);
   expireRates(store.rates, clock);
-  expireFailed(store.queue, clock);
+  expireJobs(store.queue, clock, "failed");
+  if (state.expiresCompletedJobs) expireJobs(store.queue, clock, "completed");
   expirePauses(store.queue.pauses, clock);
 }
 

@@ -117,8 +117,8 @@ export function isAheadOf(a: Job, b: Job): boolean {
   return laneOf(a) === laneOf(b) && isDueBefore(a, b);
 }
 
-export function expireFailed(queue: Queue, clock: Clock): void {
-  for (const { id, keptUntil } of jobsIn(queue, "failed"))
+export function expireJobs(queue: Queue, clock: Clock, state: "failed" | "completed"): void {
+  for (const { id, keptUntil } of jobsIn(queue, state))
     if (hasPassed(clock, keptUntil)) queue.jobs.delete(id);
 }
 

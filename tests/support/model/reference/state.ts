@@ -23,6 +23,8 @@ export type Bytes = { readonly least: number; readonly most: number };
 
 export type State = {
   readonly clock: Clock;
+  /** False below feature level 10, where only workers delete completed jobs. */
+  readonly expiresCompletedJobs: boolean;
   store: Store;
   /** The free space under both the store's quota and the quota of the program's named key. */
   room: Bytes;
@@ -49,7 +51,8 @@ export const unlimited: Bytes = { least: Infinity, most: Infinity };
 /** Returns whether there is definitely enough space for a job's result, error and follow-up job. */
 export const hasAmpleRoom = ({ room }: State): boolean => room.least > 70_000;
 
-export const newState = (timeOfDay: number): State => ({
+export const newState = (timeOfDay: number, level: number): State => ({
+  expiresCompletedJobs: level >= 10,
   clock: { real: 0, timeOfDay, setBackMs: 0, calledAt: 0 },
   store: {
     keys: new Map(),

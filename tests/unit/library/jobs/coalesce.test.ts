@@ -1,6 +1,6 @@
 /** Tests `coalesce` and `restartDelay`. tests/support/model/coalescing.ts does so under faults. */
 import { expect, test } from "bun:test";
-import { SnoozeError } from "../../../../src/index.ts";
+import { type Queue, SnoozeError } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
 import { atLevel, collect, none, useWarnings } from "./support.ts";
@@ -10,7 +10,7 @@ const warnings = useWarnings();
 const coalesce = "page/7";
 const debounced = { coalesce, delayMs: 5000, restartDelay: true };
 
-test("a waiting job gets the new data, and keeps its ID, place, due time and options", async () => {
+test("a waiting job gets the new data and name, and keeps its ID, place, due time and options", async () => {
   const q = t.boat.queue("q");
   const { id } = await q.add("old", { coalesce, name: "first", priority: 2, delayMs: 1000 });
   await q.add("other", { coalesce: "x", priority: 2, delayMs: 1000 });
@@ -20,7 +20,13 @@ test("a waiting job gets the new data, and keeps its ID, place, due time and opt
     id,
     added: false,
   });
-  expect(await q.get(id)).toEqual({ ...before, data, coalesce, schedule: undefined });
+  expect(await q.get(id)).toEqual({
+    ...before,
+    data,
+    name: "second",
+    coalesce,
+    schedule: undefined,
+  });
   const seen = await collect(q);
   await t.cluster.advance("2s");
   expect(seen).toEqual([data, "other"]);
@@ -114,6 +120,73 @@ test.each(["ID", "selector"])(
     expect(seen).toEqual(["failed", "newest"]);
   },
 );
+
+test.each([{ coalesce }, debounced])("the last call sets or removes the name (%j)", async (how) => {
+  const [q, other] = [t.boat.queue("q"), t.other.queue("q")];
+  const { id } = await q.add(0, how);
+  const nameAfter = async (add: Promise<unknown>) => add.then(async () => (await q.get(id)).name);
+  expect(await nameAfter(other.add(1, { ...how, name: 'a"ü' }))).toBe('a"ü');
+  expect(await nameAfter(q.addMany(["b", "c"].map((name) => ({ ...how, name, data: 2 }))))).toBe(
+    "c",
+  );
+  expect(await nameAfter(t.other.transact((tx) => tx.add(other, 3, how)))).toBeUndefined();
+  await q.add({ name: "inner" }, { ...how, name: "last" });
+  await q.work(({ name, data }) => [name, data]);
+  expect(await q.result(id)).toEqual(["last", { name: "inner" }]);
+});
+
+/** Lets one job fail for each of the given coalescing keys, and returns the last one's ID. */
+async function failJobs(q: Queue, keys: readonly string[]): Promise<string> {
+  const worker = await q.work(() => Promise.reject(new Error()), { attempts: 1, onError() {} });
+  let id = "";
+  for (const [data, key] of keys.entries()) {
+    ({ id } = await q.add(data, { coalesce: key }));
+    await errorOf(q.result(id));
+  }
+  await worker.stop();
+  return id;
+}
+
+test("a key keeps only its newest failed job, and other keys and queues keep theirs", async () => {
+  const [q, other] = [t.boat.queue("q"), t.boat.queue("r")];
+  await failJobs(other, ["a"]);
+  await failJobs(q, ["a", "ab", "a", "a"]);
+  expect((await q.list({ state: "failed" })).map(({ data }) => data)).toEqual([3, 1]);
+  expect((await other.counts()).failed).toBe(1);
+  for (const part of ["failed", "failure", "id"])
+    expect(await t.boat.count({ prefix: `queue/q/:${part}/` })).toBe(2);
+});
+
+test("a failed job stays while a newer one waits, and cannot be retried once that has started", async () => {
+  const q = t.boat.queue("q");
+  const id = await failJobs(q, [coalesce]);
+  await q.add("new", { coalesce, delayMs: 1000 });
+  await q.work(() => gate().opened);
+  expect(await q.counts()).toEqual({ ...none, delayed: 1, failed: 1 });
+  await t.cluster.advance("2s");
+  expect([await q.retry(id), await q.retry({ all: true }), await q.get(id)]).toEqual([0, 0, null]);
+  expect(await q.counts()).toEqual({ ...none, running: 1 });
+});
+
+test("a schedule's failed runs stay when its next run starts", async () => {
+  const q = t.boat.queue("q");
+  await q.repeat(`:coalesce:${coalesce}`, 0, { everyMs: 1000, overlap: "wait" });
+  await q.work(() => Promise.reject(new Error()), { attempts: 1, onError() {} });
+  await t.cluster.advance(2500);
+  await q.removeSchedule(`:coalesce:${coalesce}`);
+  const { failed } = await q.counts();
+  await errorOf(q.result((await q.add(0, { coalesce })).id));
+  expect([failed > 1, (await q.counts()).failed]).toEqual([true, failed + 1]);
+});
+
+test("at feature level 9, a job keeps its name, and a key keeps all its failed jobs", async () => {
+  await t.restart(atLevel(9));
+  const q = t.boat.queue("q");
+  await failJobs(q, ["a", "a"]);
+  const { id } = await q.add(0, { coalesce, name: "first" });
+  await q.add(1, { coalesce, name: "second" });
+  expect([(await q.get(id)).name, (await q.counts()).failed]).toEqual(["first", 2]);
+});
 
 test("a handler can add its own successor, and nothing warns", async () => {
   const [q, seen, reported] = [t.boat.queue("q"), [], []];

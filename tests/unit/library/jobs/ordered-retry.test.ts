@@ -1,5 +1,8 @@
-/** Tests that a bulk retry runs the failed jobs of a coalescing key in the order of adding. */
-import { expect, onTestFinished, test } from "bun:test";
+/**
+ * Tests that a bulk retry runs the failed jobs of a coalescing key in the order of adding. Several
+ * jobs of one key can fail only below feature level 10.
+ */
+import { beforeEach, expect, onTestFinished, test } from "bun:test";
 import type { JobOptions, Queue } from "../../../../src/index.ts";
 import { unlessFull } from "../../../../src/library/queue/jobs.ts";
 import { orderedRetryLimits } from "../../../../src/library/queue/ordered-retry.ts";
@@ -8,6 +11,7 @@ import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts
 import { atLevel, none } from "./support.ts";
 
 const t = useBench();
+beforeEach(() => t.restart(atLevel(9)));
 const failedPrefix = "queue/q/:failed/";
 const fail = (q: Queue) =>
   q.work(() => Promise.reject(new Error("down")), { attempts: 1, concurrency: 50, onError() {} });
@@ -246,7 +250,7 @@ test("a named key can retry its queue in a namespace", async () => {
 
 test("a full store accepts the retry", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 200_000, historyBytes: 1 << 20 };
-  await t.restart({ prepare: (server) => (server.capacity = capacity) });
+  await t.restart(atLevel(9, (server) => (server.capacity = capacity)));
   const q = await outage();
   await t.cluster.advance("4s");
   for (const size of [7000, 400, 1])
@@ -271,7 +275,7 @@ test.each([2, 4, 8])(
   },
 );
 
-test.each([4, 7])(
+test.each([4, 7, 10])(
   "imported jobs are retried once and in order at feature level %d",
   async (level) => {
     await outage();
@@ -290,7 +294,7 @@ test.each([4, 7])(
 
 test("the order holds with a slow disk", async () => {
   let syncMs = 0;
-  await t.restart({ prepare: (server) => (server.nextSyncMs = () => syncMs) });
+  await t.restart(atLevel(9, (server) => (server.nextSyncMs = () => syncMs)));
   const q = await outage();
   const orders = await recordOrders(q);
   limitRounds(4);

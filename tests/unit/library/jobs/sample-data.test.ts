@@ -1,4 +1,4 @@
-/** Checks the sample data of levels 6 to 8, which is recorded as a fixture at each release. */
+/** Checks the sample data of levels 6 to 10, which is recorded as a fixture at each release. */
 import { expect, test } from "bun:test";
 import {
   expectLevel6DataToContinue,
@@ -14,6 +14,11 @@ import {
   expectLevel8DataToContinue,
   writeLevel8Data,
 } from "../../../support/harness/level-8-data.ts";
+import {
+  dropErrorsAtQuota,
+  expectLevel10QueuesToContinue,
+  writeLevel10Queues,
+} from "../../../support/harness/level-10-queues.ts";
 import { useBench } from "../recipe-support.ts";
 
 const t = useBench();
@@ -33,6 +38,14 @@ test("the sample application can continue with its data", async () => {
   await run(expectLevel6DataToContinue(t.boat, "first"));
   await run(expectLevel7DataToContinue(t.boat, "first"));
   await run(expectLevel8DataToContinue(t.boat, "first"));
+});
+
+test("the sample application can continue with its queues of level 10 [slow]", async () => {
+  await run(writeLevel10Queues(t.boat, "first"));
+  await run(expectLevel10QueuesToContinue(t.boat, "first"));
+  const limits = { queueName: "errors", quotaBytes: 8000 };
+  const secret = await t.boat.createKey("e", { write: ["queue/errors/"], quotaBytes: 8000 });
+  await run(dropErrorsAtQuota(await t.cluster.connect({ secret }), limits));
 });
 
 test("the sample data has every form of a finished job that a used-up quota leaves", async () => {

@@ -12,8 +12,11 @@ export async function collect(queue: Queue, options = {}): Promise<unknown[]> {
 }
 
 /** Returns options for the bench's `restart` that limit the nodes to this feature level. */
-export const atLevel = (level: number) => ({
-  prepare: (server) => server.changeRelease(level),
+export const atLevel = (level: number, prepare = (_server): unknown => undefined) => ({
+  prepare(server) {
+    server.changeRelease(level);
+    prepare(server);
+  },
 });
 
 /** Captures process warnings in the returned array, which is cleared before each test. */

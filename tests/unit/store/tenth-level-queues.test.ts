@@ -1,0 +1,129 @@
+/** Tests what the library's calls cannot show about the rules for queues at feature level 10. */
+import { expect, test } from "bun:test";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { noLease, putOperation } from "../../../src/operations/command.ts";
+import { droppableOf } from "../../../src/operations/queues/droppable-parts.ts";
+import { RecordFields } from "../../../src/operations/queues/job-record.ts";
+import { groupOfSchedule } from "../../../src/operations/queues/queue-keys.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { deletedRunsMax } from "../../../src/store/queues/failed-runs.ts";
+import { hex, stamp } from "./job-keys.ts";
+import { keys, plainRank, Queue, times } from "./queue-store.ts";
+import { createKey, put } from "./session-store.ts";
+
+const encode = (record: unknown) => encodeUtf8(JSON.stringify(record));
+const putJob = (key: string, record: object) => putOperation(key, encode(record));
+const errors = [{ stack: "s".repeat(500) }];
+const rules = { dropsErrors: true };
+
+test.each(["a", '"', "\u0001", "ü", "€", "😀"])(
+  "a message of %j is cut between characters",
+  (one) => {
+    for (let start = 0; start < 6; start++) {
+      const error = "-".repeat(start) + one.repeat(200);
+      const value = encode({ id: "a", data: { errors }, error, errors });
+      const { bytes, changes } = droppableOf(`${keys.failed}a`, value, rules);
+      const rest = new RecordFields(value).with(changes);
+      const record = JSON.parse(decodeUtf8(rest));
+      expect(record).toEqual({ id: "a", data: { errors }, error: expect.stringMatching(/\.{3}$/) });
+      expect(error.startsWith(record.error.slice(0, -3))).toBe(true);
+      expect(encode(record.error).length).toBeWithin(115, 121);
+      expect(bytes).toBe(value.length - rest.length);
+    }
+  },
+);
+
+test.each([
+  ["a running job", keys.running + stamp(1), { errors }],
+  ["an ID's pointer", `${keys.id}a`, [{ errors }]],
+  ["errors in a job's data", `${keys.failed}a`, { data: { errors } }],
+  ["errors that are smaller than their charge", `${keys.failed}a`, { data: errors, errors: [{}] }],
+])("nothing is dropped from %s", (_, key, record) => {
+  expect(droppableOf(key, encode(record), rules)).toBeNull();
+});
+
+test("errors that were stored at level 9 become droppable, as in a store that loads them", () => {
+  const queue = new Queue(9);
+  createKey(queue, "app", ["queue/"], 1e9);
+  queue.run(
+    putJob(`${keys.failed}a`, { errors }),
+    putJob(keys.waiting + stamp(1), { errors }),
+    putJob(`${keys.id}b`, { errors, data: "d".repeat(500) }),
+  );
+  const factsOf = ({ store }: Queue) => [
+    store.queues.droppable.bytes,
+    store.keys.sizes.droppableBytesIn(store.access.byName.get("app").quota.intervals),
+    store.queues.indexBytes,
+    [...store.queues.droppable.byAge.oldest()],
+  ];
+  const [dataBytes, errorBytes] = [510, encode({ errors }).length - 1];
+  expect(factsOf(queue).slice(0, 2)).toEqual([dataBytes, dataBytes]);
+  queue.setLevel(10);
+  const raised = factsOf(queue);
+  expect(raised.slice(0, 2)).toEqual(times(2, () => dataBytes + 3 * errorBytes));
+  queue.restart();
+  expect(factsOf(queue)).toEqual(raised);
+});
+
+test("a sweep that has begun still includes a job whose errors are then dropped", () => {
+  const queue = new Queue();
+  queue.run(putJob(`${keys.failed}a`, { failures: 1, errors }));
+  const untilRevision = queue.store.keys.revision;
+  const memoryBytes = usedBytes(queue.store);
+  queue.apply({ kind: "quota", quota: { memoryBytes, diskBytes: 1e12, historyBytes: 1 << 20 } });
+  queue.run(put("k", 1));
+  expect(queue.store.queues.droppable.dropped.jobs).toBe(1);
+  const step = { kind: "sweep", prefix: keys.all, action: "retry", state: "failed", after: "" };
+  expect(queue.run({ ...step, untilRevision })).toMatchObject([{ jobs: 1 }]);
+});
+
+test("a successor starts only after all failed jobs of its key are deleted, page by page [slow]", () => {
+  const queue = new Queue(9);
+  const failed = { schedule: "s", overlap: "wait" };
+  queue.run(...times(deletedRunsMax + 1, (at) => putJob(keys.failed + hex(at, 24), failed)));
+  const position = { prefix: keys.grouped, rank: plainRank, group: groupOfSchedule("s") };
+  const value = encode({ overlap: "successor" });
+  queue.run({ kind: "schedule", clock: keys.clock, unique: "", delayMs: 0, value, ...position });
+  queue.setLevel(10);
+  queue.restart();
+  expect(queue.take(1)).toMatchObject({ items: [], nextMs: 0 });
+  expect(queue.keysBelow(keys.failed)).toHaveLength(1);
+  expect([queue.take(1).items.length, queue.keysBelow(keys.failed)]).toEqual([1, []]);
+  expect([...queue.store.queues.failedRuns.idsOf("q", position.group)]).toEqual([]);
+});
+
+const noteStep = { kind: "schedule", prefix: keys.done, clock: "", unique: "", time: "real" };
+
+function withClock(): Queue {
+  const queue = new Queue();
+  queue.apply({ kind: "time", unixMs: 2e12, doubtMs: 0 });
+  return queue;
+}
+
+test("a note that a worker claims keeps the TTL of its job", () => {
+  const queue = withClock();
+  queue.run(putJob(`${keys.id}a`, {}), { ...noteStep, delayMs: 0, value: encodeUtf8("a") });
+  const step = { kind: "take", prefix: keys.done, into: keys.done, clock: keys.clock };
+  const [{ items }] = queue.run({ ...step, delayMs: 9000, limit: 1 });
+  const [ofNote, ofJob] = [items[0].key, `${keys.id}a`].map((key) => queue.store.keys.leaseOf(key));
+  expect([ofNote, ofNote === noLease]).toEqual([ofJob, false]);
+});
+
+test("a note gets no TTL unless its transaction writes the job", () => {
+  const queue = withClock();
+  queue.run(putJob(`${keys.id}a`, {}));
+  queue.run({ ...noteStep, delayMs: 500, value: encodeUtf8("a") });
+  expect(queue.store.leases.ttls.isEmpty).toBe(true);
+});
+
+test("a note with the longest delay gets a TTL that a snapshot can hold", () => {
+  const queue = withClock();
+  queue.run(putJob(`${keys.id}a`, {}), {
+    ...noteStep,
+    delayMs: 2 ** 48 - 1,
+    value: encodeUtf8("a"),
+  });
+  const { hash } = queue.machine;
+  queue.restart();
+  expect([queue.machine.hash, queue.store.leases.ttls.size]).toEqual([hash, 2]);
+});
