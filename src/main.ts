@@ -11,6 +11,7 @@ import { rootCommand } from "./cli/commands/root.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
 import { noColors } from "./cli/output/output.ts";
 import { runCommandLine } from "./cli/run.ts";
+import { exitProcess } from "./cli/signals.ts";
 import { receiveKeptInputs } from "./platform/child-process.ts";
 import { garbageCollector } from "./platform/garbage-collector.ts";
 import { recordInheritedDescriptors } from "./platform/inherited-descriptors.ts";
@@ -54,4 +55,4 @@ const exit = await runCommandLine(rootCommand, {
   stdout: { sink: Bun.stdout.writer(), isTerminal: isatty(1) },
   stderr: { sink: Bun.stderr.writer(), isTerminal: isatty(stderr) },
 });
-process.exit(exit);
+exitProcess(exit);

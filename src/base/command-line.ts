@@ -40,22 +40,9 @@ export function formatCommand(
   return ["rusty-boat", command, ...ordered].join(" ");
 }
 
-/** The environment variables that take precedence over `--data`, strongest first. */
-export const addressVariables: readonly string[] = ["RUSTY_BOAT_NODES", "RUSTY_BOAT_URL"];
-
-/** Matches the commands that obey `addressVariables`. */
+/** Matches the commands that connect to a running cluster. */
 export const connectingCommandPattern =
   /^(?:client|cluster (?:status|doctor|show|key|upgrade|rotate-secret|remove|promote|transfer|gateway|etcd|backup|restore))(?: |$)/;
-
-/** Returns the words to put before a command so that it runs without these variables. */
-export const formatUnsetting = (names: readonly string[]): string => ["env", ...names].join(" -u ");
-
-/** Makes a command line run without the variables, if they would select its cluster. */
-export function withoutVariables(line: string, names: readonly string[]): string {
-  const command = /^rusty-boat (.*)/s.exec(line.replaceAll(/'[^']*'|\\./g, ""))?.[1] ?? "";
-  const obeysThem = connectingCommandPattern.test(command) && !/ --nodes\b/.test(command);
-  return obeysThem && names.length > 0 ? `${formatUnsetting(names)} ${line}` : line;
-}
 
 /**
  * The options of a command, by name. The values are not quoted, and `true` stands for a flag without

@@ -4,7 +4,7 @@
  * must therefore name the node's data folder.
  */
 
-import { addressVariables, shellQuote, withoutVariables } from "./command-line.ts";
+import { shellQuote } from "./command-line.ts";
 import { formatReferences } from "./references.ts";
 
 export { shellQuote };
@@ -22,41 +22,12 @@ export const dataFlag = (folder: string): string =>
  */
 export const remoteFlags: readonly string[] = ["--nodes HOST:PORT", "--secret-file FILE"];
 
-/** Matches the command lines that only display something, which is harmless on any cluster. */
-const harmlessPattern =
-  /^rusty-boat (?:cluster (?:status|doctor|show|key list)|client (?:get|ls|watch|history|du|status|lease ls|queue (?:ls|show|jobs|failed|groups|schedules)))(?: |$)/;
-
-type Environment = Readonly<Record<string, string | undefined>>;
-
-/**
- * Returns the variables to unset for a command line, so that they cannot override `flags`. The
- * reader's shell is unknown, so a command that could harm another cluster unsets all of them. Other
- * commands unset only those in `environment`. A Windows path gets none, because Windows has no
- * `env` program.
- */
-export function variablesToUnset(
-  line: string,
-  flags: readonly string[],
-  environment: Environment = {},
-): readonly string[] {
-  if (!flags.some((flag) => /^--data (?!"([a-z]:|\\)\\)/i.test(flag))) return [];
-  if (!harmlessPattern.test(line)) return addressVariables;
-  return addressVariables.filter((name) => environment[name]?.trim());
-}
-
 /** Completes a command line, so that it reaches the cluster that `flags` select. */
 export const completeCommand = (line: string, flags: readonly string[]): string =>
-  withoutVariables([line, ...flags].join(" "), variablesToUnset(line, flags));
+  [line, ...flags].join(" ");
 
-export const withFlags = (
-  text: string,
-  flags: readonly string[],
-  environment?: Environment,
-): string =>
-  formatReferences(text, {
-    clusterFlags: () => flags,
-    unsetVariables: (line) => variablesToUnset(line, flags, environment),
-  });
+export const withFlags = (text: string, flags: readonly string[]): string =>
+  formatReferences(text, { clusterFlags: () => flags });
 
-export const withDataFlag = (text: string, folder: string, environment?: Environment): string =>
-  withFlags(text, [dataFlag(folder)], environment);
+export const withDataFlag = (text: string, folder: string): string =>
+  withFlags(text, [dataFlag(folder)]);

@@ -7,7 +7,6 @@
  * be reworded freely. If a whole sentence differs between audiences, use `AdviceByAudience`
  * (error.ts) instead.
  */
-import { withoutVariables } from "./command-line.ts";
 
 export type Audience = {
   /**
@@ -19,15 +18,13 @@ export type Audience = {
    * Returns the flags to append to a suggested command so that it connects to the user's cluster.
    */
   readonly clusterFlags?: (command: string) => readonly string[];
-  /** Returns the environment variables that must not send this command line to another cluster. */
-  readonly unsetVariables?: (line: string) => readonly string[];
 };
 
 /**
  * Matches a span in backticks. The quoted words of a complete command may contain further
  * backticks.
  */
-export const codeSpanPattern = /`(?:env(?: -u \w+)+ )?rusty-boat (?:'[^']*'|\\.|[^`'\\])*`|`[^`]*`/;
+export const codeSpanPattern = /`rusty-boat (?:'[^']*'|\\.|[^`'\\])*`|`[^`]*`/;
 
 /** Matches a name in double quotes. It is the user's text, so it contains no references. */
 export const quotedNamePattern = /"(?:\\.|[^"\\\n])*"/;
@@ -42,17 +39,13 @@ const referencePattern = new RegExp(
 const clusterCommandPattern =
   /^(?:rusty-boat )?((?:cluster (?:status|doctor|upgrade|key|restore|transfer|client-secret)|client \w+)\b.*)$/s;
 
-export const formatReferences = (
-  text: string,
-  { formatFlag, clusterFlags, unsetVariables }: Audience,
-): string =>
+export const formatReferences = (text: string, { formatFlag, clusterFlags }: Audience): string =>
   text.replaceAll(referencePattern, (reference, code?: string, flagName?: string) => {
     if (flagName !== undefined) return formatFlag?.(reference, flagName) ?? reference;
     const command = clusterCommandPattern.exec(code?.slice(1, -1) ?? "")?.[1];
     if (command === undefined) return reference;
     const flags = /--(data|nodes)\b/.test(command) ? [] : (clusterFlags?.(command) ?? []);
-    const plain = ["rusty-boat", command, ...flags].join(" ");
-    const line = withoutVariables(plain, unsetVariables?.(plain) ?? []);
+    const line = ["rusty-boat", command, ...flags].join(" ");
     return line === `rusty-boat ${command}` ? reference : `\`${line}\``;
   });
 

@@ -64,6 +64,11 @@ export type Command = CommandHelp & {
   /** The subcommands by name, loaded on demand. Null for a leaf. */
   readonly commands: CommandLoaders | null;
   readonly tasks?: CommandsByTask;
+  /**
+   * The only flags that environment variables can set, in this command and its subcommands. If
+   * omitted, every flag has a variable.
+   */
+  readonly variableFlags?: readonly string[] | undefined;
   /** The subcommand that a group runs if the user does not name one. */
   readonly defaultCommand: string | null;
   /** Runs the command with the flags and arguments in `context.line`. Null for a group. */
@@ -186,6 +191,7 @@ export const group = (
       readonly defaultCommand?: string;
       /** Flags that may precede the subcommand. */
       readonly args?: ArgsDef;
+      readonly variableFlags?: readonly string[];
     },
 ): Command => ({
   defaultCommand: null,

@@ -7,7 +7,7 @@ import { exitCodes } from "../base/error.ts";
 import { release } from "../node/release.ts";
 import { aliasesOf } from "./aliases/alias.ts";
 import { parseCommandLine } from "./args/parse-args.ts";
-import { addressVariablesIn, targetArgs } from "./args/target.ts";
+import { hasAddressVariable, type TargetFlags } from "./args/target.ts";
 import { conflictingFlags } from "./args/usage-errors.ts";
 import type {
   Alias,
@@ -23,7 +23,7 @@ import { formatError, toOperatorError } from "./output/format-error.ts";
 import { formatHelp } from "./output/help.ts";
 import { columnsOf } from "./output/layout.ts";
 import { BrokenPipe, chooseColors, Messages, Output, type OutputSink } from "./output/output.ts";
-import { Interrupted, signalExitCode } from "./signals.ts";
+import { Interrupted, recordInterrupt, signalExitCode } from "./signals.ts";
 
 type ProcessStream = { readonly sink: OutputSink; readonly isTerminal: boolean };
 
@@ -49,13 +49,16 @@ type ProcessIO = {
 export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise<CommandExit> {
   const line = await parseCommandLine(root, io.argv, io.environment, io.aliases);
   const context = createContext(line, io);
+  let exit: CommandExit = exitCodes.ok;
   try {
-    const exit = await runParsed(root, context);
+    exit = await runParsed(root, context);
     await context.output.flush();
     return exit;
   } catch (error) {
-    if (error instanceof BrokenPipe) return exitCodes.ok;
+    // A closed pipe does not hide the failure of a command that has finished.
+    if (error instanceof BrokenPipe) return exit;
     if (error instanceof Interrupted) {
+      if (error.signal === "SIGINT") recordInterrupt();
       await context.output.flush().catch(() => undefined);
       return signalExitCode(error.signal);
     }
@@ -84,13 +87,11 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
   }
   if (error !== null) throw error;
   if (json === true && sexpr === true) throw conflictingFlags(["--json", "--sexpr"]);
-  if (line.commandLineFlags.has("data") && addressVariablesIn(context.environment).length > 0)
-    await (await import("./args/overridden-data.ts")).warnIfDataIsOverridden(context);
   return must(command.start, "a line without an error selects a leaf")(context);
 }
 
 async function reportError(thrown: unknown, context: CommandContext): Promise<CommandExit> {
-  const { messages, output, line } = context;
+  const { messages, output } = context;
   await output.flush().catch(() => undefined);
   const error = toOperatorError(thrown);
   const text = formatError(error, {
@@ -98,14 +99,23 @@ async function reportError(thrown: unknown, context: CommandContext): Promise<Co
     format: output.format,
     colors: messages.colors,
     columns: columnsOf(context, messages),
-    target: line.parsed,
-    addressVariables: addressVariablesIn(context.environment),
-    acceptsNodes: line.command.args["nodes"] === targetArgs.nodes,
+    target: targetOf(context),
   });
   await messages.printLine(text);
   const isBug = error !== thrown && thrown instanceof Error;
   if (isBug && output.format === "text") await messages.printLine(thrown.stack ?? "");
   return error.details.exitCode;
+}
+
+/** Returns the flags with which a suggested command reaches the same cluster as this command. */
+function targetOf({ line, environment }: CommandContext): TargetFlags {
+  const { command, flags, commandLineFlags, parsed } = line;
+  if (!hasAddressVariable(environment)) return parsed;
+  if (commandLineFlags.has("data") || !("nodes" in command.args))
+    return { ...parsed, dataSource: "--data" };
+  // The suggestion repeats RUSTY_BOAT_DATA as `--data`, which would override RUSTY_BOAT_URL.
+  const nodes = flags.get("nodes") ?? environment["RUSTY_BOAT_URL"];
+  return flags.has("data") ? { ...parsed, nodes } : parsed;
 }
 
 function createContext(line: CommandLine, io: ProcessIO): CommandContext {

@@ -17,6 +17,34 @@ import { interruptibleBy } from "../platform/interruptible.ts";
 const signalNames = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 export type SignalName = (typeof signalNames)[number];
 
+/** Whether this process has caught a Ctrl-C that is meant to end it. */
+let hasInterrupt = false;
+
+export function recordInterrupt(): void {
+  hasInterrupt = true;
+}
+
+/** Call this if Ctrl-C had another meaning, for example because a child process has handled it. */
+export function dismissInterrupt(): void {
+  hasInterrupt = false;
+}
+
+/**
+ * Ends the process. After Ctrl-C, the process dies of SIGINT, because a shell continues its script if
+ * a command exits in any other way. Where that is impossible, as on Windows or for PID 1, the exit
+ * code is 130.
+ */
+export function exitProcess(code: number): never {
+  if (!hasInterrupt) process.exit(code);
+  // The signal is raised after the other exit handlers have run.
+  if (process.platform !== "win32")
+    process.once("exit", () => {
+      process.removeAllListeners("SIGINT");
+      process.kill(process.pid, "SIGINT");
+    });
+  process.exit(signalExitCode("SIGINT"));
+}
+
 export class Signals {
   readonly #pending: SignalName[] = [];
   readonly #now: () => number;
@@ -37,6 +65,7 @@ export class Signals {
     const now = this.#now();
     if (now - this.#lastSignalAt < duplicateSignalMs) return;
     this.#lastSignalAt = now;
+    if (name === "SIGINT") recordInterrupt();
     const resolve = this.#resolveNext;
     this.#resolveNext = null;
     if (resolve === null) this.#pending.push(name);

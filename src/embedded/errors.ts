@@ -3,8 +3,8 @@
  * of command-line flags.
  */
 
-import { formatCommand, formatOptions, withoutVariables } from "../base/command-line.ts";
-import { dataFlag, variablesToUnset, withDataFlag } from "../base/data-flag.ts";
+import { formatCommand, formatOptions } from "../base/command-line.ts";
+import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
 import { formatReferences } from "../base/references.ts";
 import { BoatError } from "../index.ts";
@@ -68,11 +68,10 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   }
   if (command.startsWith("cluster restart ")) return [`${purpose}: call \`open\` again`];
   const needsFolder = command.startsWith("cluster ") && !("data" in options);
-  const plain = formatCommand(command, {
+  const line = formatCommand(command, {
     args: [...dataFiles.map((file) => `${folder}/${file}`), ...args],
     flags: [...formatOptions(options), ...(needsFolder ? [dataFlag(folder)] : [])],
   });
-  const line = withoutVariables(plain, variablesToUnset(plain, [dataFlag(folder)], process.env));
   return [purpose === undefined ? line : `${withOptionNames(purpose)}: ${line}`];
 }
 
@@ -85,7 +84,7 @@ export function toBoatError(failure: Failure, folder: string): BoatError {
   const { code, message, reason, suggestions } = failure.details;
   const advice = suggestions.flatMap((suggestion) => formatSuggestion(suggestion, folder));
   const lines = [withOptionNames(`${message}: ${reason}`), ...advice.map((line) => `  - ${line}`)];
-  return new BoatError(withDataFlag(lines.join("\n"), folder, process.env), {
+  return new BoatError(withDataFlag(lines.join("\n"), folder), {
     code,
     applied: "no",
   });

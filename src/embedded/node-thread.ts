@@ -147,7 +147,7 @@ export class NodeThread implements RunningNode {
       case "log":
         return this.#log({
           level: message.level,
-          message: withDataFlag(withOptionNames(message.message), this.#folder, process.env),
+          message: withDataFlag(withOptionNames(message.message), this.#folder),
         });
       case "ready":
         this.#isReady = true;

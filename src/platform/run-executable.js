@@ -44,6 +44,11 @@ export function runExecutable(executable) {
   process.once("SIGHUP", () => explainHangup(executable));
   child.on("error", ({ message }) => fail(`the executable cannot be started: ${message}`));
   child.on("exit", (code, signal) => {
+    // A shell stops its script after Ctrl-C only if the command dies of the signal.
+    if (signal === "SIGINT" && process.platform !== "win32") {
+      process.removeAllListeners(signal);
+      process.kill(process.pid, signal);
+    }
     process.exit(code ?? 128 + constants.signals[signal ?? "SIGKILL"]);
   });
 }

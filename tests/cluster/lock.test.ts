@@ -112,7 +112,16 @@ posixTest(
     );
     await appears("up2");
     sleeper.child.kill("SIGINT");
-    expect((await sleeper.result).exit).toBe(130);
+    await sleeper.result;
+    // A shell stops its script only if the client dies of the signal.
+    expect(sleeper.child.signalCode).toBe("SIGINT");
+    const trapping = "trap 'exit 3' INT; echo up > up3; while :; do sleep 1; done";
+    const handler = start("lock", "b", "--", "sh", "-c", trapping);
+    await appears("up3");
+    handler.child.kill("SIGINT");
+    expect((await handler.result).exit).toBe(3);
+    const plain = start("lock", "b", "--", "sh", "-c", "exit 130");
+    expect([(await plain.result).exit, plain.child.signalCode]).toEqual([130, null]);
     const next = await run("lock", "b", "--wait", "5s", "--", "sh", "-c", "cat; exit 3");
     expect(next).toEqual({ exit: 3, stdout: "", stderr: "" });
   },

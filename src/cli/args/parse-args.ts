@@ -26,6 +26,7 @@ import {
 import { hasValueType, parseValue, repeatSeparator } from "./flag-values.ts";
 import { findSubcommand, suggestCommands } from "./meant-command.ts";
 import * as syntaxErrors from "./syntax-errors.ts";
+import { hasAddressVariable, isSelectedByFolder } from "./target.ts";
 import { conflictingFlags } from "./usage-errors.ts";
 
 export async function parseCommandLine(
@@ -36,7 +37,10 @@ export async function parseCommandLine(
 ): Promise<CommandLine> {
   let command = await withOldNames(root, table);
   const enter = async (word: string, load: () => Promise<Command>) =>
-    withOldNames(named(`${command.name} ${word}`, await load()), table);
+    withOldNames(
+      named(`${command.name} ${word}`, { variableFlags: command.variableFlags, ...(await load()) }),
+      table,
+    );
   const commandLineFlags = new Map<string, string>();
   const positionals: string[] = [];
   const flagWords: string[] = [];
@@ -76,6 +80,8 @@ export async function parseCommandLine(
   for (const flag of findEnvironmentFlags(command, commandLineFlags, environment))
     if (isVariableUsed(flag.definition, flags))
       collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
+  if (isAddressOverridden(command, { flags, commandLineFlags }, environment))
+    for (const name of ["nodes", "cluster-id"]) if (!commandLineFlags.has(name)) flags.delete(name);
   const selected =
     collectErrors(errors, () => selectVariant(command, flags, commandLineFlags)) ?? command;
   collectErrors(errors, () => checkArguments(selected, flags, positionals));
@@ -87,6 +93,19 @@ export async function parseCommandLine(
   const definitions = error === null ? { ...globalArgs, ...selected.args } : globalArgs;
   const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, words), definitions);
   return { command: selected, flags, commandLineFlags, positionals: words, parsed, error };
+}
+
+/** Returns whether the environment names a cluster, but `--data` selects the one to use. */
+function isAddressOverridden(
+  command: Command,
+  { flags, commandLineFlags }: Pick<CommandLine, "flags" | "commandLineFlags">,
+  environment: Environment,
+): boolean {
+  const data = commandLineFlags.get("data");
+  if (data === undefined || !("nodes" in command.args) || commandLineFlags.has("nodes"))
+    return false;
+  const args = { data, dataSource: "--data", "secret-file": flags.get("secret-file") };
+  return hasAddressVariable(environment) && isSelectedByFolder(args);
 }
 
 /** Formats flags and arguments as an argv array that citty cannot misinterpret. */
@@ -263,14 +282,21 @@ export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
 /**
- * Returns whether a flag can be set through an environment variable. Two kinds of flag cannot:
+ * Returns whether a flag can be set through an environment variable. Three kinds of flag cannot:
  *
  * - Flags that keep the command from running, such as `--help`.
  * - Flags marked `hasVariable: false`, for example because another command already uses the
  *   variable's name.
+ * - Flags that are missing from the command's `variableFlags`.
  */
-export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
-  !["help", "version", "completion"].includes(flag) && !("hasVariable" in definition);
+export const hasEnvironmentVariable = (
+  { variableFlags }: Command,
+  flag: string,
+  definition: ArgDef,
+): boolean =>
+  !["help", "version", "completion"].includes(flag) &&
+  !("hasVariable" in definition) &&
+  (variableFlags?.includes(flag) ?? true);
 
 /**
  * A flag's `variableNeeds` names a boolean flag that is defined before it. Unless that flag is on,
@@ -297,7 +323,9 @@ function findEnvironmentFlags(
   environment: Environment,
 ): readonly GivenFlag[] {
   const find = (name: string, definition: ArgDef, source: string): readonly GivenFlag[] => {
-    const value = hasEnvironmentVariable(name, definition) ? (environment[source] ?? "") : "";
+    const value = hasEnvironmentVariable(command, name, definition)
+      ? (environment[source] ?? "")
+      : "";
     const isOverridden = (formats.includes(name) ? formats : [name]).some((flag) =>
       commandLineFlags.has(flag),
     );

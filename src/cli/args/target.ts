@@ -3,8 +3,8 @@
  * connection/cluster-search.ts) and load the client's key.
  */
 
+import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { addressVariables } from "../../base/command-line.ts";
 import type { Suggestion } from "../../base/error.ts";
 import type { ClientMachine, ClientTarget } from "../../connection/client.ts";
 import {
@@ -16,7 +16,7 @@ import {
   relayedMachine,
   resolveCluster,
 } from "../../connection/cluster-search.ts";
-import { readClusterFile } from "../../devcluster/cluster-file.ts";
+import { clusterFilePath, readClusterFile } from "../../devcluster/cluster-file.ts";
 import { type FolderNode, findFolderNode } from "../../embedded/sharing/folder-client.ts";
 import { readJournalCluster } from "../../platform/journal-cluster.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
@@ -87,7 +87,8 @@ export type Target = FoundCluster & {
 
 /**
  * Finds the cluster selected by the flags, the environment and the data folder. The environment
- * variables RUSTY_BOAT_NODES and RUSTY_BOAT_URL are used only for commands that accept `--nodes`.
+ * variables RUSTY_BOAT_NODES and RUSTY_BOAT_URL are used only for commands that accept `--nodes`,
+ * and only if `--data` does not select the cluster.
  */
 export const resolveTarget = (
   args: TargetFlags,
@@ -96,9 +97,24 @@ export const resolveTarget = (
 
 type Variables = Readonly<Record<string, string | undefined>>;
 
-/** Returns the variables that are set and take precedence over `--data`, strongest first. */
-export const addressVariablesIn = (variables: Variables): readonly string[] =>
-  addressVariables.filter((name) => readVariable(variables, name) !== undefined);
+export const hasAddressVariable = (variables: Variables): boolean =>
+  ["RUSTY_BOAT_NODES", "RUSTY_BOAT_URL"].some(
+    (name) => readVariable(variables, name) !== undefined,
+  );
+
+/**
+ * Returns whether `--data` on the command line selects the cluster, so that the address variables do
+ * not apply. The exception is a folder without a cluster that supplies the command's secret. Any
+ * other folder without a cluster causes an error, because its path is probably mistyped.
+ */
+export function isSelectedByFolder(args: TargetFlags): boolean {
+  if (args.dataSource !== "--data") return false;
+  const folder = resolve(args.data);
+  const suppliesSecret = args["secret-file"] === undefined && findSecretFile(folder) !== null;
+  return (
+    !suppliesSecret || existsSync(clusterFilePath(folder)) || readJournalCluster(folder) !== null
+  );
+}
 
 /** The default timeout of `status` is meant for a node's response, and is too short for DNS. */
 const defaultLookupMsMin = 5000;
@@ -118,7 +134,10 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
         : { source: "--nodes", list: nodes },
       {
         source: "RUSTY_BOAT_URL",
-        list: "nodes" in args ? readVariable(variables, "RUSTY_BOAT_URL") : undefined,
+        list:
+          "nodes" in args && !isSelectedByFolder(args)
+            ? readVariable(variables, "RUSTY_BOAT_URL")
+            : undefined,
       },
     ],
     dataFolder,

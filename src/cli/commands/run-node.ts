@@ -21,12 +21,12 @@ import { warnIfOnlyOnLoopback } from "../../node/surroundings.ts";
 import { isPipedInput } from "../../platform/input-file.ts";
 import { hostToReach } from "../../platform/local-hosts.ts";
 import { isInContainer } from "../../platform/resources.ts";
-import { addressVariablesIn } from "../args/target.ts";
+import { hasAddressVariable } from "../args/target.ts";
 import { withClusterFlags } from "../output/format-error.ts";
 import { formatSnapshot } from "../output/node-snapshot.ts";
 import type { Colors } from "../output/output.ts";
 import { defaultColumns } from "../output/sexpr-printer.ts";
-import { duplicateSignalMs } from "../signals.ts";
+import { duplicateSignalMs, recordInterrupt } from "../signals.ts";
 
 /**
  * Runs a node and resolves once the node has stopped. The node stops on SIGTERM or SIGINT, or when
@@ -55,7 +55,10 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
     ...gateways.flatMap(({ problem }) => problem ?? []),
   ];
   process.on("SIGTERM", () => stop(true));
-  process.on("SIGINT", () => stop(true));
+  process.on("SIGINT", () => {
+    if (!isSupervised) recordInterrupt();
+    stop(true);
+  });
   const screen = { columns: process.stderr.columns || defaultColumns, colors };
   process.on("SIGUSR1", () => log.print(formatSnapshot(node.describe(), screen)));
   if (process.send !== undefined) {
@@ -86,12 +89,13 @@ export function withCompleteCommands(log: Logger, config: NodeConfig): Logger {
   const { listen, dataFolder: data, secretFile, isSupervised } = config;
   const nodes = formatAddress({ ...listen, host: hostToReach(listen.host) });
   const secret = secretFile && (isPipedInput(secretFile) ? "FILE" : resolve(secretFile));
-  const flags = isSupervised ? { data } : { data, nodes, "secret-file": secret ?? undefined };
-  const variables = addressVariablesIn(process.env);
+  const flags = isSupervised
+    ? { data, dataSource: hasAddressVariable(process.env) ? "--data" : null }
+    : { data, nodes, "secret-file": secret ?? undefined };
   return {
     print: log.print,
-    info: (message) => log.info(withClusterFlags(message, flags, variables)),
-    warn: (message) => log.warn(withClusterFlags(message, flags, variables)),
+    info: (message) => log.info(withClusterFlags(message, flags)),
+    warn: (message) => log.warn(withClusterFlags(message, flags)),
   };
 }
 

@@ -11,7 +11,6 @@ import {
   formatCommand,
   formatOptions,
   joinOptions,
-  withoutVariables,
 } from "../../base/command-line.ts";
 import {
   appliedState,
@@ -52,16 +51,9 @@ export function toOperatorError(error: unknown): OperatorError {
 
 const defaultTarget: TargetFlags = { data: "data" };
 
-type Overrides = {
-  /** The environment variables that take precedence over `--data`. */
-  readonly addressVariables?: readonly string[];
-  /** True if the failed command has obeyed these variables too. */
-  readonly acceptsNodes?: boolean;
-};
-
 export function formatError(
   { details }: OperatorError,
-  options: Overrides & {
+  options: {
     readonly format: Format;
     readonly colors: Colors;
     readonly columns?: number;
@@ -76,7 +68,7 @@ export function formatError(
   const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
   const suggestions = details.suggestions
     .flatMap(withPlainNodes)
-    .map((item) => hideKeys(formatSuggestion(item, target, options)));
+    .map((item) => hideKeys(formatSuggestion(item, target)));
   const result = {
     text: () => formatText(details, suggestions, colors, options.columns ?? unlimited),
     json: () => withOldFields({ error: errorJson(details, suggestions) }),
@@ -150,22 +142,14 @@ function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
  * Formats a suggestion, adding the flags with which the failed command selected its cluster.
  * Arguments that look like flags are placed after `--`.
  */
-function formatSuggestion(
-  suggestion: Suggestion,
-  target: TargetFlags,
-  { addressVariables = [], acceptsNodes }: Overrides,
-): string {
-  const ignored = acceptsNodes === true ? [] : addressVariables;
-  if (typeof suggestion === "string") return withClusterFlags(suggestion, target, ignored);
-  if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target, ignored);
+function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
+  if (typeof suggestion === "string") return withClusterFlags(suggestion, target);
+  if ("commandLine" in suggestion) return withClusterFlags(suggestion.commandLine, target);
   const { purpose, command, args = [], dataFiles = [], options = {} } = suggestion;
   const inherited = "data" in options ? [] : clusterFlags(command, target, options);
   const flags = [...inherited, ...formatOptions(options)];
   const words = [...dataFiles.map((name) => join(target.data, name)), ...args];
-  const line = withoutVariables(
-    formatCommand(command, { args: words, flags }),
-    "data" in options ? addressVariables : ignored,
-  );
+  const line = formatCommand(command, { args: words, flags });
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
@@ -173,15 +157,8 @@ function formatSuggestion(
  * Finds the commands that are enclosed in backticks in `text`, and adds the cluster selection flags
  * to each one.
  */
-export const withClusterFlags = (
-  text: string,
-  target: TargetFlags,
-  unsetVariables: readonly string[] = [],
-): string =>
-  formatReferences(text, {
-    clusterFlags: (command) => clusterFlags(command, target),
-    unsetVariables: () => unsetVariables,
-  });
+export const withClusterFlags = (text: string, target: TargetFlags): string =>
+  formatReferences(text, { clusterFlags: (command) => clusterFlags(command, target) });
 
 /** Formats advice for a terminal, and adds the cluster selection flags to its commands. */
 export const formatAdviceFor = (advice: Advice, target: TargetFlags): string =>
@@ -229,7 +206,11 @@ function inheritedValue(name: InheritedFlag, command: string, target: FailedFlag
   // The `node` command has `--listen` instead of `--nodes`. Its own node has just stopped.
   if (name === "nodes" && target.listen !== undefined) return "MEMBER:PORT";
   if (typeof value !== "string") return null;
-  if (name === "data") return resolve(value) === resolve(defaultTarget.data) ? null : value;
+  if (name === "data") {
+    // Even the default folder matters if it overrides the addresses in the environment.
+    const isDefault = resolve(value) === resolve(defaultTarget.data);
+    return isDefault && target.dataSource !== "--data" ? null : value;
+  }
   const strongerKey = strongerKeys.find(([pattern]) => pattern.test(command))?.[1];
   if (name === "secret-file" && strongerKey !== undefined) {
     const findsSecret = target.nodes === undefined && findSecretFile(target.data) !== null;

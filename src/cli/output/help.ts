@@ -37,12 +37,23 @@ export async function formatHelp(command: NamedCommand, layout: Layout): Promise
     section(layout, "Usage", [[usageLine(command, ["[FLAGS]"]), ""]]),
     ...tasks.map(({ title, rows }) => section(layout, title, rows, commandRows)),
     section(layout, "Arguments", argumentRows(command)),
-    section(layout, "Flags", flagRows(flags.filter((flag) => !selectsCluster(flag)))),
+    section(
+      layout,
+      "Flags",
+      flagRows(
+        command,
+        flags.filter((flag) => !selectsCluster(flag)),
+      ),
+    ),
     section(layout, "Examples", Object.entries(command.examples)),
-    section(layout, "Flags that select the cluster", flagRows(flags.filter(selectsCluster))),
+    section(
+      layout,
+      "Flags that select the cluster",
+      flagRows(command, flags.filter(selectsCluster)),
+    ),
     command.name.includes(" ")
       ? paragraph("Global flags: --json --sexpr --data --color (see rusty-boat --help)")
-      : section(layout, "Global flags", flagRows(flagsOf(globalArgs))),
+      : section(layout, "Global flags", flagRows(command, flagsOf(globalArgs))),
     command.commands === null
       ? ""
       : paragraph(`For help on a command, run: ${command.name} COMMAND --help`),
@@ -124,11 +135,13 @@ function argumentRows(command: Command): Row[] {
   return rows;
 }
 
-function flagRows(flags: readonly Flag[]): Row[] {
+function flagRows(command: Command, flags: readonly Flag[]): Row[] {
   const rows: Row[] = [];
   for (const [name, definition] of flags) {
     const short = aliases(definition).map((alias) => `-${alias}, `);
-    const notes = hasEnvironmentVariable(name, definition) ? [environmentVariable(name)] : [];
+    const notes = hasEnvironmentVariable(command, name, definition)
+      ? [environmentVariable(name)]
+      : [];
     rows.push([
       `${short.join("")}--${name}${valueHint(name, definition)}`,
       describeArgument(definition, notes),

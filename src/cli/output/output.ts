@@ -142,6 +142,8 @@ export class Output {
     try {
       await writeAndFlush(this.#sink, bytes);
     } catch (error) {
+      // At the prompt, the sink is another `Output`.
+      if (error instanceof BrokenPipe) throw error;
       throw errorCode(error) === "EPIPE" ? new BrokenPipe("stdout is closed") : outputError(error);
     }
   }

@@ -22,7 +22,7 @@ import {
 } from "../command.ts";
 import { clientTasks } from "../commands/client/client-commands.ts";
 import type { ClientContext } from "../commands/client/connection.ts";
-import { clientArgs } from "../commands/client/context.ts";
+import { clientArgs, variableFlags } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";
 import { shorten } from "../output/format-values.ts";
 import { BrokenPipe, type OutputSink } from "../output/output.ts";
@@ -38,7 +38,7 @@ type LineResult =
    * number to the error.
    */
   | { readonly kind: "malformed"; readonly reason: string }
-  /** The line was `.exit`, or stdout is closed. */
+  /** The line was `.exit`. */
   | { readonly kind: "exit" };
 
 export class LineRunner {
@@ -61,13 +61,12 @@ export class LineRunner {
     };
   }
 
-  /** Runs a line. `lineNumber` is given if the line comes from a script. */
-  async run(text: string, lineNumber?: number): Promise<LineResult> {
-    const result = await this.#execute(text, lineNumber);
-    return this.#isStdoutClosed ? { kind: "exit" } : result;
+  /** Whether a command has found that the reader of stdout has closed the pipe. */
+  get isStdoutClosed(): boolean {
+    return this.#isStdoutClosed;
   }
 
-  async #execute(text: string, lineNumber?: number): Promise<LineResult> {
+  async run(text: string): Promise<LineResult> {
     const line = parseLine(text);
     const { isStdinTerminal } = this.#context;
     if (isStdinTerminal && endsWithBracket(text)) return { kind: "unfinished" };
@@ -78,9 +77,11 @@ export class LineRunner {
       case "unfinished":
       case "open-quote":
         return { kind: "unfinished" };
-      case "words":
-        if (lineNumber !== undefined) await this.#warnOfHashKey(line, lineNumber);
+      case "words": {
+        const reason = isStdinTerminal ? null : await this.#findHashKey(line);
+        if (reason !== null) return { kind: "malformed", reason };
         return { kind: "completed", exit: await this.#runCommand(promptCommands, line.words) };
+      }
       case "builtin":
         if (line.builtin === "exit") return { kind: "exit" };
         return { kind: "completed", exit: await this.#runCommand(promptCommands, ["--help"]) };
@@ -93,23 +94,24 @@ export class LineRunner {
     return { kind: "completed", exit: await this.#runCommand(expressionCommand, ["--", text]) };
   }
 
-  /** Warns if text that looks like a trailing comment is used as a key. */
-  async #warnOfHashKey(
-    { words, hashWords }: Extract<PromptLine, { kind: "words" }>,
-    lineNumber: number,
-  ): Promise<void> {
-    if (hashWords === undefined) return;
-    const { aliases, messages } = this.#context;
+  /** Returns the reason to reject a line in which a trailing comment would be used as a key. */
+  async #findHashKey({
+    words,
+    hashWords,
+  }: Extract<PromptLine, { kind: "words" }>): Promise<string | null> {
+    if (hashWords === undefined) return null;
+    const { aliases } = this.#context;
     const line = await parseCommandLine(promptCommands, words, this.#environment, aliases);
     const key = keysOf(line).find((word) => hashWords.includes(word));
-    if (key === undefined) return;
-    await messages.printLine(
-      `warning: line ${lineNumber}: ${JSON.stringify(shorten(key, shownCharactersMax))} is used as a key; put a comment on its own line, or quote the key`,
-    );
+    if (key === undefined) return null;
+    return `${JSON.stringify(shorten(key, shownCharactersMax))} would be used as a key; put a comment on its own line, or quote the key`;
   }
 
   #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
     const { output, messages, isStdinTerminal, aliases, columns } = this.#context;
+    // A folder overrides the address variables only as a flag.
+    const { commandLineFlags } = this.#context.line;
+    const data = commandLineFlags.has("nodes") ? undefined : commandLineFlags.get("data");
     const stdout: OutputSink = {
       write: (bytes) => this.#trackClosedPipe(() => output.write(bytes)),
       flush: () => this.#trackClosedPipe(() => output.flush()),
@@ -119,7 +121,7 @@ export class LineRunner {
       flush: () => undefined,
     };
     return runCommandLine(root, {
-      argv: words,
+      argv: data === undefined ? words : [`--data=${data}`, ...words],
       environment: this.#environment,
       aliases,
       client: this.#client,
@@ -169,6 +171,7 @@ const promptCommands = named(
       ".exit": "same as Ctrl-D; Ctrl-C cancels the running command",
     },
     tasks: clientTasks,
+    variableFlags,
   }),
 );
 

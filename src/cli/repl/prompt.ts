@@ -49,7 +49,7 @@ export const promptCommand = command({
         return runTerminal({ connection, context, client: shared, dataFolder: call.args.data });
       }
       const lines = untilInterrupted(connection, splitLines(readText(stdinOf(call, "the prompt"))));
-      return runScript(new LineRunner(context, shared), lines, context);
+      return runScript(new LineRunner(context, shared), lines);
     }),
 });
 

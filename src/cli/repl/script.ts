@@ -1,8 +1,8 @@
 /** Runs commands from a file or pipe, one per line. */
-import { exitCodes } from "../../base/error.ts";
-import type { CommandContext, CommandExit } from "../command.ts";
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import type { CommandExit } from "../command.ts";
 import type { LineRunner } from "./line-runner.ts";
-import { endsWithBracket, invalidLineError } from "./parse-line.ts";
+import { endsWithBracket, invalidLineError, parseLine } from "./parse-line.ts";
 
 /**
  * The maximum length of a line. It is enough for a key and a value of 1.5 MiB each, even if every
@@ -10,20 +10,20 @@ import { endsWithBracket, invalidLineError } from "./parse-line.ts";
  */
 const lineCharactersMax = 20 << 20;
 
-/** Runs each line in turn. Stops at the first command that fails, and returns its exit code. */
+/**
+ * Runs each line in turn. Stops at the first command that fails, and returns its exit code. Each
+ * command flushes its output, so the process that feeds the commands can wait for each result.
+ */
 export async function runScript(
   commands: LineRunner,
   lines: AsyncIterable<string>,
-  { output }: CommandContext,
 ): Promise<CommandExit> {
   let unfinished = "";
   let lineNumber = 1;
   for await (const line of joinBrackets(lines)) {
     const text = unfinished + line;
-    const result = await commands.run(text, lineNumber);
-    // The output is flushed after every command, because the process that feeds the commands may
-    // wait for each result before sending the next line.
-    await output.flush();
+    if (commands.isStdoutClosed && hasCommand(text)) throw closedPipeError(lineNumber);
+    const result = await commands.run(text);
     if (result.kind === "exit") return exitCodes.ok;
     if (result.kind === "malformed") throw invalidLineError(result.reason, lineNumber);
     if (result.kind === "completed" && result.exit !== exitCodes.ok) return result.exit;
@@ -33,6 +33,21 @@ export async function runScript(
   if (unfinished === "") return exitCodes.ok;
   throw invalidLineError("the input ends in the middle of a command", lineNumber);
 }
+
+function hasCommand(text: string): boolean {
+  const line = parseLine(text);
+  return line.kind !== "empty" && !(line.kind === "builtin" && line.builtin === "exit");
+}
+
+const closedPipeError = (lineNumber: number): OperatorError =>
+  new OperatorError({
+    code: "stdout-failed",
+    message: `the script stopped before line ${lineNumber}`,
+    reason: "the program that reads its output has closed the pipe",
+    suggestions: ["run the remaining lines, and redirect stdout to a file"],
+    exitCode: exitCodes.environment,
+    effect: "only the earlier lines were run",
+  });
 
 /**
  * Joins a line that ends in a lone `{` or `[` with the next line, if the next line looks like JSON.

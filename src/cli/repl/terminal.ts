@@ -26,7 +26,13 @@ import { clientCommands } from "../commands/client/client-commands.ts";
 import type { ClientContext, CommandConnection } from "../commands/client/connection.ts";
 import { escapeControl } from "../output/format-values.ts";
 import type { Messages } from "../output/output.ts";
-import { createInterruption, type SignalName, Signals, signalExitCode } from "../signals.ts";
+import {
+  createInterruption,
+  dismissInterrupt,
+  type SignalName,
+  Signals,
+  signalExitCode,
+} from "../signals.ts";
 import { LineRunner } from "./line-runner.ts";
 import { toOneLine } from "./parse-line.ts";
 
@@ -51,6 +57,8 @@ export async function runTerminal(options: TerminalOptions): Promise<CommandExit
   void forwardSignals(signals, prompt);
   const exit = await prompt.ended;
   signals.close();
+  // At the prompt, Ctrl-C cancels only one command.
+  dismissInterrupt();
   prompt.close();
   return exit;
 }
@@ -148,7 +156,7 @@ class Prompt {
       this.#interruption = createInterruption();
       const text = this.#unfinished + this.#pendingLines.shift();
       const result = await this.#commands.run(text);
-      if (result.kind === "exit") return this.#end(exitCodes.ok);
+      if (result.kind === "exit" || this.#commands.isStdoutClosed) return this.#end(exitCodes.ok);
       if (result.kind === "completed") this.#addToHistory(text);
       this.#unfinished = result.kind === "unfinished" ? `${text}\n` : "";
     }

@@ -249,7 +249,7 @@ export class NodeBackup {
       checked,
       target,
       signal,
-      log: (entry) => log({ ...entry, message: withDataFlag(entry.message, folder, process.env) }),
+      log: (entry) => log({ ...entry, message: withDataFlag(entry.message, folder) }),
     });
     this.#noteChecked(await this.#node.status());
   }

@@ -102,6 +102,9 @@ test("a named key can be created, used, reissued after a secret rotation, and re
     if (content === null) continue;
     expect(content.includes(bytes) || content.includes(bytes, 0, "hex"), name).toBe(false);
   }
+  const secret = readFileSync(cluster.secretFile, "utf8");
+  expect((await run("cluster", "rotate-secret")).stderr).toContain("error[not-confirmed]");
+  expect(readFileSync(cluster.secretFile, "utf8")).toBe(secret);
   const warning = /warning: removing the old secret invalidates \d named keys?: billing/;
   const onTerminal = async (answer: string) => {
     let screen = "";
@@ -118,7 +121,9 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   };
   expect(await onTerminal("\r")).toEqual({ exit: 1, screen: expect.stringMatching(warning) });
   expect(await listed()).toEndWith("old-secret");
-  expect((await run("cluster", "rotate-secret")).stderr).toMatch(warning);
+  expect((await run("cluster", "rotate-secret")).stderr).toContain("error[not-confirmed]");
+  expect(await listed()).toEndWith("old-secret");
+  expect((await run("cluster", "rotate-secret", "--yes")).stderr).toMatch(warning);
   expect(await listed()).toEndWith("secret-replaced");
   expect((await asKey("get", "billing/1", "--timeout", "5s")).stderr).toContain(
     "cluster key reissue billing",

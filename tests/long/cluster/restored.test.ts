@@ -105,7 +105,7 @@ test("a node refuses to start from copied files, but a whole cluster folder can 
     "a renamed cluster folder works as is, and a copied folder works after --accept-copied-data",
     async () => {
       client.close();
-      expect(await cluster.interrupt()).toBe(0);
+      expect(await cluster.interrupt()).toBe(130);
       const [renamed, copy] = [join(parentFolder, "renamed"), join(parentFolder, "copy")];
       renameSync(cluster.folder, renamed);
       const first = await RealCluster.up({

@@ -107,6 +107,13 @@ describe("role keys", () => {
   });
 });
 
+test("`rotate-secret` leaves the secret file of another cluster alone", async () => {
+  const [other, text] = [join(folder, "other-secret"), `peer:${"5a".repeat(32)}\n`];
+  writeFileSync(other, text, { mode: 0o600 });
+  expect(await run(other, "cluster", "rotate-secret", "--yes")).toBe("wrong-secret");
+  expect(readFileSync(other, "utf8")).toBe(text);
+});
+
 test("the secret can be rotated under load without an election, even if the rotation stops halfway", async () => {
   const oldKey = await keyFile("client");
   const client = await cluster.client();

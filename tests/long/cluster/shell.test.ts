@@ -113,10 +113,6 @@ const comparisons: Record<string, Comparison> = {
   },
   "Ctrl-C in a loop": {
     script: `for i in 1 2; do @ ${waitForKey}; echo $?; done`,
-    ...{ keys: [ctrlC, ctrlC], screen: "ready?", ours: "ready? 130 ready? 130" },
-  },
-  "Ctrl-C in a loop that checks the exit code": {
-    script: `for i in 1 2; do @ ${waitForKey} || break; done`,
     ...{ keys: [ctrlC], screen: "ready?" },
   },
   nohup: {

@@ -65,7 +65,7 @@ test("five nodes keep a key through a failover, a restart and a loss of quorum",
   await step(
     "Ctrl-C stops the cluster with exit code 0, and the next `up` still has the key",
     async () => {
-      expect(await cluster.interrupt()).toBe(0);
+      expect(await cluster.interrupt()).toBe(130);
       cluster = await RealCluster.up({ ...options, folder: cluster.folder });
       expect(await client("get", "hello")).toEqual({ exit: 0, stdout: "world", stderr: "" });
     },

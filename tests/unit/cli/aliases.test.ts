@@ -23,14 +23,10 @@ describe("flags from earlier releases", () => {
   test.each<[string, Environment, Record<string, string>]>([
     ["client put k v --if-rev 3", {}, { "if-revision": "3" }],
     ["client get k --no-rev", { RUSTY_BOAT_REVISION: "1" }, { revision: "false" }],
-    ["client put k v", { RUSTY_BOAT_IF_REV: "3" }, { "if-revision": "3" }],
-    [
-      "client put k v",
-      { RUSTY_BOAT_IF_REV: "3", RUSTY_BOAT_IF_REVISION: "4" },
-      { "if-revision": "4" },
-    ],
+    ["client put k v", { RUSTY_BOAT_IF_REV: "3" }, {}],
+    ["cluster recover", { RUSTY_BOAT_NODES: "3", RUSTY_BOAT_SIZE: "4" }, { size: "4" }],
     ["client put k v --if-revision 4", { RUSTY_BOAT_IF_REV: "3" }, { "if-revision": "4" }],
-    ["client import f", { RUSTY_BOAT_SKIP: "3" }, { skip: "3" }],
+    ["client import f", { RUSTY_BOAT_SKIP: "3" }, {}],
     ["cluster recover", { RUSTY_BOAT_NODES: "3" }, { size: "3" }],
     ["cluster recover", { RUSTY_BOAT_NODES: "127.0.0.1:7101" }, {}],
     ["cluster add", { RUSTY_BOAT_NODES: "127.0.0.1:7101" }, {}],

@@ -300,20 +300,31 @@ test("a signal interrupts a request that has not been accepted, and the exit cod
   });
 });
 
-test("a flag on the command line overrides the environment instead of conflicting with it", async () => {
+test("variables set a client command's connection and output, but not its operation", async () => {
   const cluster = new FakeCluster();
   const environment = {
     RUSTY_BOAT_STALE: "1",
     RUSTY_BOAT_STDIN: "1",
     RUSTY_BOAT_IF_ABSENT: "1",
     RUSTY_BOAT_SECONDS: "60",
+    RUSTY_BOAT_TTL: "5s",
+    RUSTY_BOAT_YES: "1",
+    RUSTY_BOAT_JSON: "1",
   };
-  const setting = { cluster, environment, stdin: "from stdin" };
-  expect((await client(["put", "k", "typed", "--if-revision", "0"], setting)).exit).toBe(0);
-  expect((await client(["get", "k", "--logged"], setting)).stdout).toBe("typed");
-  expect(cluster.requests.at(-1)?.consistency).toBe("logged");
-  expect((await client(["put", "l"], setting)).exit).toBe(0);
-  expect((await client(["get", "l"], setting)).stdout).toBe("from stdin");
-  expect(cluster.requests.at(-1)?.consistency).toBe("stale");
+  const setting = { cluster, environment, stdin: "put k again\n" };
+  expect((await client(["put", "l"], setting)).exit).toBe(2);
+  for (const words of [["put", "k", "typed"], []])
+    expect(JSON.parse((await client(words, setting)).stdout)).not.toHaveProperty("lease");
+  expect(JSON.parse((await client(["get", "k"], setting)).stdout).value).toBe("again");
+  expect(cluster.requests.at(-1)?.consistency).not.toBe("stale");
+  expect((await client(["del", "--prefix", ""], setting)).error.code).toBe("not-confirmed");
+  const { stdout: help } = await client(["queue", "add", "--help"]);
+  expect(
+    help
+      .match(/RUSTY_BOAT_\w+/g)
+      .toSorted()
+      .join()
+      .replaceAll("RUSTY_BOAT_", ""),
+  ).toBe("CLUSTER_ID,NODES,SECRET_FILE,TIMEOUT");
   expect((await client(["bench", "--ops", "5"], setting)).exit).toBe(0);
 });

@@ -137,6 +137,17 @@ describe("client lease", () => {
     }
   });
 
+  test("keep-alive refuses a key's own TTL, and the suggested `expire` extends it", async () => {
+    const cluster = await clusterAfter(["put", "a", "1", "--ttl", "30s"]);
+    const { error } = await client(["lease", "keep-alive", "2", "--json"], { cluster });
+    expect(error).toMatchObject({ code: "lease-is-ttl", applied: "no" });
+    expect((await client([], { cluster, stdin: "(lease-keep-alive 2)" })).exit).toBe(1);
+    const unknown = await client(["lease", "keep-alive", "1", "--json"], { cluster });
+    expect(unknown.error.code).toBe("no-such-lease");
+    const words = /rusty-boat client ([\w -]+)/.exec(JSON.stringify(error))[1].replace("KEY", "a");
+    expect((await client(words.split(" "), { cluster })).stdout).toContain("expires in 30s");
+  });
+
   test("ls prints the remaining time of each lease", async () => {
     const cluster = await clusterAfter(
       ["lease", "grant", "30s"],

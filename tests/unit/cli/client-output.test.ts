@@ -154,8 +154,33 @@ test("del --prefix atomically deletes all keys in the range and prints their cou
   const none = await client(["del", "--prefix", "u/", "--json"], { cluster });
   expect(JSON.parse(none.stdout)).toMatchObject({ ok: true, keys: 0, revision: 9 });
   expect((await client(["ls"], { cluster })).stdout).toBe("a\nv\n");
-  const expression = await client([], { cluster, stdin: '(delete-range "" (to "b"))' });
+  const expression = await client([], { cluster, stdin: '(delete-range "" (from "a") (to "b"))' });
   expect(expression.stdout).toStartWith("ok  1 key deleted");
+});
+
+test.each([
+  [["del", "--prefix", ""]],
+  [["del", "--prefix", "", "--in-parts"]],
+  [["del", "--prefix", "", "--to", "b"]],
+  [["del", "--prefix", "", "--from", "a"]],
+  [["txn", '(delete-range "")']],
+  [["txn", '(if (exists "b") (get "b") (do (delete-range "")))']],
+])("%j deletes nothing without a confirmation", async (words) => {
+  const cluster = await clusterWith({ a: "1" });
+  expect((await client([...words, "--json"], { cluster })).error.code).toBe("not-confirmed");
+  const script = await client([], { cluster, stdin: '(delete-range "")' });
+  expect([script.exit, script.stderr]).toEqual([1, expect.stringContaining("`txn`, with --yes")]);
+  expect(cluster.store.keys.size).toBe(1);
+  expect((await client([...words, "--yes"], { cluster })).exit).toBe(0);
+  expect(cluster.store.keys.size).toBe(0);
+});
+
+test("put prints only the size of a value from stdin or a file", async () => {
+  const cluster = await clusterWith({ k: "1" });
+  for (const flags of [["--stdin"], ["--stdin", "--keep-lease"], ["--file", import.meta.path]]) {
+    const { stdout } = await client(["put", "k", ...flags], { cluster, stdin: "hunter2" });
+    expect(stdout).toMatch(/^ok {2}k = \(\d+ bytes\) {2}\(revision/);
+  }
 });
 
 test("del deletes nothing if given neither or both of a key and --prefix, or if the range is too large", async () => {
@@ -170,7 +195,7 @@ test("del deletes nothing if given neither or both of a key and --prefix, or if 
     expect((await client(["del", ...flags], { cluster })).exit).toBe(2);
   }
   for (let at = 0; at < storeLimits.rangeKeysMax; at++) cluster.write(`k${at}`, "v");
-  const { exit, error } = await client(["del", "--prefix", "", "--json"], { cluster });
+  const { exit, error } = await client(["del", "--prefix", "", "--yes", "--json"], { cluster });
   expect({ exit, code: error["code"] }).toEqual({ exit: 1, code: "too-many-keys" });
   expect(cluster.store.keys.size).toBe(storeLimits.rangeKeysMax + 1);
 });

@@ -312,3 +312,36 @@ describe("the input history", () => {
     broken.add("get b");
   });
 });
+
+test.each([
+  ["put a 1\nput b 2\n", 7],
+  ["put a 1\n(put\n", 7],
+  ["put a 1\n\n# done\n", 0],
+  ["put a 1\n.exit\nput b 2\n", 0],
+])("if stdout is closed, the script %j exits with %d", async (stdin, exit) => {
+  const cluster = new FakeCluster();
+  const result = await client([], { cluster, stdin, isStdoutClosed: true });
+  expect([result.exit, result.stderr === "", cluster.store.keys.size]).toEqual([
+    exit,
+    exit === 0,
+    1,
+  ]);
+});
+
+test("a closed stdout does not turn a negative answer into a success", async () => {
+  const cluster = new FakeCluster();
+  cluster.write("a", "1");
+  expect((await client(["outcome", "1-2"], { cluster, isStdoutClosed: true })).exit).toBe(1);
+});
+
+test("the lines of a script inherit a --data that overrides the address variables", async () => {
+  const environment = { RUSTY_BOAT_NODES: "db:1" };
+  for (const flags of [
+    ["--data", "d"],
+    ["--data", "d", "--nodes", "db:2"],
+  ])
+    expect(await client(flags, { environment, stdin: 'put a 1\n(get "a")\n' })).toMatchObject({
+      exit: 0,
+      stderr: "",
+    });
+});

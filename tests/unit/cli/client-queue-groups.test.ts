@@ -214,16 +214,15 @@ test.each([
   expect(confirm).toHaveBeenLastCalledWith(`Delete ${what}?`);
 });
 
-test("retry and discard respect --group, and a plain `discard --all` does not ask for confirmation, even on a terminal", async () => {
+test("retry and discard respect --group, and `discard --all` needs a confirmation", async () => {
   const { queue, run } = await flood();
   const worker = await queue.work(() => Promise.reject(new PermanentError()), { onError() {} });
   await t.cluster.advance(500);
   await worker.stop();
   expect((await run("discard hooks --all --group acme")).exit).toBe(1);
   expect((await run("retry hooks --group acme")).stdout).toBe("ok  3 jobs retried\n");
-  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
-  using _answer = spyOn(questions, "confirm").mockResolvedValue(false);
-  expect((await run("discard hooks --all")).stdout).toBe("ok  1 job discarded\n");
+  expect((await run("discard hooks --all")).stderr).toContain("error[not-confirmed]");
+  expect((await run("discard hooks --all --yes")).stdout).toBe("ok  1 job discarded\n");
 });
 
 test.each([

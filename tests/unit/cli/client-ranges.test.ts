@@ -26,7 +26,7 @@ test("del --in-parts deletes more keys than a single request can", async () => {
   expect([JSON.parse(stdout).keys, cluster.store.keys.size]).toEqual([1100, 1]);
 });
 
-test("incr accepts --ttl but ignores the RUSTY_BOAT_TTL variable that put and lock use", async () => {
+test("incr accepts --ttl but ignores the RUSTY_BOAT_TTL variable", async () => {
   const cluster = new FakeCluster();
   await client(["incr", "a"], { cluster, environment: { RUSTY_BOAT_TTL: "1m" } });
   await client(["incr", "b", "--ttl", "1m"], { cluster });

@@ -136,6 +136,8 @@ export type ClientTestOptions = {
   readonly stdin?: string | Uint8Array;
   readonly stdout?: "terminal" | "pipe";
   readonly stderr?: "terminal" | "pipe";
+  /** If true, every write to stdout fails as it does after the reader has exited. */
+  readonly isStdoutClosed?: boolean;
   readonly environment?: Readonly<Record<string, string>>;
   readonly connection?: Partial<CommandConnection>;
   readonly status?: readonly StatusResult[];
@@ -196,6 +198,10 @@ export async function client(
   options: ClientTestOptions = {},
 ): Promise<RunResult> {
   const stdout = new Sink();
+  if (options.isStdoutClosed)
+    stdout.write = (bytes) => {
+      if (bytes.length > 0) throw Object.assign(new Error("broken pipe"), { code: "EPIPE" });
+    };
   const stderr = new Sink();
   const exit = await runCommandLine(rootCommand, {
     client: createClientContext(options),

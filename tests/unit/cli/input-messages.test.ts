@@ -68,10 +68,10 @@ test.each([
   ["mput color #fff a#b 1", null],
   ["mput '#' 1 \"#a\" 2", null],
   ['put #x"00ff" 1', null],
-])("the script line `%s` runs, and warns about this key: %p", async (line, key) => {
+])("the script line `%s` is refused because of this key: %p", async (line, key) => {
   const { exit, stderr } = await client([], { stdin: `# a comment\n${line}\n` });
-  expect([exit, /warning: line 2: "(.*)" is used as a key/.exec(stderr)?.[1] ?? null]).toEqual([
-    0,
+  expect([exit, /"(.*)" would be used as a key/.exec(stderr)?.[1] ?? null]).toEqual([
+    key === null ? 0 : 2,
     key,
   ]);
 });

@@ -317,7 +317,7 @@ describe("inspect as a real process", () => {
     expect(await new Response(shell.stderr).text()).toBe("exit 0\n");
   });
 
-  posixTest("exits with code 130 on Ctrl-C", async () => {
+  posixTest("dies of SIGINT after Ctrl-C", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const args = [main, "inspect", folder.file("node1.log"), "--follow"];
     const child = Bun.spawn([process.execPath, ...args], { stdout: "pipe", stdin: "ignore" });
@@ -325,6 +325,6 @@ describe("inspect as a real process", () => {
     await reader.read();
     child.kill("SIGINT");
     await child.exited;
-    expect(child.exitCode ?? child.signalCode).toBe(130);
+    expect(child.signalCode).toBe("SIGINT");
   });
 });

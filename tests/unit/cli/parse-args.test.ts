@@ -234,13 +234,18 @@ describe("the environment", () => {
 
   test("node and cluster variables have the same meaning in every command", async () => {
     const meanings = new Set<string>();
-    const visit = async ({ args, commands }: Command): Promise<void> => {
+    const visit = async (
+      { args, commands, ...own }: Command,
+      inherited?: readonly string[],
+    ): Promise<void> => {
+      const variableFlags = own.variableFlags ?? inherited;
       for (const name of ["id", "nodes", "cluster-id", "secret-file", "timeout"]) {
+        if (variableFlags?.includes(name) === false) continue;
         const flag = args[name];
         if (flag !== undefined && flag.type !== "positional" && flag.hasVariable !== false)
           meanings.add(`${name} ${flag.valueHint}`);
       }
-      for (const load of Object.values(commands ?? {})) await visit(await load());
+      for (const load of Object.values(commands ?? {})) await visit(await load(), variableFlags);
     };
     await visit(rootCommand);
     expect([...meanings].sort()).toEqual([

@@ -1,7 +1,7 @@
 /** Tests that a suggested command names a queue and a group exactly, whatever they contain. */
 import { expect, test } from "bun:test";
 import { formatAdvice, shellQuote } from "../../../src/base/command-line.ts";
-import { completeCommand, withDataFlag } from "../../../src/base/data-flag.ts";
+import { withDataFlag } from "../../../src/base/data-flag.ts";
 import { splitAtCode } from "../../../src/base/references.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { wrapLine } from "../../../src/cli/output/layout.ts";
@@ -86,34 +86,6 @@ test("rewriting a message's flags and commands leaves the names in it alone", ()
     );
   }
 });
-
-test.each([
-  "cluster restore b",
-  "cluster upgrade",
-  "client del ls",
-  "client queue cancel show",
-  "client export",
-])(
-  "`%s` could do harm with another cluster, so it always unsets the address variables",
-  (command) => {
-    const line = `env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat ${command} --data d`;
-    expect(withDataFlag(`\`${command}\``, "d")).toBe(`\`${line}\``);
-    expect(completeCommand(`rusty-boat ${command}`, ["--data d"])).toBe(line);
-    expect(withDataFlag(`\`${command}\``, "C:\\d")).toStartWith("`rusty-boat");
-  },
-);
-
-test.each(["cluster doctor", "client lease ls", "client queue failed q"])(
-  "`%s` unsets only a variable that is known to be set",
-  (command) => {
-    const line = `rusty-boat ${command} --data d`;
-    expect(completeCommand(`rusty-boat ${command}`, ["--data d"])).toBe(line);
-    const environment = { RUSTY_BOAT_NODES: " ", RUSTY_BOAT_URL: "db:7101" };
-    expect(withDataFlag(`\`${command}\``, "d", environment)).toBe(
-      `\`env -u RUSTY_BOAT_URL ${line}\``,
-    );
-  },
-);
 
 test("no command is suggested for a name that a shell would cut short", () => {
   expect(formatAdvice(adviceFor("q", "acme\0x").remedy)).toStartWith("the library's `cancel`");

@@ -351,7 +351,7 @@ test("a node's suggestions are translated into calls and commands that an applic
     "  - open an empty folder with a new `id`, `join`, and this node's id as `replaces`",
     "  - to go on: call `open` again",
     "  - to check `data`: rusty-boat inspect /d/node1.log --json",
-    "  - env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster restore b --data /d",
+    "  - rusty-boat cluster restore b --data /d",
     "  - rusty-boat cluster status --data other",
   ]);
   expect(toBoatError({ kind: "bug", message: "m", stack: "s" }, "/d")).toMatchObject({

@@ -94,9 +94,7 @@ posixTest(
     ]);
     expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
       code: "level-too-low",
-      message: expect.stringContaining(
-        `\`env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster upgrade --data ${options.data}\``,
-      ),
+      message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
     });
     guest.close();
     await eventually("the level is raised", () => warnings.includes(raised) || null);

@@ -22,7 +22,7 @@ import {
   targetArgs,
 } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
-import type { CommandContext } from "../../command.ts";
+import { type CommandContext, globalArgs } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
 import type { ClientContext, CommandConnection } from "./connection.ts";
@@ -43,6 +43,12 @@ export const clientArgs = {
     { default: "5s" },
   ),
 } as const;
+
+/**
+ * Environment variables set only the connection and the output of a `client` command. A variable
+ * that is meant for one operation, such as RUSTY_BOAT_TTL for `lock`, would also change the others.
+ */
+export const variableFlags: readonly string[] = Object.keys({ ...globalArgs, ...clientArgs });
 
 /** The context, connection and timeout that all of a command's requests share. */
 export type OperationScope = {
@@ -65,6 +71,8 @@ export type OperationRequest = {
   readonly consistency?: ReadConsistency;
   /** The maximum staleness that a stale read accepts, in milliseconds. */
   readonly ageMsMax?: number | undefined;
+  /** If true, the result shows the size of the written value instead of the value. */
+  readonly hidesValue?: boolean;
   readonly onBehalfOf?: string;
   readonly pin?: StorePin;
   /**

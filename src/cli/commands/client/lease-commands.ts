@@ -16,8 +16,6 @@ const grantCommand = command({
   description: "Create a lease that expires after TTL unless it is renewed.",
   args: {
     ttl: argument("Time to live, like 30s", duration),
-    // If this flag were named `--id`, the RUSTY_BOAT_ID environment variable would set it. However,
-    // that variable already holds the node ID in a node's environment.
     lease: option("Lease id (default: generate one)", leaseId),
     ...writeArgs,
   },
@@ -42,7 +40,8 @@ const revokeCommand = command({
 });
 
 const keepAliveCommand = command({
-  description: "Renew a lease for its full TTL. Exit 1 if the lease does not exist.",
+  description:
+    "Renew a lease for its full TTL. Exit 1 if the lease does not exist, or is a key's own TTL.",
   args: leaseArgs,
   examples: { "rusty-boat client lease keep-alive 42": "" },
   run: (call) =>

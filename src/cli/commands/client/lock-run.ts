@@ -29,6 +29,7 @@ import { systemRandom } from "../../../platform/system.ts";
 import { isValidUtf8 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandExit, childExitCode } from "../../command.ts";
+import { dismissInterrupt, signalExitCode } from "../../signals.ts";
 import { warnOfNewStores } from "./connection.ts";
 import { clientOf, type OperationScope } from "./context.ts";
 import { type LockRunOptions, type LockRunResult, runWithLock } from "./lock-process.ts";
@@ -192,6 +193,9 @@ async function reportResult(
       `${name} could not be released: no node answered. Its lease expires in ${ttl}`,
     );
   }
+  // A command that has handled Ctrl-C, as psql does, decides the exit code as it would on its own.
+  if ("exit" in result && shellExitCode(result.exit) !== signalExitCode("SIGINT"))
+    dismissInterrupt();
   switch (result.kind) {
     case "ran":
       return childExitCode(shellExitCode(result.exit));

@@ -40,7 +40,7 @@ import { failedWithoutElse } from "./request-errors.ts";
  */
 export async function printReply(
   scope: OperationScope,
-  { operation, retryOf = null }: OperationRequest,
+  { operation, retryOf = null, hidesValue = false }: OperationRequest,
   { reply, term, ms, ageMs }: Committed,
   /** Fetches the store's revision, for writes whose reply does not include it. */
   readRevision: () => Promise<Revision | undefined>,
@@ -66,7 +66,7 @@ export async function printReply(
     return true;
   }
   const isComplete = operation.kind !== "txn" || !failedWithoutElse(operation, reply);
-  const effect = isComplete ? effectOf(operation, reply, output.colors) : null;
+  const effect = isComplete ? effectOf(operation, reply, output.colors, { hidesValue }) : null;
   if (effect === null) return false;
   // Replies to lease operations include a revision only for the benefit of etcd clients, so it is
   // not shown.
@@ -110,7 +110,12 @@ type Effect = {
  * Describes the effect of an operation. Returns null unless `reply` shows that `operation`
  * succeeded.
  */
-function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | null {
+function effectOf(
+  operation: Operation,
+  reply: Reply,
+  colors: Colors,
+  { hidesValue = false } = {},
+): Effect | null {
   const isKnownFromReply = true;
   const name = "key" in operation ? formatKey(operation.key) : "";
   const key = "key" in operation ? keyJson(operation.key) : "";
@@ -120,7 +125,9 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     case "cas": {
       if (reply.kind !== "written") return null;
       const { value } = operation;
-      const text = value === null ? `${name} keeps its value` : `${name} = ${formatValue(value)}`;
+      const describe = (bytes: Uint8Array): string =>
+        hidesValue ? `(${pluralize(bytes.length, "byte")})` : formatValue(bytes);
+      const text = value === null ? `${name} keeps its value` : `${name} = ${describe(value)}`;
       if (operation.kind === "cas")
         return { lines: [`${text}, was ${formatValue(operation.expected)}`], data: { key } };
       const { expiry } = operation;

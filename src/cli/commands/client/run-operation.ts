@@ -11,18 +11,28 @@ import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";
 import { type ClientFlags, type OperationScope, withConnection } from "./context.ts";
 import { sendDespiteRestore } from "./during-restore.ts";
+import { checkRenewable, confirmOpenRange } from "./operation-checks.ts";
 import { printReply } from "./print-results.ts";
 import { nameOf, replyError, requestError } from "./request-errors.ts";
 
 type RequestFlags = ClientFlags & { readonly "request-id"?: RequestId | undefined };
 
 /** Connects to the cluster, sends the operation and prints the reply. */
-export function runOperation(
+export async function runOperation(
   { args, context }: { readonly args: RequestFlags; readonly context: CommandContext },
   options: Omit<OperationRequest, "retryOf">,
 ): Promise<void> {
   const { "request-id": retryOf = null } = args;
+  const { operation } = options;
+  await confirmOpenRange(context, operation);
   return withConnection({ args, context }, async (scope) => {
+    // A retry must report the outcome of the first attempt, which has passed the check.
+    if (operation.kind === "lease-keep-alive" && retryOf === null)
+      await checkRenewable(
+        operation.lease,
+        async (lookup) =>
+          (await executeExpecting(scope, { operation: lookup }, "leases-listed")).reply,
+      );
     const request = { ...options, retryOf };
     const result = await execute(scope, request);
     if (!(await printReply(scope, request, result, () => readRevision(scope))))

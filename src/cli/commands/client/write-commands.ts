@@ -43,8 +43,10 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command } from "../../command.ts";
+import { yesArg } from "../../confirm.ts";
 import { pluralize, quoteKey, roundMs } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } from "./context.ts";
+import { confirmOpenRange } from "./operation-checks.ts";
 import { replyError } from "./request-errors.ts";
 import { execute, executeExpecting, runOperation } from "./run-operation.ts";
 
@@ -115,7 +117,8 @@ export const putCommand = command({
             value: content,
             expiry: keepsLease ? { kind: "keep" } : put.expiry,
           };
-    return runOperation(call, { operation });
+    // A value is often passed this way to keep it out of logs.
+    return runOperation(call, { operation, hidesValue: source !== "VALUE" });
   },
 });
 
@@ -174,6 +177,7 @@ export const deleteCommand = command({
     from: option("With --prefix: first key", keyType),
     to: option("With --prefix: end (exclusive)", rangeEndType),
     "in-parts": flag("With --prefix: delete any number of keys, in several steps if necessary"),
+    yes: yesArg,
     ...writeArgs,
   },
   examples: {
@@ -191,9 +195,11 @@ export const deleteCommand = command({
     }
     // Deleting a range requires --prefix, so that accidentally omitting KEY never deletes anything.
     if (prefix === undefined) throw missingKeyError();
-    if (pickExclusive(call, ["--in-parts", "--request-id"]) === "--in-parts")
-      return withConnection(call, (scope) => deleteLargeRange(scope, { prefix, from, to }));
-    return runOperation(call, { operation: { kind: "delete-range", prefix, from, to } });
+    const operation = { kind: "delete-range", prefix, from, to } as const;
+    if (pickExclusive(call, ["--in-parts", "--request-id"]) !== "--in-parts")
+      return runOperation(call, { operation });
+    await confirmOpenRange(call.context, operation);
+    return withConnection(call, (scope) => deleteLargeRange(scope, { prefix, from, to }));
   },
 });
 
@@ -290,10 +296,7 @@ export const incrCommand = command({
     "rusty-boat client incr calls/ann --ttl 1m": "reset the count a minute after the first call",
   },
   run(call) {
-    const { key, by = 1 } = call.args;
-    // `incr` ignores RUSTY_BOAT_TTL. A script that sets this variable for `put` or `lock` would not
-    // expect its counters to expire as well.
-    const ttlMs = call.context.line.commandLineFlags.has("ttl") ? call.args.ttl : undefined;
+    const { key, by = 1, ttl: ttlMs } = call.args;
     pickExclusive(call, ["--ttl", "--expires-at"]);
     const expiry = ttlMs === undefined ? { expiresAt: call.args["expires-at"] } : { ttlMs };
     return runOperation(call, { operation: { kind: "incr", key, by, ...expiry } });
@@ -329,6 +332,7 @@ export const txnCommand = command({
   description: "Run a transaction. Exit 1 if its comparison is false and it has no else branch.",
   args: {
     expression: argument("An s-expression", { ...text(), parse: parseTransaction }),
+    yes: yesArg,
     ...writeArgs,
   },
   examples: {

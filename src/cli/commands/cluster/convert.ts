@@ -16,7 +16,7 @@ import { pluralize } from "../../output/format-values.ts";
 
 export const convertCommand = command({
   description:
-    "Convert data from format 1 while all nodes are stopped. `cluster up` does this automatically.",
+    "Convert data from format 1 while all nodes are stopped. `cluster up` does this automatically. Exit 1 if a journal cannot be converted.",
   args: {},
   examples: {
     "rusty-boat cluster convert --data /var/lib/rusty-boat":
@@ -26,13 +26,14 @@ export const convertCommand = command({
     if (nodesInFolder(listFolder(data)).length === 0) throw noLogError(data);
     const result = await convertAllFiles(data, (text) => void context.messages.printLine(text));
     const { converted = [], skipped = [], remaining = [], state = null } = result ?? {};
+    const isComplete = skipped.every(isCopy);
     await context.output.print({
       text: () =>
         result === null
           ? `nothing to convert: no journal in ${data} is in format 1`
           : formatResult(data, result).join("\n"),
       json: () => ({
-        ok: true,
+        ok: isComplete,
         data,
         converted,
         skipped: skipped.map(({ node, problem }) => ({ node, code: problem.details.code })),
@@ -41,6 +42,7 @@ export const convertCommand = command({
         state,
       }),
     });
+    return isComplete ? exitCodes.ok : exitCodes.negative;
   },
 });
 

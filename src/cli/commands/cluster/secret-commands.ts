@@ -13,6 +13,7 @@ import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { pluralize } from "../../../base/plural.ts";
+import { otherSecretText } from "../../../client/request.ts";
 import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { readPrincipals } from "../../../connection/named-keys.ts";
 import {
@@ -93,7 +94,13 @@ export const rotateSecretCommand = command({
     const rotation = { args, path, context, ...timeout };
     let [newest, old] = readPeerSecrets(path) as readonly [Secret, Secret?];
     if (isPipedInput(path)) throw pipedSecretError(path);
+    const removesOld = args["keep-old"] !== true;
+    const needsConsent = removesOld && args.yes !== true;
     if (old === undefined && !(await isOldSecretAccepted(rotation, newest))) {
+      if (needsConsent && !canAsk(context)) {
+        const keys = await findKeysOfOldSecret(rotation, null);
+        if (keys?.length !== 0) throw notConfirmedError(keys);
+      }
       [newest, old] = [createSecret(), newest];
       writeSecrets(path, [newest, old]);
     }
@@ -117,12 +124,13 @@ export const rotateSecretCommand = command({
         json: () => ({ ok: true, secret: id, outcome, keysToReissue: keys }),
       });
     const isAtRisk = keys?.length !== 0;
+    if (isAtRisk && needsConsent && old !== undefined && !canAsk(context))
+      throw notConfirmedError(keys);
     if (isAtRisk)
       await context.messages.printLine(withClusterFlags(describeInvalidatedKeys(keys), args));
     if (old !== undefined) {
-      if (args["keep-old"] === true)
-        return printOutcome("all nodes accept both the new and the old secret");
-      if (isAtRisk && canAsk(context) && args.yes !== true) {
+      if (!removesOld) return printOutcome("all nodes accept both the new and the old secret");
+      if (isAtRisk && needsConsent) {
         const askedAt = performance.now();
         if (!(await confirm("Remove the old secret now?"))) throw keptError();
         rotation.patience.extendBy(performance.now() - askedAt);
@@ -164,11 +172,11 @@ async function queryAnyNode({ args, patience, silenceMs }: Rotation): Promise<Cl
 
 /**
  * Returns the names of the unexpired named keys that still depend on an old cluster secret. Returns
- * null if the cluster does not respond.
+ * null if the cluster does not respond. `newId` is null if the new secret does not exist yet.
  */
 async function findKeysOfOldSecret(
   rotation: Rotation,
-  newId: string,
+  newId: string | null,
 ): Promise<readonly string[] | null> {
   const { args, context, patience } = rotation;
   const { nodes } = await queryAnyNode(rotation);
@@ -196,13 +204,44 @@ async function findKeysOfOldSecret(
   }
 }
 
+const describeRemoval = (names: readonly string[] | null): string =>
+  names === null
+    ? "removing the old secret invalidates named keys, and the cluster did not report which ones it has"
+    : `removing the old secret invalidates ${pluralize(names.length, "named key")}: ${names.join(", ")}`;
+
+const reissueAdvice =
+  "reissue each key and give it to its application: `rusty-boat cluster key reissue NAME`";
+
 const describeInvalidatedKeys = (names: readonly string[] | null): string =>
-  [
-    names === null
-      ? "warning: removing the old secret invalidates named keys, and the cluster did not report which ones it has"
-      : `warning: removing the old secret invalidates ${pluralize(names.length, "named key")}: ${names.join(", ")}`,
-    "  reissue each key and give it to its application: `rusty-boat cluster key reissue NAME`",
-  ].join("\n");
+  `warning: ${describeRemoval(names)}\n  ${reissueAdvice}`;
+
+const notConfirmedError = (names: readonly string[] | null): OperatorError =>
+  new OperatorError({
+    code: "not-confirmed",
+    message: describeRemoval(names),
+    reason: "there is no terminal to ask for confirmation",
+    suggestions: [
+      {
+        purpose: "add the new secret",
+        command: "cluster rotate-secret",
+        options: { "keep-old": true },
+      },
+      reissueAdvice,
+      "then run the command again; to let the keys become invalid instead, add --yes",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "the old secret is still valid",
+  });
+
+const otherSecretError = (path: string): OperatorError =>
+  new OperatorError({
+    code: "wrong-secret",
+    message: `cannot rotate the secret in ${path}`,
+    reason: "the nodes have another secret, so this file may belong to another cluster",
+    suggestions: ["pass this cluster's secret: --secret-file FILE"],
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was changed",
+  });
 
 const keptError = (): OperatorError =>
   new OperatorError({
@@ -228,11 +267,13 @@ const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKey
 /**
  * Returns whether the nodes still accept an older secret in addition to the newest secret. The
  * nodes can be in that state if an earlier `rotate-secret` was interrupted after removing the old
- * secret from the secret file.
+ * secret from the secret file. Throws if the nodes reject the file's secret.
  */
 async function isOldSecretAccepted(rotation: Rotation, newest: Secret): Promise<boolean> {
   const { nodes } = await queryAnyNode(rotation);
   const accepted = nodes.flatMap(({ status }) => status?.secrets ?? []);
+  if (accepted.length === 0 && nodes.some(({ error }) => error?.includes(otherSecretText)))
+    throw otherSecretError(rotation.path);
   return accepted.includes(idOf(newest)) && accepted.some((id) => id !== idOf(newest));
 }
 

@@ -83,6 +83,6 @@ test("instanceof matches an application's BoatError subclass only for its own in
 test("the command that a rejection suggests selects the client's cluster", () => {
   const rejected = { reason: { kind: "level-too-low", level: 2, needed: 3 }, nodes: [] };
   expect(rejectionError(rejected, undefined, ["--data /app"]).message).toContain(
-    "`env -u RUSTY_BOAT_NODES -u RUSTY_BOAT_URL rusty-boat cluster upgrade --data /app`",
+    "`rusty-boat cluster upgrade --data /app`",
   );
 });

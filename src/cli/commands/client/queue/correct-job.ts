@@ -5,14 +5,13 @@ import { retryWithData } from "../../../../library/queue/manual-jobs.ts";
 import { option, revisionType } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import { explainUnchanged } from "./job-commands.ts";
-import { dataType, explainFullStore, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
+import { dataType, explainFullStore, printDone, withQueue } from "./queue-calls.ts";
 
 export const correctionArgs = {
-  value: option("Replace the data of a single job with this JSON", dataType, onlyAsFlag),
+  value: option("Replace the data of a single job with this JSON", dataType),
   "if-revision": option(
     "With --value, fail unless the job still has the revision that `show` printed",
     { ...revisionType, expected: "a revision, as printed by `client queue show NAME JOB`" },
-    onlyAsFlag,
   ),
 };
 

@@ -122,7 +122,7 @@ export const name = argument("Name of the queue");
  */
 export const onlyAsFlag = { hasVariable: false } as const;
 
-export const groupOption = (description: string) => option(description, text("name"), onlyAsFlag);
+export const groupOption = (description: string) => option(description, text("name"));
 
 const expectedData = "JSON, with double quotes around strings and around numbers above 2^53";
 
