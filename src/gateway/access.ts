@@ -111,8 +111,8 @@ export function isProxied(
   return [...headers.keys()].some((name) => forwardingHeader.test(name));
 }
 
-export const proxyAdvice =
-  "give the store a secret (`secretFile` in `open`, or `node --secret-file`) and restart the gateway; if the proxy has its own login, run `cluster gateway --insecure` instead";
+export const secretAdvice =
+  "give the store a secret (`secretFile` in `open`, or `node --secret-file`) and restart the gateway; if everyone who can reach the gateway may read and change the store, run `cluster gateway --insecure` instead";
 
 export type EtcdSite = {
   /** Whether the server listens on loopback. */

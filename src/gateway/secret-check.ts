@@ -1,5 +1,5 @@
 /**
- * Keeps a remote client of the relay from opening a channel to a node that has no secret. A node can
+ * Keeps a client of the relay from opening a channel to a node that has no secret. A node can
  * restart without its secret while a WebSocket stays open, so every handshake is checked.
  *
  * A client cannot open a channel without the cookie in the node's `challenge`, and the challenge's

@@ -15,12 +15,12 @@
  *    POST /control         kill, partition and other actions, as JSON (ControlAction)
  * ```
  *
- * The web UI and the health checks need no key. On loopback, /metrics and /status need no key
- * either. These two endpoints expose no stored data other than queue names. The key of a WebSocket
- * client is checked by the nodes. All other requests need a key (access.ts).
+ * The web UI and the health checks need no key. A direct request on loopback needs none for /metrics
+ * and /status either, which expose no stored data other than names. The key of a WebSocket client is
+ * checked by the nodes. All other requests need a key (access.ts).
  *
- * The keys of a cluster without a secret are publicly known, so a request through a proxy can
- * neither use them nor open the WebSocket.
+ * The keys of a cluster without a secret are publicly known. Unless `isInsecure` is set, such a
+ * cluster's gateway accepts only its token, also for /metrics and /status, and has no WebSocket.
  *
  * A server that listens on a network without a certificate only answers health checks. HEAD is
  * handled like GET, but without the body.
@@ -61,9 +61,9 @@ import {
   isOwnOrigin,
   isProxied,
   type PageSession,
-  proxyAdvice,
   readerTokenOf,
   roleOf,
+  secretAdvice,
   unbufferedHeaders,
 } from "./access.ts";
 import type { Certificates } from "./certificates.ts";
@@ -96,8 +96,8 @@ export type GatewayOptions = {
    * because a node can start later without one.
    */
   readonly hasSecret: boolean;
-  /** Whether to serve clients behind a proxy even if the cluster has no secret (`--insecure`). */
-  readonly trustsProxies: boolean;
+  /** Whether to serve clients on loopback even if the cluster has no secret (`--insecure`). */
+  readonly isInsecure: boolean;
   /** Called the first time that the relay disconnects a client because a node has no secret. */
   readonly onMissingSecret?: () => void;
   /**
@@ -344,7 +344,7 @@ export class Gateway {
   }
 
   async #respond(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
-    const { origins, path, keys, token, trustsProxies } = this.#options;
+    const { origins, path, keys, token, hasSecret, isInsecure } = this.#options;
     const host = request.headers.get("host");
     const origin = request.headers.get("origin");
     // A missing Host header is allowed, because HTTP/1.0 health checks omit it and browsers always
@@ -378,22 +378,29 @@ export class Gateway {
         403,
         "without a certificate and a secret, only /livez and /readyz exist",
       );
-    const needsSecret =
-      !this.#isLocal ||
-      (!trustsProxies && isProxied(request.headers, { port: this.port, origins }));
+    const needsSecret = !this.#isLocal || !isInsecure;
     if (needsSecret && route === "GET /client" && !(await this.#expectsSecret()))
       return errorResponse(
         403,
-        `a store without a secret does not serve clients through a proxy: ${proxyAdvice}`,
+        `the store has no secret, so this gateway serves no clients: ${secretAdvice}`,
       );
     const access = { keys: needsSecret && keys === wellKnownKeys ? null : keys, token };
     const [role = null] = authorizationsOf(request.headers).flatMap(
       (value) => roleOf(value, access) ?? [],
     );
-    const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
+    const isLocalCaller =
+      this.#isLocal && !isProxied(request.headers, { port: this.port, origins });
+    const isPublic =
+      needed === "none" ||
+      (needed === "none-on-loopback" && isLocalCaller && (hasSecret || isInsecure));
     const neededRole = needed === "operator" ? needed : "reader";
-    if (!isPublic && !includesRole(role, neededRole))
-      return errorResponse(401, explainMissingKey(route, neededRole, request.headers), challenge);
+    if (!isPublic && !includesRole(role, neededRole)) {
+      const explanation =
+        access.keys === null
+          ? `${route} needs the key in the link that the gateway has printed, because the store has no secret; for other clients, ${secretAdvice}`
+          : explainMissingKey(route, neededRole, request.headers);
+      return errorResponse(401, explanation, challenge);
+    }
     if (
       this.#isStopping &&
       (route === "GET /client" || route === "GET /feed" || route === "GET /readyz")

@@ -112,7 +112,7 @@ describe.skipIf(lacksNginx)("behind nginx", () => {
     expect(await statuses("etcd.example")).toEqual([421, 200]);
     expect(await statuses("other.example")).toEqual([421, 403]);
     for (const path of ["/boat/metrics", "/boat/.%5Cmetrics"])
-      expect((await ask(path, "boat.example")).status).toBe(403);
+      expect((await ask(path, "boat.example")).status).toBe(401);
   });
 
   test("a page from an allowed origin can write, whichever Host header the proxy forwards", async () => {
@@ -248,10 +248,10 @@ describe.skipIf(lacksNginx)("a store without a secret behind nginx", () => {
     for (const flags of [[], [`--secret-file=${secretFile}`]]) {
       await boat.delete("visitor");
       await using gateway = await serve("plain", "cluster", "gateway", ...flags);
-      expect(await write(proxied)).toMatch(/does not serve clients through a proxy.*--insecure/);
+      for (const url of [proxied, `ws://${upstream}`])
+        expect(await write(url)).toMatch(/serves no clients.*--insecure/);
       expect(await boat.get("visitor")).toBeNull();
-      expect(await write(`ws://${upstream}`)).toBe("written");
-      expect(await gateway.stop()).toMatch(/^serving .*warning: the store has no secret/s);
+      expect(await gateway.stop()).not.toContain("warning");
     }
   });
 

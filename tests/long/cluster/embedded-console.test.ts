@@ -31,12 +31,13 @@ test("`cluster gateway --data` prints a link with a key and serves the queue met
       if (/#key=\S+\n/.test(printed)) break;
     }
     const [, address, key] = /the console: (\S+)#key=(\S+)/.exec(printed) ?? [printed];
-    const session = await fetch(`${address}session`, {
-      headers: { authorization: `Bearer ${key}` },
-    });
+    const headers = { authorization: `Bearer ${key}` };
+    const session = await fetch(`${address}session`, { headers });
+    expect((await fetch(`${address}metrics`)).status).toBe(401);
+    expect((await fetch(`${address}client`)).status).toBe(403);
     expect((await session.json()).role).toBe("operator");
     await eventually("the queue in the metrics", async () => {
-      const metrics = await (await fetch(`${address}metrics`)).text();
+      const metrics = await (await fetch(`${address}metrics`, { headers })).text();
       return metrics.includes('rusty_boat_queue_jobs{queue="mail",state="waiting"} 1\n') || null;
     });
   } finally {

@@ -294,7 +294,14 @@ describe("the heap of a gateway levels off with", () => {
   test("HTTP requests, feeds and WebSocket clients", async () => {
     const gateway = new Gateway({
       ...{ ...access(), listen: anyPort, tls: null, ownNode: null, clusterId: 0, hasSecret: false },
-      ...{ origins: [], path: "", token: "token", controlsProcesses: false, control() {} },
+      ...{
+        origins: [],
+        path: "",
+        token: "token",
+        isInsecure: true,
+        controlsProcesses: false,
+        control() {},
+      },
     });
     const host = `127.0.0.1:${gateway.port}`;
     const ask = (path, init = {}) =>

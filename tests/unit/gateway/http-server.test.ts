@@ -61,7 +61,14 @@ function startGateway(options: object = {}) {
   const actions = [];
   const gateway = new Gateway({
     ...{ listen: anyPort, tls: null, nodes: [{ id: 1, address }], ownNode: null, clusterId: 7 },
-    ...{ keys: wellKnownKeys, hasSecret: true, origins: [], path: "", token: "link" },
+    ...{
+      keys: wellKnownKeys,
+      hasSecret: true,
+      isInsecure: true,
+      origins: [],
+      path: "",
+      token: "link",
+    },
     ...{ datagramBytesMax: 1200, controlsProcesses: true },
     control: async (action, members) => void actions.push([action, members.length]),
     ...options,

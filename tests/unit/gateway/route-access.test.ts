@@ -49,9 +49,10 @@ const documentedRules = new Map(
 );
 
 /** Returns the refusal that the manual's rule demands, or "admitted". `role` is null without a key. */
-function expectedAnswer(rule: string, { role, isShielded }) {
+function expectedAnswer(rule: string, { role, isShielded, path }) {
   if (rule.startsWith("Any access key")) return isShielded ? 403 : "admitted";
-  if (rule === "None" || rule.endsWith("none on loopback")) return "admitted";
+  if (rule === "None") return "admitted";
+  if (rule.endsWith("none on loopback") && path === "direct" && !isShielded) return "admitted";
   const needed = rule.split(";")[0].toLowerCase();
   expect(roles).toContain(needed);
   if (roles.indexOf(role) < roles.indexOf(needed)) return 401;
@@ -122,10 +123,10 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     rmSync(folder, { recursive: true });
   });
 
-  function startGateway(trustsProxies: boolean, changes = {}) {
+  function startGateway(isInsecure: boolean, changes = {}) {
     const gateway = new Gateway({
       ...{ ...target, clusterId: 7, listen: anyPort, tls: null, ownNode: null, path: "" },
-      ...{ hasSecret, trustsProxies, origins: ["https://boat.example"], token: "link" },
+      ...{ hasSecret, isInsecure, origins: ["https://boat.example"], token: "link" },
       ...changes,
     });
     return { host: `127.0.0.1:${gateway.port}`, [Symbol.dispose]: () => void gateway.drain() };
@@ -134,7 +135,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
   test.each([false, true])("HTTP routes follow the manual (--insecure: %p)", async (isInsecure) => {
     using http = startGateway(isInsecure);
     for (const [path, forwarded] of Object.entries(paths)) {
-      const isShielded = !hasSecret && !isInsecure && path !== "direct";
+      const isShielded = !hasSecret && !isInsecure;
       const rolesByKey = new Map([
         ["", null],
         ["link", "operator"],
@@ -155,7 +156,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
             expect(await response.text()).toMatch(/secretFile.*cluster gateway --insecure/);
           closing.abort();
           const answer = [200, 400, 426].includes(response.status) ? "admitted" : response.status;
-          const expected = expectedAnswer(rule, { role, isShielded });
+          const expected = expectedAnswer(rule, { role, isShielded, path });
           expect({ path, route, key, answer }).toEqual({ path, route, key, answer: expected });
           if (key !== "" && pathname !== "/")
             expect(response.headers.get("cache-control")).toBe("no-store");
@@ -166,7 +167,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
   });
 
   test("a key in Authorization takes precedence, unless it is not one of ours", async () => {
-    using http = startGateway(false);
+    using http = startGateway(!hasSecret);
     for (const [authorization, role] of [
       [`Bearer ${formatSecret(secretOf("reader"))}`, "reader"],
       ["Bearer of-the-proxy", "operator"],
@@ -179,7 +180,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     }
   });
 
-  test("a proxied handshake depends on the node's secret, not on the gateway's", async () => {
+  test("a handshake depends on the node's secret, not on the gateway's", async () => {
     let warnings = 0;
     using http = startGateway(false, {
       hasSecret: true,
@@ -189,7 +190,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     const [roleKey] = keys.of("reader");
     const namedKey = { ...roleKey, keyInfo: { id: "ab".repeat(16), name: "web", child: null } };
     const nonce = new Uint8Array(16).fill(7);
-    const clients = [paths["public name"], { origin: "https://boat.example" }];
+    const clients = [paths.direct, paths["public name"], { origin: "https://boat.example" }];
     const handshakes = clients.flatMap((headers) =>
       [roleKey, namedKey].map((key) => {
         const socket = new WebSocket(`ws://${http.host}/client`, { headers });
@@ -226,7 +227,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
         keys: role === null ? wellKnownKeys : keysOf(secretOf(role)),
         machine: { ...realMachine, openSocket },
       });
-      const isAdmitted = hasSecret ? role !== null : path === "direct";
+      const isAdmitted = hasSecret && role !== null;
       const isAllowed = isAdmitted && (role !== "reader" || operation === read);
       const { kind } = await new Connection(client).send({ operation }, isAdmitted ? 30_000 : 1000);
       client.close();

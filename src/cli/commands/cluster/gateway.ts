@@ -5,14 +5,14 @@
 
 import { randomBytes } from "node:crypto";
 import { resolve } from "node:path";
-import { type Address, formatAddress, isLoopback } from "../../../base/address.ts";
+import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { runAdminRequest } from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import { findFolderNode } from "../../../embedded/sharing/folder-client.ts";
-import { proxyAdvice } from "../../../gateway/access.ts";
+import { secretAdvice } from "../../../gateway/access.ts";
 import {
   type CertificateFiles,
   CertificateFollower,
@@ -26,7 +26,7 @@ import { memoryLimitBytes } from "../../../platform/resources.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
-import { Signals, signalExitCode } from "../../signals.ts";
+import { exitProcess, Signals, signalExitCode } from "../../signals.ts";
 import { resolveEndpoint } from "../client/context.ts";
 import { requestControl } from "./control-commands.ts";
 import {
@@ -50,10 +50,10 @@ export const gatewayCommand = command({
     }),
     ...tlsArgs,
     local: flag("Report health checks and metrics for the first node in --nodes only"),
-    // RUSTY_BOAT_INSECURE is meant for `node`, where it opens the store only to the same machine.
+    // RUSTY_BOAT_INSECURE is meant for `node`, and must not open an application's private store.
     insecure: {
       ...flag(
-        "If the store has no secret, serve clients through a reverse proxy anyway: the proxy must have its own login",
+        "If the store has no secret, let everyone who reaches the server read and change it without a key",
       ),
       hasVariable: false,
     },
@@ -71,18 +71,18 @@ export const gatewayCommand = command({
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
       const { nodes, namedNodes, datagramBytesMax, machine } = await resolveEndpoint(target);
-      // An embedded node without a secret has no access keys, so the user would have no way to sign
-      // in to the web UI. In that case, the gateway generates a sign-in token.
+      const hasSecret = await hasStoreSecret(target, args.data);
+      const isInsecure = args.insecure === true;
+      // A store without a secret has no access keys, so the gateway generates a sign-in token for
+      // the web UI. A node's own gateway does not, because the token would end up in the node's log.
       const ownToken =
-        target.embeddedLog !== undefined && target.secretFile === null
+        !hasSecret && (target.embeddedLog !== undefined || !isInsecure)
           ? randomBytes(24).toString("base64url")
           : null;
       const token = target.isLocalCluster
         ? (readClusterFile(resolve(args.data))?.supervisor?.token ?? null)
         : ownToken;
       const isFoundByFolder = target.isLocalCluster || target.embeddedLog !== undefined;
-      const hasSecret = await hasStoreSecret(target, args.data);
-      const trustsProxies = args.insecure === true;
       // The HTTP server is loaded lazily because the etcd server's process does not need it.
       const { Gateway } = await import("../../../gateway/server.ts");
       const gateway = await listenOn(
@@ -101,11 +101,11 @@ export const gatewayCommand = command({
             clusterId: target.clusterId,
             keys: target.keys,
             hasSecret,
-            trustsProxies,
+            isInsecure,
             onMissingSecret: () =>
               void context.messages
                 .printLine(
-                  `warning: refused a remote client, because the store has no secret\n  ${proxyAdvice}`,
+                  `warning: refused a client, because the store has no secret\n  ${secretAdvice}`,
                 )
                 .catch(() => undefined),
             datagramBytesMax,
@@ -121,11 +121,6 @@ export const gatewayCommand = command({
       await context.messages.printLine(`serving ${url}`);
       if (ownToken !== null)
         await context.messages.printLine(`the console: ${url}#key=${ownToken}`);
-      // On other addresses, a server without a secret answers only health checks.
-      if (!hasSecret && !trustsProxies && isLoopback(listen.host))
-        await context.messages.printLine(
-          `warning: the store has no secret, so every process on this machine can read and change it through this gateway, and so can the clients of a proxy or tunnel that the gateway does not recognize\n  before you use a proxy, ${proxyAdvice}`,
-        );
       await serveUntilStopped(gateway, context, { files: httpFiles(args), tls });
     }),
 });
@@ -159,6 +154,10 @@ export const etcdCommand = command({
       const { etcd: listen = { host: loopbackHost(), port: 2379 } } = args;
       const tls = readEtcdCertificates(args);
       const target = await resolveTarget(args);
+      const isPrivate =
+        target.embeddedLog !== undefined && !(await hasStoreSecret(target, args.data));
+      if (isPrivate && args["etcd-ca"] === undefined && args["etcd-insecure"] !== true)
+        throw privateStoreError();
       const endpoint = await resolveEndpoint(target);
       const observer = new ClusterObserver({
         ...target,
@@ -197,6 +196,18 @@ export const etcdCommand = command({
       observer.close();
     }),
 });
+
+const privateStoreError = (): OperatorError =>
+  new OperatorError({
+    code: "certificate-missing",
+    message: "the etcd API is not served for an application's private store without certificates",
+    reason: "every user of this machine could read and change all keys",
+    suggestions: [
+      "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",
+      "if you trust every process on this machine: --etcd-insecure",
+    ],
+    exitCode: exitCodes.usage,
+  });
 
 async function executeControl(
   action: ControlAction,
@@ -318,7 +329,7 @@ async function serveUntilStopped(
   // process ignores a second signal, which may just be a duplicate of the first. For example, a
   // service manager may signal both processes, and the parent then forwards its own signal to the
   // gateway.
-  if (!hasParent) void signals.next().then((name) => process.exit(signalExitCode(name)));
+  if (!hasParent) void signals.next().then((name) => exitProcess(signalExitCode(name)));
   await server.drain();
   signals.close();
 }

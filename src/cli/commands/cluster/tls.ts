@@ -75,7 +75,7 @@ export const etcdArgs = {
     filePath(),
   ),
   "etcd-insecure": flag(
-    "Serve --etcd to other machines without certificates: every client that reaches it can read and change all keys",
+    "Serve --etcd without certificates to other machines, or for an embedded store without a secret: every client that reaches it can read and change all keys",
   ),
   "etcd-host": option(
     "Additional host names for the JSON API on --etcd, such as the name of a reverse proxy",
