@@ -23,7 +23,7 @@ const runtimes = [
  */
 const application = `const { open } = require("rusty-boat/embedded");
   const { DATA: data, BACKUP: backup, KEY: backupKeyFile, KILL, LARGE } = process.env;
-  open({ data, backup, backupKeyFile, restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
+  open({ data, backup, ...(backupKeyFile && { backupKeyFile }), restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
     const starts = await boat.increment("starts");
     if (starts === 1) for (let at = 0; at < 9; at++) await boat.put("large/" + at, "x".repeat(LARGE ? 1000000 : 1));
     const { revision } = await boat.put("lease", "1", { ttlMs: 3600000 });

@@ -5,8 +5,10 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
+import { lacksPosix } from "../../support/harness/skip.ts";
 
 const read = (name: string): string =>
   readFileSync(join(import.meta.dir, "../../../docs/deploy", name), "utf8");
@@ -52,3 +54,17 @@ test.each([systemd, compose, kubernetes])(
     expect(seen[0]["secret-file"]).toContain("secret");
   },
 );
+
+test.skipIf(lacksPosix()).each([
+  ["With Compose", 1, "*--verify", /down|mv /],
+  ["Restoring on Kubernetes", 0, "wait\\ job/rusty-boat-verify*", /statefulset|persistentvolume/],
+  ["Restoring on Kubernetes", 0, "patch*", /delete.*(statefulset|persistentvolume)/],
+])("the restore in %j (block %d) stops if `%s` fails", (section, block, failing, harm) => {
+  const commandsIf = (pattern: string): string => {
+    const stub = `{ echo "$*" >&2; echo volume; case "$*" in ${pattern}) return 1;; esac; }`;
+    const recipe = blocksIn(`deploy/backup.md#${section}`)[block];
+    return `${Bun.spawnSync(["sh", "-c", `docker() ${stub}; kubectl() ${stub}\n${recipe}`]).stderr}`;
+  };
+  expect(commandsIf("never")).toMatch(harm);
+  expect(commandsIf(failing)).not.toMatch(harm);
+});
