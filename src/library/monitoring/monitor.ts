@@ -78,6 +78,8 @@ export class Monitor {
 
   async #checkServing(options: CallOptions): Promise<Health> {
     if (!this.#calls.closed.aborted) this.#calls.checkCall(options);
+    // A call that waits for an embedded cluster's other instances makes the node log why it waits.
+    if (options.timeoutMs === Number.POSITIVE_INFINITY) this.#calls.startTimeoutMs();
     try {
       await this.#root.list(emptyRange, { ...options, limit: 1 });
       return { isOk: true, text: "[+]read ok\nserving check passed\n" };

@@ -54,7 +54,7 @@ test("calls still complete and time out under fake timers", async () => {
   }
 });
 
-test("on the first instance, locks, mirrors and workers wait for the other instances, and other calls suggest a longer timeoutMs [slow]", async () => {
+test("on the first instance, locks, mirrors and workers wait for the other instances, and other calls say how to wait [slow]", async () => {
   const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1}`;
   const common = { data: join(folder, "peers"), peers, insecure: true, log: () => {} };
   await using first = await open({ ...common, id: 1, timeoutMs: 1 });
@@ -66,7 +66,7 @@ test("on the first instance, locks, mirrors and workers wait for the other insta
     first.queue("mail").work(() => {}, { signal }),
   ].map((call) => call.catch((error) => error.code));
   // It takes a while before the node reports that it has no leader.
-  for (let message = ""; !message.includes("pass a longer `timeoutMs`"); )
+  for (let message = ""; !message.includes("to wait for the other instances to start"); )
     message = await first.put("k", "v", { timeoutMs: 200 }).catch((error) => error.message);
   stop.abort();
   expect(await Promise.all(waits)).toEqual(["aborted", "aborted", "aborted"]);
