@@ -4,7 +4,7 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { flag } from "./args/flag-values.ts";
 import type { CommandContext } from "./command.ts";
 import { escapeControl } from "./output/format-values.ts";
-import { Interrupted } from "./signals.ts";
+import { Interrupted, recordInterrupt } from "./signals.ts";
 
 export const canAsk = (context: CommandContext): boolean =>
   context.isStdinTerminal && context.messages.isTerminal;
@@ -13,15 +13,21 @@ export const canAsk = (context: CommandContext): boolean =>
  * Asks a yes/no question on the terminal. Any answer other than "y" or "yes" means no, including
  * Ctrl-D. Ctrl-C throws `Interrupted`.
  */
-export async function confirm(question: string): Promise<boolean> {
+export async function confirm(question: string, ask = askOnTerminal): Promise<boolean> {
+  return /^y(es)?$/i.test((await ask(`${question} [y/N] `)).trim());
+}
+
+async function askOnTerminal(question: string): Promise<string> {
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
-    const answer = await new Promise<string>((resolve, reject) => {
-      terminal.on("SIGINT", () => reject(new Interrupted("SIGINT")));
+    return await new Promise<string>((resolve, reject) => {
+      terminal.on("SIGINT", () => {
+        recordInterrupt("keystroke");
+        reject(new Interrupted("SIGINT"));
+      });
       terminal.on("close", () => resolve(""));
-      terminal.question(`${question} [y/N] `, resolve);
+      terminal.question(question, resolve);
     });
-    return /^y(es)?$/i.test(answer.trim());
   } finally {
     terminal.close();
   }
@@ -38,7 +44,8 @@ export async function askToDelete(
   what: string,
   advice = "run the command again with --yes",
 ): Promise<void> {
-  if (canAsk(context) && (await confirm(escapeControl(`Delete ${what}?`)))) return;
+  const question = escapeControl(`Delete ${what}?`);
+  if (canAsk(context) && (await confirm(question, context.client?.ask))) return;
   throw new OperatorError({
     code: "not-confirmed",
     message: `the command would delete ${what}`,

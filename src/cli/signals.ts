@@ -11,22 +11,25 @@
  */
 export const duplicateSignalMs = 300;
 
-import { signalsToHandle } from "../platform/hangup.ts";
+import { hasControllingTerminal, signalsToHandle } from "../platform/hangup.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 
 const signalNames = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 export type SignalName = (typeof signalNames)[number];
 
-/** Whether this process has caught a Ctrl-C that is meant to end it. */
-let hasInterrupt = false;
+/**
+ * How a Ctrl-C that is meant to end this process has arrived. A terminal in raw mode delivers it as a
+ * keystroke, and signals no process.
+ */
+let interruptSource: "signal" | "keystroke" | null = null;
 
-export function recordInterrupt(): void {
-  hasInterrupt = true;
+export function recordInterrupt(source: "signal" | "keystroke" = "signal"): void {
+  interruptSource ??= source;
 }
 
 /** Call this if Ctrl-C had another meaning, for example because a child process has handled it. */
 export function dismissInterrupt(): void {
-  hasInterrupt = false;
+  interruptSource = null;
 }
 
 /**
@@ -35,12 +38,15 @@ export function dismissInterrupt(): void {
  * code is 130.
  */
 export function exitProcess(code: number): never {
-  if (!hasInterrupt) process.exit(code);
+  if (interruptSource === null) process.exit(code);
   // The signal is raised after the other exit handlers have run.
   if (process.platform !== "win32")
     process.once("exit", () => {
       process.removeAllListeners("SIGINT");
-      process.kill(process.pid, "SIGINT");
+      // The shell must receive the signal too. If the terminal has not sent it to the foreground
+      // process group, we do.
+      const isForGroup = interruptSource === "keystroke" && hasControllingTerminal();
+      process.kill(isForGroup ? 0 : process.pid, "SIGINT");
     });
   process.exit(signalExitCode("SIGINT"));
 }

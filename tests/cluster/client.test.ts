@@ -160,6 +160,40 @@ posixTest(
   },
 );
 
+posixTest("the answer to a question at the prompt is not run as a command", async () => {
+  const prompt = new PromptSession();
+  for (const [answer, result] of [
+    ["\u0003", "error[not-confirmed]"],
+    ["y\r", " deleted"],
+  ]) {
+    await prompt.expectText("rusty-boat> ");
+    prompt.type("del --prefix '' --to '!'\r");
+    await prompt.expectText("[y/N]");
+    prompt.type(answer);
+    await prompt.expectText(result);
+  }
+  await prompt.expectText("rusty-boat> ");
+  prompt.type("\u0004");
+  expect(await prompt.exited).toBe(0);
+  expect(await Bun.file(historyPath(cluster.folder)).text()).not.toMatch(/^y$/m);
+});
+
+posixTest("Ctrl-C at a question stops the shell script around the command", async () => {
+  let screen = "";
+  const data = (terminal: Bun.Terminal, bytes: Uint8Array) => {
+    const wasAsked = screen.includes("[y/N]");
+    screen += Buffer.from(bytes);
+    if (!wasAsked && screen.includes("[y/N]")) terminal.write("\u0003");
+  };
+  const script = `"$0" client del --prefix '' --data "$1"; exit 0`;
+  const shell = Bun.spawn(["bash", "-c", script, executable, cluster.folder], {
+    terminal: { data },
+  });
+  await shell.exited;
+  shell.terminal.close();
+  expect(shell.signalCode).toBe("SIGINT");
+});
+
 posixTest("Ctrl-C cancels a request, and the prompt continues", async () => {
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");

@@ -101,7 +101,8 @@ class Prompt {
       return { ...(await client.connect(flags)), interrupted, interruptedBy };
     };
     const releaseTerminal = <T>(work: () => Promise<T>) => this.#releaseTerminal(work);
-    this.#commands = new LineRunner(context, { ...client, connect, releaseTerminal });
+    const ask = (question: string) => this.#ask(question);
+    this.#commands = new LineRunner(context, { ...client, connect, releaseTerminal, ask });
     this.#editor = createInterface({
       input: process.stdin,
       // If stdout is redirected, the line editor writes to stderr so that stdout contains only
@@ -175,6 +176,21 @@ class Prompt {
   #showPrompt(): void {
     this.#editor.setPrompt(this.#unfinished === "" ? firstPrompt : continuationPrompt);
     this.#editor.prompt();
+  }
+
+  /** Reads an answer for the running command. Ctrl-C and Ctrl-D give an empty answer. */
+  async #ask(question: string): Promise<string> {
+    if (this.#exitWhenIdle !== null) return "";
+    const asking = new AbortController();
+    const { promise, resolve } = Promise.withResolvers<string>();
+    const decline = (): void => resolve("");
+    this.#editor.once("close", decline);
+    void this.#interruption.interrupted.then(() => {
+      asking.abort();
+      decline();
+    });
+    this.#editor.question(question, { signal: asking.signal }, resolve);
+    return promise.finally(() => this.#editor.off("close", decline));
   }
 
   /**

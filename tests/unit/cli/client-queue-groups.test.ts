@@ -211,7 +211,7 @@ test.each([
     .mockResolvedValueOnce(true);
   expect([(await run(line)).exit, (await queue.counts()).waiting]).toEqual([1, 4]);
   expect([(await run(line)).exit, (await queue.counts()).waiting]).toEqual([0, left]);
-  expect(confirm).toHaveBeenLastCalledWith(`Delete ${what}?`);
+  expect(confirm.mock.lastCall[0]).toBe(`Delete ${what}?`);
 });
 
 test("retry and discard respect --group, and `discard --all` needs a confirmation", async () => {

@@ -60,6 +60,8 @@ export type ClientContext = {
    * receive Ctrl-C.
    */
   readonly releaseTerminal: <T>(work: () => Promise<T>) => Promise<T>;
+  /** Reads the answer to a question. Set by the prompt, whose line editor owns the keyboard. */
+  readonly ask?: (question: string) => Promise<string>;
   /** Whether `get` prints a newline after the value even if stdout is not a terminal. */
   readonly alwaysEndsWithNewline: boolean;
 };

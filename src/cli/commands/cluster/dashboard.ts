@@ -19,7 +19,7 @@ import { wrapLine } from "../../output/layout.ts";
 import type { Colors, Output } from "../../output/output.ts";
 import { toPrintable } from "../../output/output.ts";
 import { formatLeader, quorumLabels } from "../../output/status-table.ts";
-import type { Signals } from "../../signals.ts";
+import { recordInterrupt, type Signals } from "../../signals.ts";
 import { parseGroups } from "./control-commands.ts";
 import { type DisplayedEvent, type EventView, EventWriter, formatEvent } from "./events.ts";
 
@@ -106,6 +106,9 @@ export class Dashboard implements EventView {
       case "logs":
         return this.#showLog(action.node);
       case "quit":
+        return this.#options.signals.raise("SIGTERM");
+      case "interrupt":
+        recordInterrupt("keystroke");
         return this.#options.signals.raise("SIGINT");
       default:
         return this.#execute(action);
@@ -207,7 +210,7 @@ type KeyAction =
   | { readonly kind: NodeAction; readonly node: NodeId }
   | { readonly kind: "select" | "logs"; readonly node: NodeId }
   | { readonly kind: "heal" }
-  | { readonly kind: "enter-partition" | "help" | "quit" };
+  | { readonly kind: "enter-partition" | "help" | "quit" | "interrupt" };
 
 /**
  * Returns the action for a key press, or null if the key is not bound. `nodes` must be in display
@@ -237,8 +240,9 @@ export function keyAction(
     case "h":
       return { kind: "heal" };
     case "q":
-    case ctrlC:
       return { kind: "quit" };
+    case ctrlC:
+      return { kind: "interrupt" };
     case "?":
       return { kind: "help" };
     case "\u001b[A":
