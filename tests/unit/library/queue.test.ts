@@ -21,22 +21,32 @@ test("jobs run in arrival order, and five minutes later only the queue's clock a
   ]);
 });
 
-test("short jobs share requests, run in order, and see the writes of earlier jobs [slow]", async () => {
+test("with one slot, jobs run in order and see the writes of earlier jobs", async () => {
+  const queue = t.boat.queue<number>("q");
+  await queue.addMany(times(30, (data) => ({ data })));
+  const seen: unknown[] = [];
+  await queue.work(async ({ data }, { tx }) => {
+    if (data % 3 === 2) seen.push((await t.boat.get("last"))?.json());
+    else tx.put("last", data);
+  });
+  await t.cluster.advance("2s");
+  expect(seen).toEqual(times(10, (at) => 3 * at + 1));
+});
+
+test.each([
+  ["without writes", 1, 0],
+  ["that write in many slots", 40, 400],
+])("short jobs %s share requests [slow]", async (_, concurrency, writes) => {
   const queue = t.boat.queue<number>("q");
   await t.boat.transact((tx) => times(400, (at) => tx.add(queue, at)));
-  const seen: unknown[] = [];
   const requests = await requestsOf(async () => {
-    await queue.work(async ({ data }, { tx }) => {
-      if (data === 300) seen.push((await tx.get("done/299"))?.text());
-      else tx.put(data > 390 ? "last" : `done/${data}`, data);
+    await queue.work(({ data }, { tx }) => data < writes && tx.put(`done/${data}`, data), {
+      concurrency,
     });
     await t.cluster.advance("2s");
   });
-  const history = (await t.boat.history("last")).map(
-    (version) => version.type === "put" && version.json(),
-  );
-  expect([seen, history]).toEqual([["299"], times(9, (at) => 399 - at)]);
-  expect([await t.boat.count({ prefix: "done/" }), requests.length < 100]).toEqual([390, true]);
+  expect(await queue.counts()).toEqual(none);
+  expect([await t.boat.count({ prefix: "done/" }), requests.length < 100]).toEqual([writes, true]);
 });
 
 test.each([100, 0])(

@@ -42,6 +42,18 @@ test.each([
   expect(droppableOf(key, encode(record), rules)).toBeNull();
 });
 
+test.each([
+  [`${keys.ranked}ready/${hex(1, 8)}-${stamp(1)}`, { addedAt: 5 }, 5],
+  [`${keys.failed}a`, { addedAt: 5, end: { finishedAt: 9 } }, 9],
+  [`${keys.id}a`, { data: "d".repeat(500), end: { finishedAt: 9 } }, 9],
+])("%s loses exactly the bytes that it offers, and is ordered by its age", (key, fields, since) => {
+  const value = encode({ ...fields, errors });
+  const droppable = droppableOf(key, value, rules);
+  const rest = new RecordFields(value).with(droppable.changes);
+  expect(droppable).toMatchObject({ since, bytes: value.length - rest.length });
+  expect(droppableOf(key, rest, rules)).toBeNull();
+});
+
 test("errors that were stored at level 9 become droppable, as in a store that loads them", () => {
   const queue = new Queue(9);
   createKey(queue, "app", ["queue/"], 1e9);
@@ -92,6 +104,29 @@ test("a successor starts only after all failed jobs of its key are deleted, page
   expect([...queue.store.queues.failedRuns.idsOf("q", position.group)]).toEqual([]);
 });
 
+/** Returns a queue with a failed job, and a waiting job of the same key with the given mark. */
+function withFailedRun(overlap: string): Queue {
+  const queue = new Queue();
+  const position = { prefix: keys.grouped, rank: plainRank, group: groupOfSchedule("s") };
+  const step = { kind: "schedule", clock: keys.clock, unique: "", delayMs: 0, ...position };
+  queue.run(putJob(keys.failed + hex(1, 24), { schedule: "s", overlap: "wait" }), {
+    ...step,
+    value: encode({ overlap }),
+  });
+  return queue;
+}
+
+test("a retried job does not replace its key's other failed jobs, which may be newer", () => {
+  const queue = withFailedRun("wait");
+  expect([queue.take(1).items.length, queue.keysBelow(keys.failed).length]).toEqual([1, 1]);
+});
+
+test("a successor starts in a transaction that has already deleted the failed job", () => {
+  const queue = withFailedRun("successor");
+  const replies = queue.run({ kind: "delete", key: keys.failed + hex(1, 24) }, queue.takeStep(1));
+  expect(replies[1].items).toHaveLength(1);
+});
+
 const noteStep = { kind: "schedule", prefix: keys.done, clock: "", unique: "", time: "real" };
 
 function withClock(): Queue {
@@ -114,6 +149,12 @@ test("a note gets no TTL unless its transaction writes the job", () => {
   queue.run(putJob(`${keys.id}a`, {}));
   queue.run({ ...noteStep, delayMs: 500, value: encodeUtf8("a") });
   expect(queue.store.leases.ttls.isEmpty).toBe(true);
+});
+
+test("a note gets no TTL before the store knows the time", () => {
+  const queue = new Queue();
+  queue.run(putJob(`${keys.id}a`, {}), { ...noteStep, delayMs: 500, value: encodeUtf8("a") });
+  expect(queue.store.keys.leaseOf(`${keys.id}a`)).toBe(noLease);
 });
 
 test("a note with the longest delay gets a TTL that a snapshot can hold", () => {

@@ -84,3 +84,11 @@ test.each(["retry", "delete"] as const)(
     expect((await q.counts()).failed).toBe(jobs - 1);
   },
 );
+
+test("a retry does not mistake a later failure without details for the one that it has read", async () => {
+  const keys = keysOfQueue("q");
+  await t.boat.queue("q").add(0, { id: "a", failedWith: { message } });
+  const entry = await t.boat.get(`${keys.failed}a`);
+  await t.boat.put(entry.key, { ...entry.json(), errors: undefined, end: { finishedAt: 1 } });
+  expect(await resolveFailedJob(t.boat as never, keys, { action: "retry", entry }, {})).toBe(false);
+});
