@@ -54,6 +54,8 @@ export function recordRelease(commit: string): void {
   appendItem(releasesFile, { constant: "releasedCommits", item: `"${name}": "${commit}"` });
   say(`recording the results of ${name} …`);
   run(process.execPath, join(fixturesFolder, "record-results.ts"));
+  say("recording the random logs of the feature levels that have none …");
+  run(process.execPath, join(fixturesFolder, "record-logs.ts"));
   if (!hasNewLevel) return;
 
   const folder = `join(fixturesFolder, "level-${latestLevel}")`;

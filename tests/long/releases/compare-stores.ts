@@ -7,7 +7,7 @@ import { prefixGrants } from "../../../src/operations/rights.ts";
 import type { StoreMachine } from "../../../src/store/machine.ts";
 import { unpackedMax } from "../../../src/store/queues/packed-entries.ts";
 import { snapshotBlocks } from "../../support/harness/snapshot-blocks.ts";
-import { leaseIds, StoreCommands } from "./store-commands.ts";
+import { leaseIds, StoreCommands } from "../../support/random-logs/store-commands.ts";
 
 /** Loads the store from the source in `tree`. */
 export async function loadStoreBuild(tree: string) {
