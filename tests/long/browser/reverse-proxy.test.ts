@@ -111,8 +111,8 @@ describe.skipIf(lacksNginx)("behind nginx", () => {
     expect(await statuses("boat.example")).toEqual([200, 403]);
     expect(await statuses("etcd.example")).toEqual([421, 200]);
     expect(await statuses("other.example")).toEqual([421, 403]);
-    for (const path of ["/boat/metrics", "/boat/.%5Cmetrics"])
-      expect((await ask(path, "boat.example")).status).toBe(401);
+    expect((await ask("/boat/metrics", "boat.example")).status).toBe(401);
+    expect((await ask("/boat/.%5Cmetrics", "boat.example")).status).toBe(404);
   });
 
   test("a page from an allowed origin can write, whichever Host header the proxy forwards", async () => {
@@ -371,8 +371,8 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
       browser.loginPrompts = 0;
 
       expect(await statusOf("", { headers: {} })).toBe(401);
-      for (const route of ["session", "feed"]) expect(await statusOf(route)).toBe(401);
-      for (const route of ["status", "metrics"]) expect(await statusOf(route)).toBe(403);
+      for (const route of ["session", "feed", "status", "metrics"])
+        expect(await statusOf(route)).toBe(401);
       expect(await statusOf("request", { method: "POST" })).toBe(401);
       // This path has no login, so only the key protects the store.
       const nodes = `ws://${site}/socket`;

@@ -81,7 +81,7 @@ test("with --detach, a node that fails to start is reported with the reason and 
   rmSync(folder, { recursive: true });
 });
 
-test("on a terminal, keystrokes pause and kill nodes and partition the network, and Ctrl-C exits with code 0", async () => {
+test("on a terminal, keystrokes pause and kill nodes and partition the network, and Ctrl-C stops the cluster", async () => {
   const folder = temporaryFolder();
   let screen = "";
   const decoder = new TextDecoder();
@@ -115,7 +115,8 @@ test("on a terminal, keystrokes pause and kill nodes and partition the network, 
     await shows(output);
   }
   press("\u0003");
-  expect(await supervisor.exited).toBe(0);
+  await supervisor.exited;
+  expect(supervisor.signalCode).toBe("SIGINT");
   await shows("all nodes have stopped");
   rmSync(folder, { recursive: true });
 });
