@@ -5,7 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { formatAddress } from "../../../src/base/address.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { resolveTarget } from "../../../src/cli/args/target.ts";
+import { resolveTarget, targetArgs } from "../../../src/cli/args/target.ts";
+import { usageError } from "../../../src/cli/args/usage-errors.ts";
 import { command, named } from "../../../src/cli/command.ts";
 import type { NodeAddress } from "../../../src/client/nodes.ts";
 import { writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
@@ -182,3 +183,24 @@ test.each([
     expect([clusterId, target.cluster, target.mayFollow?.(0xabc)]).toEqual([id, id, false]);
   },
 );
+
+test("a typed folder with only cluster.json and a secret overrides RUSTY_BOAT_URL", async () => {
+  const args = { data, dataSource: "--data", nodes: undefined };
+  expect((await resolveTarget(args, { RUSTY_BOAT_URL: "db:1" })).clusterId).toBe(0xabc);
+});
+
+test.each([
+  [{}, { RUSTY_BOAT_NODES: "db:1" }, "--data data"],
+  [targetArgs, { RUSTY_BOAT_URL: "db:1", RUSTY_BOAT_DATA: "d" }, "--data d --nodes db:1"],
+])("a suggestion selects the failed command's cluster (%#)", async (args, environment, flags) => {
+  const suggestions = [{ command: "cluster status" }];
+  const error = usageError({ code: "bad-value", message: "", reason: "", suggestions });
+  const failing = command({
+    description: "",
+    examples: {},
+    args,
+    run: () => Promise.reject(error),
+  });
+  const { stderr } = await runArgv(named("x", failing), [], { environment });
+  expect(stderr).toContain(`rusty-boat cluster status ${flags}\n`);
+});
