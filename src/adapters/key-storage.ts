@@ -2,6 +2,7 @@
 import type { Boat } from "../library/boat.ts";
 import type { Entry } from "../library/entry.ts";
 import type { PublicCalls } from "../library/recipes/host.ts";
+import { storeLimits } from "../operations/limits.ts";
 
 /** @internal */
 export type KeyStorage = {
@@ -10,7 +11,7 @@ export type KeyStorage = {
   put(key: string, value: string, options: { readonly ttlMs?: number }): Promise<boolean>;
   delete(key: string): Promise<boolean>;
   clearPrefix(prefix: string): Promise<void>;
-  entries(): Pick<PublicCalls, "list" | "watch">;
+  entries(): Pick<PublicCalls, "list" | "pages" | "txn" | "watch">;
 };
 
 /** @internal */
@@ -29,3 +30,10 @@ export function keyStorageOf(boat: Boat, cache: string | undefined): KeyStorage 
     entries: () => boat,
   };
 }
+
+/**
+ * @internal Raises a short TTL to the store's minimum. Keyv 6 passes the time that remains, so even
+ * a TTL of 100 ms can arrive as 99. Keyv still hides the value once its own TTL has passed.
+ */
+export const storedTtlMs = (ttlMs: number): number =>
+  ttlMs > 0 ? Math.max(Math.ceil(ttlMs), storeLimits.leaseMsMin) : ttlMs;

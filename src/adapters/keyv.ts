@@ -4,11 +4,16 @@
  *
  * This is the interface of Keyv 5, which Keyv 6 wraps in its `KeyvBridgeAdapter`. Do not add all of
  * `has`, `hasMany`, `setMany` and `deleteMany`. The bridge would then stop adding the namespace to
- * the keys, so existing values would be lost and namespaces would overwrite each other.
+ * the keys, so existing values would be lost, and two Keyv instances that share a store would
+ * overwrite each other's values.
  */
 import type { Boat } from "../library/boat.ts";
-import { storeLimits } from "../operations/limits.ts";
-import { type KeyStorage, keyStorageOf } from "./key-storage.ts";
+import { BoatError } from "../library/errors.ts";
+import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
+import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
+import { deleteAll, pagesOf } from "./keyv/batches.ts";
+import { Instances } from "./keyv/instances.ts";
+import { hasNoNamespace, keyv6Separator, withMark, withoutMark } from "./keyv/namespaces.ts";
 
 /** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
 export class KeyvBoat {
@@ -18,10 +23,12 @@ export class KeyvBoat {
    * `url` to keep those versions from throwing.
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
-  /** The namespace with which Keyv 5 prefixes every key. Keyv 6 does not set this field. */
-  namespace?: string | undefined;
   readonly #storage: KeyStorage;
   readonly #prefix: string;
+  readonly #instances = new Instances();
+  /** The placeholders that `iterator` has given to Keyv 6, and the prefixes that they stand for. */
+  readonly #placeholders = new Map<string, string>();
+  #placeholderCount = 0;
 
   /**
    * Creates a store. With `cache`, it keeps its values in the cache of that name, which evicts them.
@@ -34,8 +41,18 @@ export class KeyvBoat {
     this.#prefix = prefix;
   }
 
-  /** Does nothing. This store emits no events, because its methods throw their errors. */
+  /** The namespace with which Keyv 5 prefixes every key. Keyv 6 does not set it. */
+  get namespace(): string | undefined {
+    return this.#instances.namespace;
+  }
+
+  set namespace(namespace: string | undefined) {
+    this.#instances.setNamespace(namespace);
+  }
+
+  /** Each Keyv instance calls this once. The store emits no events, because its methods throw. */
   on(): this {
+    this.#instances.add();
     return this;
   }
 
@@ -44,7 +61,16 @@ export class KeyvBoat {
    * return type is required by Keyv's store interface.
    */
   async get<Value = string>(key: string): Promise<Value | undefined> {
-    return (await this.#storage.get(this.#prefix + key))?.text() as Value | undefined;
+    const entry = await this.#storage.get(this.#prefix + key);
+    return entry === null ? undefined : (withoutMark(entry.text()) as Value);
+  }
+
+  /** Like `get`, for several keys. The client sends the reads together. */
+  async getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
+    const reads = keys.map((key) => this.get<Value>(key));
+    // Keyv 5 treats a failed read as a miss, but does not catch the errors of this method.
+    const { hasKeyv5 } = this.#instances;
+    return await Promise.all(hasKeyv5 ? reads.map((read) => read.catch(() => undefined)) : reads);
   }
 
   /**
@@ -54,36 +80,71 @@ export class KeyvBoat {
   async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
     return await this.#storage.put(
       this.#prefix + key,
-      value,
+      this.#instances.addsNamespaceTo(key) ? value : withMark({ key, value }),
       ttlMs === undefined ? {} : { ttlMs: storedTtlMs(ttlMs) },
     );
   }
 
   /** Deletes a key and returns whether it existed. */
   async delete(key: string): Promise<boolean> {
-    return await this.#storage.delete(this.#prefix + key);
+    const prefix = this.#placeholders.get(key);
+    if (prefix === undefined) return await this.#storage.delete(this.#prefix + key);
+    this.#placeholders.delete(key);
+    await this.#storage.clearPrefix(prefix);
+    return true;
   }
 
-  /** Deletes all keys in `namespace`, or all keys under the prefix if it is not set. */
+  /**
+   * Deletes the keys in `namespace`, or the keys that have no namespace if it is not set. Fails if
+   * Keyv 5 shares this store between namespaces, because it does not say which one to clear.
+   */
   async clear(): Promise<void> {
-    await this.#storage.clearPrefix(this.#prefixOf(this.namespace));
-  }
-
-  /** Iterates over the key-value pairs in the namespace. */
-  async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
-    for (const entry of await this.#storage.entries().list({ prefix: this.#prefixOf(namespace) })) {
-      yield [entry.key.slice(this.#prefix.length), entry.text()];
+    if (this.#instances.isNamespaceAmbiguous) throw this.#reportSharedStore();
+    const { namespace } = this;
+    if (namespace) return await this.#storage.clearPrefix(`${this.#prefix}${namespace}:`);
+    for await (const page of pagesOf(this.#storage, this.#prefix)) {
+      const own = page.filter(hasNoNamespace).map(({ key }) => this.#prefix + key);
+      await deleteAll(this.#storage, own);
     }
   }
 
-  #prefixOf(namespace: string | undefined): string {
-    return namespace === undefined ? this.#prefix : `${this.#prefix}${namespace}:`;
+  /** Iterates over the key-value pairs in the namespace, or over those that have no namespace. */
+  async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
+    if (namespace && this.#instances.areAllKeyv6 && (yield* this.#offerPlaceholder(namespace)))
+      return;
+    const start = namespace ? `${namespace}:` : "";
+    for await (const page of pagesOf(this.#storage, this.#prefix + start)) {
+      for (const { key, value } of namespace ? page : page.filter(hasNoNamespace))
+        yield [start + key, withoutMark(value)];
+    }
+  }
+
+  /**
+   * To clear a namespace, Keyv 6 collects the keys from `iterator`, and awaits a `delete` for each.
+   * This method yields one placeholder, whose deletion clears the whole namespace, and returns true
+   * if the caller has not read its value. Keyv's own `iterator` does read the value, and skips the
+   * placeholder because the value is undefined.
+   */
+  *#offerPlaceholder(namespace: string): Generator<[key: string, value: string], boolean> {
+    const start = namespace + keyv6Separator;
+    // No real key has this name, because the store rejects lone surrogates.
+    const key = `${start}\ud800${this.#placeholderCount++}`;
+    let wantsValues = false;
+    const get = (): undefined => {
+      wantsValues = true;
+    };
+    yield Object.defineProperty<[string, string]>([key, ""], 1, { get });
+    if (!wantsValues) this.#placeholders.set(key, this.#prefix + start);
+    return !wantsValues;
+  }
+
+  /** Keyv 5 drops the errors of `clear` by default, so the error is a warning too. */
+  #reportSharedStore(): BoatError {
+    const error = new BoatError(
+      "KeyvBoat.clear: nothing was deleted, because Keyv instances with different namespaces share this store; give each instance its own `new KeyvBoat(…)`",
+      { code: "invalid-argument", applied: "no" },
+    );
+    warn(error.code as ForwardedErrorCode, error.message);
+    return error;
   }
 }
-
-/**
- * Raises a short TTL to the store's minimum. Keyv 6 passes the time that remains, so even a TTL of
- * 100 ms can arrive as 99. Keyv still hides the value once its own TTL has passed.
- */
-const storedTtlMs = (ttlMs: number): number =>
-  ttlMs > 0 ? Math.max(Math.ceil(ttlMs), storeLimits.leaseMsMin) : ttlMs;

@@ -6,6 +6,7 @@
 import { cacheLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../operations/cache-keys.ts";
 import { getOperation, putOperation, storeLimits } from "../../operations/command.ts";
+import { cacheShare } from "../../operations/limits.ts";
 import { nameEnd } from "../../operations/queues/queue-keys.ts";
 import { untilAborted } from "../abort.ts";
 import {
@@ -38,11 +39,12 @@ import {
   isLongerThan,
   type Value,
 } from "../entry.ts";
-import { hasCode, replyError } from "../errors.ts";
+import { hasCode, quote, replyError } from "../errors.ts";
 import { checkNameType } from "../holdings.ts";
 import { namespacedRequests } from "../namespace.ts";
 import type { AsJson } from "../queue/json-types.ts";
 import type { PublicCalls } from "../recipes/host.ts";
+import { warnOnce } from "../recipes/warnings.ts";
 import { deleteLargeRange } from "../writes.ts";
 import type { Clears } from "./clears.ts";
 import type { Loads } from "./loads.ts";
@@ -152,7 +154,8 @@ export class Cache {
 
   /**
    * Stores a value, and returns true. If the value is too large or other data fills the store,
-   * returns false, and the key's previous value is deleted.
+   * returns false, and the key's previous value is deleted. A cache's first value that is too large
+   * also causes a warning.
    */
   async put(key: string, value: Value, options: CachePutOptions = {}): Promise<boolean> {
     const call = "cache.put";
@@ -202,8 +205,8 @@ export class Cache {
     });
   }
 
-  /** @internal Returns calls with which the adapters list and watch the entries. */
-  entries(): Pick<PublicCalls, "list" | "watch"> {
+  /** @internal Returns calls with which the adapters list, watch and delete many entries. */
+  entries(): Pick<PublicCalls, "list" | "pages" | "txn" | "watch"> {
     const requests = namespacedRequests(this.#requests(), this.#prefix);
     return this.#host.viewOf(cachePrefixOf(this.#name), requests);
   }
@@ -241,6 +244,7 @@ export class Cache {
   /** `value` is null if it is too large. The store deletes the old value if it rejects a new one. */
   async #write(key: string, value: Uint8Array | null, options: CachePutOptions): Promise<boolean> {
     if (value === null) {
+      this.#warnOfSize(storeLimits.valueBytesMax);
       await this.#delete(key, options);
       return false;
     }
@@ -253,10 +257,22 @@ export class Cache {
     try {
       const { reply } = await this.#host.calls.send(put, options, atCacheLevel);
       if (reply.kind !== "written" && reply.kind !== "store-full") throw replyError(reply);
-      return reply.kind === "written";
+      if (reply.kind === "written") return true;
+      // Under a small quota, even an empty cache has no space for a large value.
+      const share = reply.resource === "named-key" ? 1 : cacheShare;
+      const bytesMax = Math.floor(share * reply.quotaBytes);
+      if (value.length > bytesMax) this.#warnOfSize(bytesMax);
+      return false;
     } catch (error) {
       throw withStackOfCall(error);
     }
+  }
+
+  /** Callers rarely check the result of a write, and `getOrLoad` has none. */
+  #warnOfSize(bytesMax: number): void {
+    const cache = `the cache ${quote(this.#name)}`;
+    const text = `${cache} does not store values that are larger than ${bytesMax} bytes, so reads of them always miss; compress or split such values`;
+    warnOnce("cache-failing", text, `a large value in ${cache}`);
   }
 
   async #delete(key: string, options: CallOptions): Promise<boolean> {

@@ -2,10 +2,12 @@
 import { expect, test } from "bun:test";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
+import { useWarnings } from "../library/jobs/support.ts";
 import { errorOf, useBench } from "../library/recipe-support.ts";
 import { restartWithQuota } from "../patterns/support.ts";
 
 const t = useBench();
+const warnings = useWarnings();
 const keys = async () => (await t.boat.list()).map(({ key }) => key);
 
 test("Keyv stores its values in the cache, and clears only its namespace", async () => {
@@ -26,6 +28,16 @@ test("Keyv reports a value that the cache cannot store, and forgets the previous
     false,
     undefined,
   ]);
+});
+
+test.each([
+  ["Keyv", (cache, value) => new KeyvBoat(t.boat, { cache }).set("k", value)],
+  ["unstorage", (cache, value) => boatDriver({ boat: t.boat, cache }).setItem("k", value)],
+  ["put", (cache, value) => t.boat.cache(cache).put("k", value)],
+  ["getOrLoad", (cache, value) => t.boat.cache(cache).getOrLoad("k", () => value, { ttlMs: 1000 })],
+])("a value that is too large for %s causes one warning", async (name, write) => {
+  for (const bytes of [2 << 20, 3 << 20]) await write(`large-${name}`, "x".repeat(bytes));
+  expect(warnings).toMatchObject([{ code: "cache-failing" }]);
 });
 
 test("unstorage lists, watches, expires and clears the cache's entries", async () => {
@@ -59,4 +71,10 @@ test.each([
   };
   await fill({ cache: "pages" });
   expect((await errorOf(fill({}))).message).toContain("pass the option `cache`");
+});
+
+test("a value that exceeds the caches' share of a small quota causes a warning", async () => {
+  await restartWithQuota(t);
+  expect(await t.boat.cache("small").put("k", "x".repeat(1 << 20))).toBe(false);
+  expect(warnings).toMatchObject([{ code: "cache-failing" }]);
 });

@@ -4,10 +4,12 @@ import Keyv6 from "keyv";
 import Keyv5 from "keyv-5";
 import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
-import { errorOf, useBench } from "../library/recipe-support.ts";
+import { useWarnings } from "../library/jobs/support.ts";
+import { errorOf, times, useBench } from "../library/recipe-support.ts";
 import { evaluate } from "../patterns/support.ts";
 
 const t = useBench();
+const warnings = useWarnings();
 const [example] = blocksIn("reference/adapters.md#Keyv", "ts");
 const storeOptions = [{}, { cache: "profiles" }];
 const versions = [
@@ -48,6 +50,34 @@ describe.each(versions)("Keyv %d", (_, Keyv) => {
     expect(await t.boat.count()).toBe(0);
   });
 
+  test.each(storeOptions)("with %j, keys without a namespace are kept apart", async (options) => {
+    const keyv = open(options, { namespace: undefined });
+    const others = versions.map(
+      ([, Other]) => new Other({ store: new KeyvBoat(t.boat, options), namespace: "user" }),
+    );
+    for (const other of others) await other.set("1", "other");
+    for (const key of ["plain", "user:2"]) await keyv.set(key, key);
+    const values = await Array.fromAsync(keyv.iterator(), ([, value]) => value);
+    expect(values).toEqual(["plain", "user:2"]);
+    await keyv.clear();
+    expect(await keyv.getMany(values)).toEqual([undefined, undefined]);
+    expect(await Promise.all(others.map((other) => other.get("1")))).toEqual(["other", "other"]);
+  });
+
+  test.each(["a", undefined])("the namespace %j is read and cleared in bulk", async (namespace) => {
+    const keyv = open({ cache: "profiles" }, { namespace });
+    const keys = times(1100, (at) => `key:${at}`);
+    await Promise.all(keys.map((key) => keyv.set(key, key)));
+    const startedAt = t.cluster.now;
+    expect(await keyv.getMany(keys)).toEqual(keys);
+    expect(await Array.fromAsync(keyv.iterator())).toHaveLength(keys.length);
+    const { revision } = await t.boat.list({}, { limit: 1 });
+    await keyv.clear();
+    const after = await t.boat.list();
+    expect([after.length, after.revision - revision < 5]).toEqual([0, true]);
+    expect(t.cluster.now - startedAt).toBeLessThan(200);
+  });
+
   test("the example's `clear` leaves other namespaces intact", async () => {
     const other = open({ cache: "profiles" }, { namespace: "other" });
     await other.set("42", "kept");
@@ -68,9 +98,10 @@ test("an outage throws in Keyv 6 without a listener, and in Keyv 5 with `throwOn
   const errors = await Promise.all(throwing.map((keyv) => errorOf(keyv.get("k"))));
   for (const error of errors) expect(error.message).toContain("no node answered");
   expect(await Promise.all(silent.map((keyv) => keyv.get("k")))).toEqual([undefined, undefined]);
+  expect(await silent[1].getMany(["k"])).toEqual([undefined]);
 });
 
-test("Keyv 6 misses the keys of Keyv 5, and clears every namespace if it has none", async () => {
+test("Keyv 6 misses the keys of Keyv 5, and leaves all namespaces if it has none", async () => {
   const [older, newer] = versions.map(
     ([, Keyv]) => new Keyv({ store: new KeyvBoat(t.boat), namespace: "a" }),
   );
@@ -81,5 +112,42 @@ test("Keyv 6 misses the keys of Keyv 5, and clears every namespace if it has non
   const keys = async () => (await t.boat.list()).map(({ key }) => key);
   expect(await keys()).toEqual(["keyv/a::k", "keyv/a:k", "outside"]);
   await new Keyv6({ store: new KeyvBoat(t.boat) }).clear();
-  expect(await keys()).toEqual(["outside"]);
+  expect(await keys()).toEqual(["keyv/a::k", "keyv/a:k", "outside"]);
+});
+
+test("an old key with a colon stays readable, and is cleared once it has been written again", async () => {
+  const stored = JSON.stringify({ value: "old" });
+  for (const key of ["plain", "user:1", "user:2"]) await t.boat.put(`keyv/${key}`, stored);
+  const keyv = new Keyv6({ store: new KeyvBoat(t.boat) });
+  await keyv.set("user:2", "new");
+  // An instance of an earlier release passes the stored text to Keyv unchanged.
+  expect((await t.boat.get("keyv/user:2")).json()).toEqual({ value: "new" });
+  await keyv.clear();
+  expect(await keyv.getMany(["plain", "user:1", "user:2"])).toEqual([undefined, "old", undefined]);
+});
+
+test("two Keyv 6 instances can share a store, and clear their namespaces at the same time", async () => {
+  const store = new KeyvBoat(t.boat);
+  const all = ["a", "b", undefined].map((namespace) => new Keyv6({ store, namespace }));
+  for (const [at, keyv] of all.entries()) await keyv.set("k:1", at);
+  await Promise.all([all[0].clear(), all[0].clear(), all[2].clear()]);
+  expect(await Promise.all(all.map((keyv) => keyv.get("k:1")))).toEqual([undefined, 1, undefined]);
+});
+
+test.each(versions)("a store that Keyv 5 shares with Keyv %d refuses `clear`", async (_, Keyv) => {
+  const store = new KeyvBoat(t.boat);
+  const pages = new Keyv5({ store, namespace: "pages", throwOnErrors: true });
+  const tokens = new Keyv({ store, namespace: "tokens" });
+  for (const keyv of [pages, tokens]) await keyv.set("k", "v");
+  expect((await errorOf(pages.clear())).message).toContain("its own `new KeyvBoat");
+  expect([await t.boat.count(), warnings.length]).toEqual([2, 1]);
+});
+
+test("Keyv 5 can change its namespace, and share a store within one namespace", async () => {
+  const [store, shared] = [new KeyvBoat(t.boat), new KeyvBoat(t.boat)];
+  const [renamed, first] = [store, shared, shared].map((store) => new Keyv5({ store }));
+  renamed.namespace = "renamed";
+  for (const keyv of [renamed, first]) await keyv.set("k", "v");
+  for (const keyv of [renamed, first]) await keyv.clear();
+  expect(await t.boat.count()).toBe(0);
 });

@@ -71,3 +71,20 @@ test("unstorage: an error thrown by the callback is reported and does not stop t
   expect(uncaught).toEqual(["a", "b"]);
   await driver.dispose();
 });
+
+test("unstorage: the driver's `ttl` applies unless an item has its own", async () => {
+  await using cluster = await testCluster();
+  const driver = boatDriver({ boat: await cluster.connect(), ttl: 2 });
+  await driver.setItem("default", "", {});
+  for (const ttl of [0, 0.01, 60]) await driver.setItem(`own:${ttl}`, "", { ttl });
+  await cluster.advance("1s");
+  expect(await driver.getKeys()).toEqual(["default", "own:0", "own:60"]);
+  await cluster.advance("2s");
+  expect(await driver.getKeys()).toEqual(["own:0", "own:60"]);
+});
+
+test("unstorage: `base` and an invalid `ttl` are refused", () => {
+  expect(() => boatDriver({ base: "sessions" })).toThrow("its own `prefix`");
+  for (const ttl of [-1, "1h", Number.NaN, {}]) expect(() => boatDriver({ ttl })).toThrow("`ttl`");
+  for (const ttl of [0, "60", null]) expect(boatDriver({ ttl, base: "" }).name).toBe("rusty-boat");
+});

@@ -1,0 +1,48 @@
+/**
+ * Tracks the Keyv instances that use one store. Each instance adds an error listener to the store.
+ * Keyv 5 then also sets the store's `namespace`, which overwrites that of any other instance.
+ */
+
+/** @internal */
+export class Instances {
+  #count = 0;
+  #assignments = 0;
+  #namespace: string | undefined;
+  readonly #namespaces = new Set<string | undefined>();
+
+  add(): void {
+    this.#count += 1;
+  }
+
+  setNamespace(namespace: string | undefined): void {
+    this.#assignments += 1;
+    this.#namespace = namespace;
+    this.#namespaces.add(namespace);
+  }
+
+  /** The namespace that Keyv 5 has set last. */
+  get namespace(): string | undefined {
+    return this.#namespace;
+  }
+
+  get hasKeyv5(): boolean {
+    return this.#assignments > 0;
+  }
+
+  get areAllKeyv6(): boolean {
+    return this.#count > 0 && !this.hasKeyv5;
+  }
+
+  /** Whether a call can come from an instance whose namespace is not `namespace`. */
+  get isNamespaceAmbiguous(): boolean {
+    if (!this.hasKeyv5 || this.#count === 1) return false;
+    return this.#namespaces.size > 1 || this.#count > this.#assignments;
+  }
+
+  /** Returns whether the key starts with a namespace of Keyv 5. */
+  addsNamespaceTo(key: string): boolean {
+    for (let end = key.indexOf(":"); end >= 0; end = key.indexOf(":", end + 1))
+      if (this.#namespaces.has(key.slice(0, end))) return true;
+    return false;
+  }
+}
