@@ -48,5 +48,17 @@ export const promptExpiryLevel: FeatureLevel = featureLevel(9);
 /** The first level at which an increment gives its expiry to an existing key that has none. */
 export const incrementExpiryLevel: FeatureLevel = featureLevel(10);
 
+/**
+ * The lowest level at which this release serves clients. A leader that finds the cluster below it
+ * raises the level first, so clients need no code for lower levels.
+ */
+export const floorLevel: FeatureLevel = featureLevel(8);
+
+/**
+ * The highest level that the previous release supports. A cluster raises itself no further, so that
+ * a rollback stays possible until the operator runs `cluster upgrade`.
+ */
+export const previousReleaseLevel: FeatureLevel = featureLevel(9);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(10);
