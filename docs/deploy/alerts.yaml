@@ -107,14 +107,6 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full."
           description: The node falls behind until there is free space again.
 
-      - alert: RustyBoatBootstrapsAlone
-        expr: rusty_boat_bootstraps_alone == 1
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} would create a second cluster after losing its disk."
-          description: "Restart the node with --no-bootstrap, or with `bootstrap: false` if it is embedded."
-
   - name: rusty-boat-store
     rules:
       - alert: RustyBoatStoreFillingUp

@@ -166,7 +166,8 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
   async "an embedded node and executables join each other"({ hold, command }) {
     const node = (id: number, more = ""): Program =>
       command(`node --id ${id} --data n${id} --listen ${address(id)} --secret-file secret${more}`);
-    const first = await node(1).printed(/is leader/);
+    await (await node(1).printed(/is leader/)).exit("SIGTERM");
+    const first = await node(1, " --no-bootstrap").printed(/is leader/);
     await command(`client put k before ${target(1)}`).output();
     const options = { id: 2, listen: address(2), join: address(1), secretFile: "secret" };
     const second = await hold({ ...options, data: "n2" }).printed(/is a voter now/);
@@ -175,7 +176,9 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
     await command(`client put other after ${target(2)}`).output();
     assert.equal((await command(`client get k ${target(2)}`).output()).trim(), "before");
     // An embedded node can take over the folder of the killed standalone node.
-    await hold({ data: "n1", listen: address(1), secretFile: "secret" }).printed(/^opened/m);
+    await hold({ data: "n1", listen: address(1), secretFile: "secret", bootstrap: false }).printed(
+      /^opened/m,
+    );
     await second.exit("SIGKILL");
     await command(`client put third again ${target(1)}`).output();
     const again = { ...options, data: "lost", join: address(1) };
@@ -190,8 +193,10 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
   }) {
     const options = (id: number): object => ({
       ...{ data: `n${id}`, id, listen: address(id), secretFile: "secret", memoryBytes: 128 << 20 },
-      ...(id === 1 ? {} : { join: address(1) }),
+      ...(id === 1 ? { bootstrap: false } : { join: address(1) }),
     });
+    const founder = await hold({ ...options(1), bootstrap: true }).printed(/^opened/m);
+    await founder.exit("SIGTERM");
     await hold(options(1)).printed(/^opened/m);
     await run("fill.mjs", { NODES: address(1) }).output();
     await hold(options(2)).printed(/is a voter now/);

@@ -85,6 +85,16 @@ const addOmitted = (a: Omitted, b: Omitted): Omitted => ({
 export const isParentOf = (child: Pick<FileOwner, "parent">, { owner }: Catalog): boolean =>
   child.parent === owner.id || (child.parent === noStore && owner.isUpgraded);
 
+/** Returns the successors of `store`, their successors, and so on. */
+export function descendantsOf(store: StoreId, catalogs: readonly Catalog[]): readonly Catalog[] {
+  const found = catalogs.filter(({ owner }) => owner.parent === store);
+  for (const parent of found) {
+    const children = catalogs.filter(({ owner }) => owner.parent === parent.owner.id);
+    found.push(...children.filter((child) => !found.includes(child)));
+  }
+  return found;
+}
+
 export type StoreChoice = {
   readonly location: string;
   readonly store?: StoreId | undefined;

@@ -28,7 +28,6 @@ import { missingKeyError } from "./encryption/errors.ts";
 import type { BackupKey } from "./encryption/key-file.ts";
 import { type Encryption, encryptionFor, type Recipients } from "./encryption/recipients.ts";
 import { everyFile, Listing, type ListingScope, listingLimits } from "./listing.ts";
-import { loneMarkName, loneMarkText, parseLoneMarkName } from "./lone-marks.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
 import type { S3Limits } from "./s3/requests.ts";
 import {
@@ -275,25 +274,6 @@ export class BackupTarget {
     this.#guard.exists = true;
   }
 
-  /** Lists the marks of stores that have only run on a single node (lone-marks.ts). */
-  async loneMarks(): Promise<readonly { readonly store: StoreId; readonly name: string }[]> {
-    const marks = collectFiles((name) => parseLoneMarkName(name) !== null);
-    const list = (attempts: Attempts) => this.#storage.list(attempts, marks);
-    return (await this.#call("list", this.location, list)).flatMap(({ name }) => {
-      const store = parseLoneMarkName(name);
-      return store === null ? [] : { store, name };
-    });
-  }
-
-  writeLoneMark(store: StoreId): Promise<void> {
-    const { key } = this;
-    const text = [encodeUtf8(loneMarkText)];
-    return this.#put(
-      loneMarkName(store, key !== undefined),
-      key === undefined ? text : encrypt(key, text),
-    );
-  }
-
   #put(name: string, chunks: Chunks): Promise<void> {
     const write = (attempts: Attempts) => this.#storage.write(name, chunks, attempts);
     return this.#call("write", this.pathOf(name), write);
@@ -397,8 +377,6 @@ export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array> 
 
 const isBackupFile = (name: string): boolean => parseBackupFileName(name) !== null;
 
-const isListed = (name: string): boolean => isBackupFile(name) || parseLoneMarkName(name) !== null;
-
 const flushDrive = (descriptor: number): Promise<void> =>
   new Promise((onDone, onFailed) => {
     if (systemDriveFlush === null) return onDone();
@@ -450,7 +428,7 @@ export function folderStorage(folder: string): Storage {
       for (const { name } of files)
         if (isOwn(name.replace(temporarySuffix, ""))) await rm(join(folder, name), { force: true });
     },
-    async list(_, collector = collectFiles(isListed)) {
+    async list(_, collector = collectFiles(isBackupFile)) {
       const temporary = collectFiles(isTemporary);
       const files = await listFolder(folder, {
         add: (page) => temporary.add(page).then(() => collector.add(page)),
@@ -467,7 +445,7 @@ export function folderStorage(folder: string): Storage {
       // Another backup may have merged the missing files, so look for their replacement.
       let count = 0;
       const nearby = collectFiles(
-        (name) => name > names[0]! && isListed(name) && count++ < nearbyFilesMax,
+        (name) => name > names[0]! && isBackupFile(name) && count++ < nearbyFilesMax,
       );
       return { checked, files: [...files, ...(await listFolder(folder, nearby))] };
     },

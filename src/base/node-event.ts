@@ -58,6 +58,7 @@ const warningCodes = [
   "node-removed",
   "commits-lost",
   "legacy-refused",
+  "join-refused",
 ] as const;
 type WarningCode = (typeof warningCodes)[number];
 

@@ -37,6 +37,8 @@ export type RestoreMark = {
   readonly at: string | null;
   readonly overwrites: boolean;
   readonly relation: Relation;
+  /** Set if `restoreIfEmpty` has begun the restore. The store reads this field. */
+  readonly isAutomatic?: true | undefined;
   /** Set if the restore may exceed the quota. The store reads this field, which must be last. */
   readonly suspendsQuota?: true | undefined;
 };

@@ -18,7 +18,12 @@ import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/confi
 import type { FolderClaim } from "../node/data-folder.ts";
 import { describeExit } from "../platform/child-process.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { type ClusterNode, readClusterFile, writeClusterFile } from "./cluster-file.ts";
+import {
+  type ClusterNode,
+  nodesWithJournal,
+  readClusterFile,
+  writeClusterFile,
+} from "./cluster-file.ts";
 import { addressAt, assertPortFree, type ClusterPlan, initialAddresses } from "./cluster-plan.ts";
 import {
   type ClusterReady,
@@ -79,6 +84,8 @@ export type NodeStartOptions = {
   readonly id: NodeId;
   readonly address: Address;
   readonly join: JoinOptions | null;
+  /** Whether the node may create the cluster if it has no journal. */
+  readonly bootstrap: boolean;
 };
 
 /**
@@ -294,7 +301,15 @@ export class LocalCluster {
       others.length > 0
         ? others.map((other) => other.address)
         : [...initialAddresses(this.#options.plan.file).values()];
-    return { id, address, join: joinedAs === null ? null : { addresses, as: joinedAs, replaces } };
+    const join = joinedAs === null ? null : { addresses, as: joinedAs, replaces };
+    return { id, address, join, bootstrap: join !== null || this.#mayBootstrap() };
+  }
+
+  /** A first node that started alone must not create the cluster again while a member has data. */
+  #mayBootstrap(): boolean {
+    const { dataFolder, file } = this.#options.plan;
+    if (file.initialNodeCount > 1) return true;
+    return !nodesWithJournal(dataFolder).some((id) => this.#nodes.has(id));
   }
 
   #onSupervisorEvent(event: SupervisorEvent): void {

@@ -18,7 +18,7 @@ import { formatNodes } from "../client/status/format-nodes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
 import { formatConflict } from "../client/stores/store-conflict.ts";
 import { findSplit, findStores } from "../client/stores/store-facts.ts";
-import { findDispute, judgeStores, type Verdict } from "../client/stores/store-verdict.ts";
+import { hasDisplacedMember, judgeStores, type Verdict } from "../client/stores/store-verdict.ts";
 import { formatSlowdown } from "../machine/slowdown.ts";
 import type { LinkReport } from "../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../protocol/lost-commits.ts";
@@ -96,16 +96,12 @@ export function diagnoseCluster(
   const members = nodes.filter(({ id }) => voters.includes(id) || learners.includes(id));
   const problem = findProblem(leader.status, members, earlier) ?? findRemovedNode(statuses);
   const leads = `Node ${leader.id} is the leader`;
-  if (stores.kind !== "single") {
-    const dispute = findDispute(stores, leader.status);
-    if (dispute === "listed") return { state: "degraded", text: formatConflict(stores) };
-    // Probes rely on the state, so a displaced member changes only the text.
-    if (dispute === "displaced")
-      return {
-        state: problem === null ? "well" : "degraded",
-        text: `${leads}, but another store runs in the place of a member. ${formatConflict(stores)}`,
-      };
-  }
+  // Probes rely on the state, so a displaced member changes only the text.
+  if (stores.kind !== "single" && hasDisplacedMember(stores, leader.status))
+    return {
+      state: problem === null ? "well" : "degraded",
+      text: `${leads}, but another store runs in the place of a member. ${formatConflict(stores)}`,
+    };
   if (problem !== null) return { state: "degraded", text: `${leads}, but ${problem}.` };
   const followers = members.filter(({ id }) => id !== leader.id).map(({ id }) => id);
   const others =
@@ -314,20 +310,6 @@ function findRemovedNode(statuses: readonly NodeStatus[]): string | null {
 }
 
 /**
- * Returns the members of a larger cluster that would create a new cluster if they lost their data
- * folder.
- */
-export const findBootstrappingMembers = (statuses: readonly NodeStatus[]): readonly number[] =>
-  statuses
-    .filter(({ bootstrapsAlone, role }) => bootstrapsAlone && role !== "removed")
-    .filter(({ members }) => members.voters.length + members.learners.length > 1)
-    .map(({ id }) => id);
-
-/** An embedded node's log replaces the flag with its option, so `hint` is only for other readers. */
-export const formatBootstrapNote = (node: number, hint = ""): string =>
-  `If node ${node} loses its data folder while the other nodes are unreachable, it will create a second cluster. Restart it with --no-bootstrap${hint}. That also disables \`restoreIfEmpty\` on this node.`;
-
-/**
  * Returns a note if a node that has always been alone is the only one to respond at several
  * addresses. It may have started with an empty folder while the other members were down.
  */
@@ -336,11 +318,11 @@ export function loneNodeLines(nodes: readonly NodeStatusReport[]): readonly stri
   const silent = nodes.filter((node) => node.status === null && node.id !== status?.id);
   if (status === undefined || others.length > 0 || silent.length === 0) return [];
   if (status.members.voters.length !== 1 || status.hasGrown === true) return [];
-  // A recovered node has replaced the other members, which must stay stopped.
-  const origin = findStores([{ status }])[0]?.origin;
-  if (origin === "recovered") return [];
+  // A node that an operator has recovered or restored replaces the other members.
+  const [store] = findStores([{ status }]);
+  if (store?.isByOperator === true) return [];
   const exception =
-    origin === "founded"
+    store?.origin === "founded"
       ? ""
       : " If you have restored or recovered it on purpose, keep the old members stopped instead.";
   const addresses = silent.map(({ address }) => formatAddress(address)).join(", ");

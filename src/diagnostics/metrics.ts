@@ -18,7 +18,6 @@ import {
   type LinkReport,
   type NodeActivity,
 } from "../protocol/activity.ts";
-import { findBootstrappingMembers } from "./diagnosis.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = { readonly labels?: Labels; readonly value: number };
@@ -292,12 +291,6 @@ export const metrics: readonly Metric[] = [
       status.limits.flatMap(({ limit, top }) =>
         top === null ? [] : { labels: { limit, user: top.name }, value: top.used },
       ),
-  },
-  {
-    names: ["rusty_boat_bootstraps_alone"],
-    type: "gauge",
-    help: "1 if the node is a member of a larger cluster, but would create its own after losing its disk.",
-    samples: ({ status }) => findBootstrappingMembers([status]).length,
   },
   {
     names: ["rusty_boat_disk_full"],

@@ -58,9 +58,9 @@ export type OpenOptions = {
    */
   readonly replaces?: number;
   /**
-   * Whether the node may create a new cluster if its data folder is empty. Defaults to true. Set it
-   * to false on the first node once other nodes have joined. If that node loses its data, `open`
-   * then fails instead of creating a second store, even with `restoreIfEmpty`.
+   * Whether the node may create a new cluster if its data folder is empty. Defaults to true. A node
+   * that started alone must set it to false before other nodes can join. If that node loses its data,
+   * `open` then fails instead of creating a second store, even with `restoreIfEmpty`.
    */
   readonly bootstrap?: boolean;
   /**

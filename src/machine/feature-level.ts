@@ -48,6 +48,9 @@ export const promptExpiryLevel: FeatureLevel = featureLevel(9);
 /** The first level at which an increment gives its expiry to an existing key that has none. */
 export const incrementExpiryLevel: FeatureLevel = featureLevel(10);
 
+/** The first level at which a store records that an operator has restored it. */
+export const operatorRestoreLevel: FeatureLevel = featureLevel(10);
+
 /**
  * The lowest level at which this release serves clients. A leader that finds the cluster below it
  * raises the level first, so clients need no code for lower levels.

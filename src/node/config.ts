@@ -47,7 +47,7 @@ export type NodeConfig = {
   readonly join: JoinOptions | null;
   /** Whether the node may create a new cluster if it has no journal and `join` is null. */
   readonly bootstrap: boolean;
-  /** Set under `cluster up`, which chooses the flags of its nodes and starts them together. */
+  /** Set under `cluster up`, which chooses the flags of its nodes at each start. */
   readonly isSupervised?: boolean;
   readonly dataFolder: string;
   /**

@@ -9,6 +9,7 @@
 
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import { type AdminResult, queryStatus, runAdminRequest } from "../connection/node-client.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { sleep } from "../platform/deferred.ts";
@@ -17,12 +18,12 @@ import { HostResolver } from "../platform/resolve-host.ts";
 import type { AdminRefusalReason } from "../protocol/admin-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
-import { isVoter, memberIds } from "../raft/membership.ts";
-import type { MemberInfo } from "../raft/types.ts";
+import { isFounderAlone, isVoter, memberIds } from "../raft/membership.ts";
+import type { Configuration, MemberInfo } from "../raft/types.ts";
 import { releaseTooOldError } from "../replica/errors.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { JournalIdentity } from "../storage/record.ts";
-import { warnOfBootstrappingMembers } from "./bootstrap-guard.ts";
+import { joinNeedsNoBootstrapError } from "./bootstrap-guard.ts";
 import type { JoinOptions, NodeConfig } from "./config.ts";
 import { StartCanceled } from "./life-cycle.ts";
 import type { Logger } from "./logger.ts";
@@ -31,6 +32,8 @@ const membershipTiming = {
   discoverMs: 30_000,
   responseMs: 500,
   roundMs: 5_000,
+  /** How long to wait before asking again, if no member has responded. */
+  retryMs: 100,
   /** How often to check whether a host name has been resolved, while none has. */
   resolvedMs: 20,
 } as const;
@@ -78,6 +81,7 @@ export async function updateMembership(options: MembershipOptions): Promise<void
     log.info(
       `n${config.id} is asking to join the cluster: ${join.addresses.map(formatAddress).join(", ")}`,
     );
+    await checkMayJoinOnceReachable(options);
     const { replaces } = join;
     const result = await retryUntilAnswered(options, [
       { kind: "add", member: ownMemberInfo(options), ...(replaces === null ? {} : { replaces }) },
@@ -86,8 +90,66 @@ export async function updateMembership(options: MembershipOptions): Promise<void
     options.onMember();
   }
   if (join.as === "voter") await requestPromotion(options, join);
-  if (start.isLogEmpty && !options.signal.aborted)
-    await warnOfBootstrappingMembers(targetAddresses(options), options);
+}
+
+/** Throws if the node was given `--join`, but has founded a cluster that has never had another member. */
+export function checkNotFounder(
+  { id, join, dataFolder }: NodeConfig,
+  configuration: Configuration,
+): void {
+  if (join === null || !isFounderAlone(configuration, id)) return;
+  throw new OperatorError({
+    code: "join-refused",
+    message: `node ${id} cannot join the cluster`,
+    reason: `${dataFolder} holds a cluster of its own, whose writes the other cluster would never get`,
+    suggestions: [
+      "to join, start the node on an empty folder: --data FOLDER",
+      "to keep using this store, start the node without --join",
+    ],
+    exitCode: exitCodes.usage,
+    effect: "nothing was changed",
+  });
+}
+
+/**
+ * Throws if a running member would create a second cluster after losing its disk. Returns false if
+ * no node has responded. The leader makes this check too, but it knows only its own settings, and a
+ * leader of 0.11.0 does not refuse.
+ */
+export async function checkMayJoin(
+  { id, join, advertise }: NodeConfig,
+  { keys, cluster }: { readonly keys: RoleKeys; readonly cluster: number },
+): Promise<boolean> {
+  if (join === null) return false;
+  const asked = new Set([formatAddress(advertise)]);
+  const ask = async (addresses: readonly Address[]): Promise<readonly NodeStatus[]> => {
+    const byText = new Map(addresses.filter(isResolved).map((one) => [formatAddress(one), one]));
+    const nodes = [...byText].flatMap(([text, address]) => (asked.has(text) ? [] : address));
+    for (const text of byText.keys()) asked.add(text);
+    const results = await queryStatus({ nodes, keys, timeoutMs: membershipTiming.responseMs });
+    return results.flatMap((result) =>
+      result.kind === "answered" && result.cluster === cluster
+        ? (parseNodeStatus(result.text) ?? [])
+        : [],
+    );
+  };
+  const given = await ask(join.addresses);
+  const listed = given.flatMap(({ addresses }) => addresses.map(({ address }) => address));
+  const statuses = [...given, ...(await ask(listed))];
+  const founder = statuses.find((status) => status.bootstrapsAlone && status.role !== "removed");
+  if (founder !== undefined) throw joinNeedsNoBootstrapError(id, `node ${founder.id}`);
+  return statuses.length > 0;
+}
+
+/** Repeats `checkMayJoin`, because the cluster may have been down when the journal was created. */
+async function checkMayJoinOnceReachable(options: MembershipOptions): Promise<void> {
+  const { config, keys, replica, log, signal } = options;
+  const isChecked = (): Promise<boolean> =>
+    checkMayJoin(config, { keys, cluster: replica.cluster });
+  if (await isChecked()) return;
+  log.info(`n${config.id} is waiting for a member to respond`);
+  do await sleep(membershipTiming.retryMs);
+  while (!signal.aborted && !(await isChecked()));
 }
 
 async function requestPromotion(
@@ -206,6 +268,7 @@ export const refusalMessages: Readonly<Record<AdminRefusalReason, string>> = {
   "not-permitted": "this requires the cluster secret or an operator key",
   "release-too-old": "a node's release does not support the feature level",
   "unknown-request": "the leader's release does not support this request",
+  "bootstrap-enabled": "the leader must be restarted with --no-bootstrap before it gets members",
 };
 
 function joinRefusedError(
@@ -214,6 +277,7 @@ function joinRefusedError(
 ): OperatorError {
   if (reason === "release-too-old")
     return releaseTooOldError(id, { level: null, supportedLevel: latestLevel });
+  if (reason === "bootstrap-enabled") return joinNeedsNoBootstrapError(id, "the leader");
   return new OperatorError({
     code: "join-refused",
     message: `node ${id} cannot join the cluster`,

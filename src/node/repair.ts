@@ -45,6 +45,7 @@ export async function openOrRepair<Machine extends StateMachine>(
   const opened = await runReplay(openOrSalvageInSteps(options.journal), options);
   if (opened.kind === "opened") return opened;
   const { salvage, error } = opened;
+  options.journal.checkMembership?.({ current: salvage.state.configuration, isInitial: false });
   logDamage(salvage, options.log);
   const outcome = await runRepair(options, { salvage, openError: error });
   const { disk } = options;

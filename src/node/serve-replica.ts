@@ -19,9 +19,7 @@ type ServeOptions<Socket extends Network> = {
   readonly machine: Machine<Socket>;
   readonly listen: Address;
   readonly log: Logger;
-  /** `onDatagram` is called before the replica receives the datagram. */
-  readonly socket: Omit<SecureSocketOptions, "onDatagram"> &
-    Partial<Pick<SecureSocketOptions, "onDatagram">>;
+  readonly socket: Omit<SecureSocketOptions, "onDatagram">;
   readonly driver: Omit<ReplicaDriverOptions, "clock" | "send" | "log">;
   /** Called once per turn of the replica, after its datagrams have been sent. */
   readonly onSent?: ReplicaDriverOptions["send"];
@@ -39,13 +37,9 @@ export async function serveReplica<Socket extends Network>(
   options: ServeOptions<Socket>,
 ): Promise<ServedReplica<Socket>> {
   const { machine, listen, log, onSent } = options;
-  const { onDatagram } = options.socket;
   const socket = await openSecureSocket(machine, listen, {
     ...options.socket,
-    onDatagram: (datagram) => {
-      onDatagram?.(datagram);
-      driver.onDatagram(datagram);
-    },
+    onDatagram: (datagram) => driver.onDatagram(datagram),
   });
   const driver = new ReplicaDriver({
     ...options.driver,

@@ -124,12 +124,11 @@ async function runNode(
     log.warn(
       `the data folder ${config.dataFolder} is inside ${output}, which the next build or installation will delete; stop the node, move the folder, and pass its new path as --data`,
     );
-  const closers: (() => void)[] = [];
   try {
     const opened = await openNode({ ...starting, claim });
     const { replica } = opened;
     lifeCycle.enter({ kind: "open", replica });
-    const node = await serveNode(opened, (close) => closers.unshift(close));
+    const node = await serveNode(opened);
     lifeCycle.enter({ kind: "serving", replica, served: node.served });
     await serveUntilStopped(node, listener).then(
       () => closeNode(node, null),
@@ -141,8 +140,6 @@ async function runNode(
     const isDamaged =
       error instanceof OperatorError && error.details.exitCode === exitCodes.dataDamaged;
     throw isDamaged ? withRescueAdvice(error, config.dataFolder, config.id) : error;
-  } finally {
-    for (const close of closers) close();
   }
 }
 

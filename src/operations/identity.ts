@@ -125,6 +125,12 @@ export const isValidMark = (mark: string): boolean =>
 export const suspendsQuota = (mark: string | null): boolean =>
   mark?.endsWith('"suspendsQuota":true}') === true;
 
+/**
+ * Returns true if a restore mark says that `restoreIfEmpty` has begun the restore. At feature level
+ * 10 and above, the store's lineage records every other restore as an operator's.
+ */
+export const isAutomaticRestore = (mark: string): boolean => mark.includes('"isAutomatic":true');
+
 export const storeIdSchema = integer(storeIdRange.min, storeIdRange.max);
 export const markSchema = text.where(isValidMark);
 export const successorSchema = struct({ id: storeIdSchema, parent: uint, revision });

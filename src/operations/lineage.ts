@@ -4,7 +4,7 @@
  * (client/stores/store-verdict.ts). store/identity.ts keeps the record up to date.
  */
 import type { NodeId } from "../base/ids.ts";
-import { array, node, nullable, oneOf, struct, text, uint } from "../protocol/schema.ts";
+import { array, node, nullable, oneOf, optional, struct, text, uint } from "../protocol/schema.ts";
 
 const originKinds = { founded: 0, restored: 1, recovered: 2 } as const;
 
@@ -12,6 +12,11 @@ export type Origin = {
   readonly kind: keyof typeof originKinds;
   /** The wall-clock time on the machine that gave the store its ID. */
   readonly unixMs: number;
+  /**
+   * Set from feature level 10 if an operator has restored the store, rather than `restoreIfEmpty`.
+   * Like a recovered store, it then does not give way to the old members.
+   */
+  readonly by?: "operator" | undefined;
 };
 
 export type MemberAddress = { readonly id: NodeId; readonly address: string };
@@ -29,7 +34,7 @@ const membersMax = 32;
 
 /**
  * Adds the members that are not on record yet. If the record is full, the oldest addresses are
- * dropped, except for the first. That one is the founder's, where a second store is most likely.
+ * dropped, except for the first. That one is the founder's, where a successor is most likely to run.
  */
 export function withMembers(lineage: Lineage, members: readonly MemberAddress[]): Lineage {
   const isNew = ({ id, address }: MemberAddress): boolean =>
@@ -40,6 +45,8 @@ export function withMembers(lineage: Lineage, members: readonly MemberAddress[])
 }
 
 export const lineageSchema = struct({
-  origin: nullable(struct({ kind: oneOf(originKinds), unixMs: uint })),
+  origin: nullable(
+    struct({ kind: oneOf(originKinds), unixMs: uint, by: optional(oneOf({ operator: 0 })) }),
+  ),
   members: array(struct({ id: node, address: text }), membersMax),
 });

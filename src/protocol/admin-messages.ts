@@ -123,6 +123,8 @@ const adminRefusalReason = oneOf({
   "release-too-old": 9,
   /** The node cannot decode the command. */
   "unknown-request": 10,
+  /** The leader would create a second cluster after losing its disk, so it gets no other member. */
+  "bootstrap-enabled": 11,
 });
 export type AdminPendingReason = ValueOf<typeof pendingReason>;
 export type AdminRefusalReason = ValueOf<typeof adminRefusalReason>;

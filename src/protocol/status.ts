@@ -192,7 +192,7 @@ const rows = {
   initialMembers: listField("initial-members", integer),
   /** Whether the node's flags would create a cluster on an empty data folder. */
   bootstrapsAlone: flag("bootstraps-alone"),
-  /** Whether `cluster up` has chosen the flags that would do so, rather than the user. */
+  /** Set by 0.11.0 and earlier if `cluster up` has chosen those flags, rather than the user. */
   isSupervised: flag("supervised"),
   /** The release that the node is running. Null for a simulated node. */
   release: nullable("release", text),
@@ -259,6 +259,8 @@ const rows = {
     "origin",
     struct({ kind: oneOf("founded", "restored", "recovered"), unixMs: integer }),
   ),
+  /** Whether an operator has restored the store, rather than `restoreIfEmpty`. From level 10. */
+  isRestoredByOperator: flag("restored-by-operator"),
   memberHistory: listField("member-history", memberAddress),
   /** Absent below feature level 9, and while the node has no store. */
   caches: optional(
@@ -409,7 +411,7 @@ export type StatusValues<Name extends keyof StatusFields> = {
 
 /** The rows that a state machine adds to the full status. It must give each of them a value. */
 export type MachineDetails = StatusValues<
-  "origin" | "memberHistory" | "caches" | "reservedKeys" | "offersBackup"
+  "origin" | "isRestoredByOperator" | "memberHistory" | "caches" | "reservedKeys" | "offersBackup"
 >;
 
 /** The rows that a state machine, its service and its facts can fill. The replica fills the others. */

@@ -26,7 +26,7 @@ import {
   requestHeartbeatRound,
 } from "../raft/membership-change.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
-import { knownLeader, type RaftState } from "../raft/state.ts";
+import { knownLeader, type RaftState, reportEvent } from "../raft/state.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
 import type { ReplicaTransport } from "./transport.ts";
@@ -38,6 +38,8 @@ export class AdminHandler {
   readonly #step: typeof step;
   readonly #transport: ReplicaTransport;
   readonly #levels: LevelKeeper;
+  readonly #bootstrapsAlone: boolean;
+  #hasReportedBootstrap = false;
   /** The first heartbeat round after the latest request to change the voters. */
   #probe: { readonly term: Term; readonly version: LogIndex; readonly round: number } | null = null;
 
@@ -46,7 +48,10 @@ export class AdminHandler {
     transport: ReplicaTransport;
     levels: LevelKeeper;
     step: typeof step;
+    /** True if this server's settings would create a single-node cluster on an empty disk. */
+    bootstrapsAlone: boolean;
   }) {
+    this.#bootstrapsAlone = options.bootstrapsAlone;
     this.#step = options.step;
     this.#state = options.state;
     this.#transport = options.transport;
@@ -93,6 +98,7 @@ export class AdminHandler {
     if (this.#hasUnconfirmedMove(command, (id) => id !== me)) return addressNotConfirmed;
     for (const change of changes) {
       if (change.kind !== "add" || change.member.id === me) continue;
+      if (this.#bootstrapsAlone) return this.#refuseJoin(change.member.id);
       const objection = this.#levels.checkNewMember(now, change.member.id, change.member.address);
       if (objection !== null) return objection;
     }
@@ -110,6 +116,15 @@ export class AdminHandler {
       leaving: current.memberInfo ?? [],
     });
     return started;
+  }
+
+  /** Logs the refusal too, because a joining node of an earlier release cannot decode it. */
+  #refuseJoin(id: NodeId): AdminOutcome {
+    const { me } = this.#state.settings;
+    const text = `n${me} does not let n${id} join, because n${me} would create a second cluster after losing its disk; restart n${me} with --no-bootstrap`;
+    if (!this.#hasReportedBootstrap) reportEvent(this.#state, "join-refused", text);
+    this.#hasReportedBootstrap = true;
+    return { kind: "refused", reason: "bootstrap-enabled" };
   }
 
   /**

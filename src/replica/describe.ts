@@ -19,17 +19,15 @@ export type StartFlags = {
   readonly initialMembers: readonly NodeId[];
   /** True if the node would create a single-node cluster. */
   readonly bootstrapsAlone: boolean;
-  /** True if `cluster up` chooses these flags at each start, so that the user cannot change them. */
-  readonly isSupervised?: boolean;
 };
 
-export function describeStartFlags(
+export const describeStartFlags = (
   flags: StartFlags | undefined,
-): StatusValues<"initialMembers" | "bootstrapsAlone" | "isSupervised"> {
-  const bootstrapsAlone = flags?.initialMembers.length === 0 && flags.bootstrapsAlone;
-  const isSupervised = bootstrapsAlone && flags.isSupervised;
-  return { initialMembers: flags?.initialMembers, bootstrapsAlone, isSupervised };
-}
+): StatusValues<"initialMembers" | "bootstrapsAlone" | "isSupervised"> => ({
+  initialMembers: flags?.initialMembers,
+  bootstrapsAlone: flags?.bootstrapsAlone,
+  isSupervised: undefined,
+});
 
 type Software = Pick<ReplicaTransportSettings, "release" | "supportedLevel">;
 

@@ -61,11 +61,6 @@ export type ReplicaInput =
    */
   | { readonly kind: "raise-level" }
   /**
-   * A leader with a quorum knows this server by a different data folder
-   * (client/stores/member-search.ts).
-   */
-  | { readonly kind: "rejected"; readonly by: NodeId }
-  /**
    * The last step before the process stops. The replica notifies its clients, ignores further
    * datagrams, completes its disk writes and writes the journal's trailer.
    */

@@ -6,15 +6,13 @@
  * replies. Followers exchange no other messages. Without these probes, a broken link between two
  * followers would therefore go unnoticed until the next election.
  */
-import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
+import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { LinkReport } from "../protocol/activity.ts";
 import type { LinkProbe } from "../protocol/peer-messages.ts";
 import { DurationCounter, noDurations } from "./counters.ts";
 
 const limits = {
   probeIntervalMs: 1000,
-  /** The shorter interval that applies from the time passed as `hurryFrom`. */
-  hurriedIntervalMs: 200,
   /** Number of recent probes from each member over which packet loss is measured. */
   windowSize: 32,
 } as const;
@@ -95,12 +93,9 @@ export class LinkMonitor {
     return added;
   }
 
-  /**
-   * Returns the probe to send to all members, or null if the next probe is not due yet. From
-   * `hurryFrom` on, probes are due more often.
-   */
-  nextProbe(now: Millis, hurryFrom: Millis = noDeadline): LinkProbe | null {
-    if (now < this.#nextProbeAt && now < this.hurriedDeadline(hurryFrom)) return null;
+  /** Returns the probe to send to all members, or null if the next probe is not due yet. */
+  nextProbe(now: Millis): LinkProbe | null {
+    if (now < this.#nextProbeAt) return null;
     this.#nextProbeAt = addMs(now, limits.probeIntervalMs);
     this.#sentAt = now;
     this.#lastSent += 1;
@@ -113,10 +108,6 @@ export class LinkMonitor {
 
   nextDeadline(): Millis {
     return this.#nextProbeAt;
-  }
-
-  hurriedDeadline(hurryFrom: Millis): Millis {
-    return Math.max(hurryFrom, this.#sentAt + limits.hurriedIntervalMs) as Millis;
   }
 
   measurementOf(from: NodeId): Measurement {

@@ -49,9 +49,7 @@ export class MessageRouter<Machine extends StateMachine> {
     const { from, sender } = datagram;
     if (sender.role === "peer") {
       for (const message of transport.receiveFromPeer(now, datagram)) {
-        // A server that runs alone leaves the decision to client/stores/member-search.ts.
-        const isHeartbeat = message.kind === "message" && message.message.kind === "heartbeat";
-        if (isHeartbeat && !this.#components.isFounderAlone)
+        if (message.kind === "message" && message.message.kind === "heartbeat")
           rejection.onHeartbeat(now, message.message.from);
         if (!strangers.admits(sender, message)) counters.add("dropped-from-stranger");
         else if (this.#canHandle(message)) this.#onPeerMessage(message);

@@ -4,13 +4,14 @@
  *
  * An initial member whose incarnation has not been confirmed sends a `check` to any leader that
  * sends it heartbeats. If the leader has a different incarnation on record, it responds with a
- * `rejection`. In release 0.5.0, a node that runs alone sends a `check` too.
+ * `rejection`. This includes a first node that has created a second cluster with the same ID.
  *
  * A rejection is permanent, so a stale peer must not be able to cause one:
  *
  * - The leader first confirms its quorum with a round of heartbeats, as for a linearizable read.
  * - The rejection names the rejected incarnation, so it cannot affect another process with that ID.
  * - A server whose own cluster has confirmed its incarnation ignores rejections.
+ * - So does a server whose store an operator has restored, because that store replaces the old one.
  */
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import type { RaftState } from "../raft/state.ts";
@@ -24,6 +25,7 @@ type RejectionMonitorOptions = {
   readonly rejectedBy: NodeId | null;
   readonly transport: Pick<ReplicaTransport, "peers" | "sendIdentityMessage">;
   readonly reads: Pick<ClientService, "upToDateAt" | "requestReadIndexIfOlder">;
+  readonly mayHaveReplacedCluster: () => boolean;
   readonly onRejected: (leader: NodeId) => void;
 };
 
@@ -64,6 +66,7 @@ export class RejectionMonitor {
     const member = transport.peers.memberInfo(me);
     // A joining server learns of a conflict from the response to its join request (node/join.ts).
     if (this.#rejectedBy !== null || member === null) return false;
+    if (this.#options.mayHaveReplacedCluster()) return false;
     return (member.incarnation ?? transport.peers.knownIncarnation(me)) !== incarnation;
   }
 

@@ -160,8 +160,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #handleInput(input: ReplicaInput): void {
-    const { now, state, settings, lifeCycle, snapshots, leaderMonitor } = this.#components;
-    const { levels, legacyPeers, timerProposer, plannedStop, rejection } = this.#components;
+    const { now, state, lifeCycle, snapshots, leaderMonitor } = this.#components;
+    const { levels, legacyPeers, timerProposer, plannedStop } = this.#components;
     switch (input.kind) {
       case "datagram":
         return lifeCycle.isRunning ? this.#router.onDatagram(input.datagram) : undefined;
@@ -194,8 +194,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return plannedStop.startHandOver(now);
       case "raise-level":
         return this.#raiseOwnLevel();
-      case "rejected":
-        return rejection.onRejection(input.by, settings.incarnation);
       case "prepare-stop":
         return this.#prepareStop();
       default:
@@ -377,22 +375,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const request = snapshots.backlog.drainRequest();
     if (request !== null)
       transport.sendLevelMessage(request.to, { kind: "slow-writes", step: request.step });
-    const probe = linkMonitor.nextProbe(now, this.#hurryProbesFrom());
+    const probe = linkMonitor.nextProbe(now);
     if (probe === null) return;
     for (const to of this.#components.otherMembers()) transport.sendLinkProbe(to, probe);
-  }
-
-  /**
-   * Returns the time from which this server probes the other members more often, because it has
-   * lost its leader. A first node that restarts on an empty disk listens only briefly for members
-   * (client/stores/member-search.ts). If they have a leader, it hears the heartbeats instead.
-   */
-  #hurryProbesFrom(): Millis {
-    const { state, removal } = this.#components;
-    const { role, membership, lastLeaderContactAt, settings } = state;
-    const hasGrown = membership.current.memberInfo !== undefined;
-    if (role.kind === "leader" || !hasGrown || removal.isRemoved) return noDeadline;
-    return addMs(lastLeaderContactAt, settings.timing.electionMsMin / 2);
   }
 
   #apply({ readsFailed, readsReady }: RaftEffects, turn: Turn): void {
@@ -519,7 +504,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       transport.nextDeadline(),
       identityHandshake.nextDeadline(),
       isAsleep ? noDeadline : linkMonitor.nextDeadline() + probeSlackMs,
-      linkMonitor.hurriedDeadline(this.#hurryProbesFrom()),
       limitMonitor.nextDeadline(),
       persister.nextDeadline(),
       snapshots.nextDeadline(now),
@@ -635,11 +619,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   /** See `StatusReporter.describe`. */
   describe(options = { showsUsers: true }): string {
     return this.#status.describe(options);
-  }
-
-  /** See `StatusReporter.describeIfAlone`. */
-  describeIfAlone(): string | null {
-    return this.#status.describeIfAlone();
   }
 
   /** See `StatusReporter.activity`. */

@@ -104,17 +104,6 @@ export class StatusReporter<Machine extends StateMachine> {
     return fullStatus.format(values);
   }
 
-  /**
-   * Returns the status of a replica that has always been alone, or null for any other replica. Until
-   * the replica has applied its log, its status does not show how its store began.
-   */
-  describeIfAlone(): string | null {
-    const { state, applier, isFounderAlone } = this.#components;
-    const hasApplied =
-      state.role.kind === "leader" && applier.applied >= state.role.firstIndexOfTerm;
-    return isFounderAlone && hasApplied ? this.describe({ showsUsers: true }) : null;
-  }
-
   /** Returns the short status from which a client learns the members. */
   describeForClients(): string {
     const { applier, settings, levels } = this.#components;

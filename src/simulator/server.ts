@@ -11,7 +11,6 @@ import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "
 import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import type { MemberSearch } from "../client/stores/member-search.ts";
 import { firstLevel, latestLevel, noiseLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
@@ -19,7 +18,6 @@ import type { StoreLimits } from "../operations/command.ts";
 import { chooseStoreId } from "../operations/revision-jump.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { isPeerHello } from "../protocol/peer-hello.ts";
 import { type DropReason, SecureChannels } from "../protocol/secure-channels.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
@@ -47,7 +45,6 @@ import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { Store } from "../store/store.ts";
 import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
-import { createSimSearch } from "./member-search.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 
 /** The address settings that a real node receives from its command-line flags. */
@@ -119,9 +116,6 @@ const shutdownTiming = {
   lastSyncMs: 1000,
   pollMs: 10,
 } as const;
-
-/** The ports from which servers request the status of other nodes. */
-const searchPorts = { first: 50_000, perServer: 256 } as const;
 
 /** A datagram as delivered by the network. The server decrypts it in its next step. */
 type EncryptedDatagram = {
@@ -206,11 +200,6 @@ export class SimServer {
   readonly #network: SimNetwork;
   readonly #random: Random;
   #running: RunningProcess | null = null;
-  /** The search for members, which starts when another node contacts a server that runs alone. */
-  #search: MemberSearch | null = null;
-  /** Only a founder that starts without other members looks at who contacts it. */
-  #hasStartedAlone = false;
-  #searchSocketCount = 0;
   #startCount = 0;
   #inbox: (ReplicaInput | EncryptedDatagram)[] = [];
   #isStepScheduled = false;
@@ -323,7 +312,6 @@ export class SimServer {
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };
-    this.#hasStartedAlone = this.replica?.isFounderAlone === true;
     const rejection = this.#rejectionError();
     if (rejection !== null) {
       this.#closeProcess();
@@ -337,26 +325,6 @@ export class SimServer {
   #rejectionError(): OperatorError | null {
     const by = this.replica?.isFounderAlone === true ? this.replica.rejectedBy : null;
     return by === null ? null : rejectedError(this.disk, { node: this.id, by });
-  }
-
-  #onPeer(from: Address): void {
-    const { replica } = this;
-    if (replica?.isFounderAlone !== true) return;
-    const { host } = must(this.#settings.addresses.get(this.id), "a server has an address");
-    const { first, perServer } = searchPorts;
-    this.#search ??= createSimSearch({
-      ...this.#settings,
-      clock: this.#clock,
-      network: this.#network,
-      isOld: this.supportedLevel < noiseLevel,
-      replica,
-      nextAddress: () => ({
-        host,
-        port: first + this.id * perServer + (this.#searchSocketCount++ % perServer),
-      }),
-      onRejected: (by) => this.push({ kind: "rejected", by }),
-    });
-    this.#search.onPeer(from);
   }
 
   #onRejected(by: NodeId): void {
@@ -566,8 +534,6 @@ export class SimServer {
   #closeProcess(): void {
     this.#running?.network.close();
     this.#running = null;
-    this.#search?.stop();
-    this.#search = null;
     this.#diskQueue = null;
     this.#locationRecorder?.stop();
     this.#locationRecorder = null;
@@ -667,9 +633,7 @@ export class SimServer {
     const inputs: ReplicaInput[] = [];
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
-        if (this.#hasStartedAlone && isPeerHello(input.bytes)) this.#onPeer(input.from);
         for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes)) {
-          if (this.#hasStartedAlone && datagram.sender.role === "peer") this.#onPeer(input.from);
           // Releases that only support feature level 1 do not recognize "level-exchange" datagrams.
           const isUnknown =
             datagram.kind === "level-exchange" && this.supportedLevel === firstLevel;
@@ -688,7 +652,6 @@ export class SimServer {
       assert(opening.kind === "opened", "a repaired journal is complete");
       const { network, channels } = must(this.#running, "the server runs its repairer");
       this.#running = { network, channels, ...this.createProcess(opening) };
-      this.#hasStartedAlone = this.replica?.isFounderAlone === true;
       this.#logAll([{ code: "repair-finished", text: summary }]);
       for (const hooks of this.hooks) hooks.onRepaired?.(opening.recovered);
       this.push({ kind: "tick" });

@@ -11,13 +11,14 @@
 
 import { formatAddress } from "../base/address.ts";
 import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
-import { lineageLevel } from "../machine/feature-level.ts";
+import { lineageLevel, operatorRestoreLevel } from "../machine/feature-level.ts";
 import { removeSessions, type Sessions } from "../machine/sessions.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
 import { emptyRevision, type Reply } from "../operations/command.ts";
 import {
   type IdentityOperation,
   type IdentityReply,
+  isAutomaticRestore,
   type StoreIdCommand,
   type StoreIdentity,
   suspendsQuota,
@@ -37,9 +38,14 @@ type Store = Keyspace & {
 };
 
 /** `jump` is the revision or lease ID that the sender of the command derived from its clock. */
-function recordOrigin(store: Store, kind: Origin["kind"], jump: number): void {
+function recordOrigin(store: Store, how: Omit<Origin, "unixMs">, jump: number): void {
   if (store.level < lineageLevel) return;
-  store.lineage = { ...store.lineage, origin: { kind, unixMs: unixMsOfJump(jump) } };
+  store.lineage = { ...store.lineage, origin: { ...how, unixMs: unixMsOfJump(jump) } };
+}
+
+function recordRestore(store: Store, mark: string, jump: number): void {
+  const isByOperator = store.level >= operatorRestoreLevel && !isAutomaticRestore(mark);
+  recordOrigin(store, { kind: "restored", ...(isByOperator && { by: "operator" }) }, jump);
 }
 
 /** Keeps the members' addresses, which the configuration drops when a member is removed. */
@@ -69,7 +75,7 @@ export function applyStoreId(
   leases.idOffset = Math.max(leases.idOffset, leasesAbove - index);
   // A store that gets its ID in an upgrade began at an unknown time.
   if (unnamedUntil <= emptyRevision)
-    recordOrigin(store, isRecovery ? "recovered" : "founded", leasesAbove);
+    recordOrigin(store, { kind: isRecovery ? "recovered" : "founded" }, leasesAbove);
   // A recovery drops all sessions. The lost log entries may have contained requests from those
   // sessions. If the sessions were kept, a client could retry such a request and have it take
   // effect twice.
@@ -100,12 +106,12 @@ export function applyRestoreStep(
       unnamedUntil: noRevision,
       restoreMark,
     });
-    recordOrigin(store, "restored", leases.idOffset + context.index);
+    recordRestore(store, operation.mark, leases.idOffset + context.index);
   } else if (successor === null) setIdentity(store, { ...identity, restoreMark });
   else {
     const { id, parent, revision } = successor;
     setIdentity(store, { id, parent, unnamedUntil: noRevision, restoreMark });
-    recordOrigin(store, "restored", revision);
+    recordRestore(store, operation.mark, revision);
     // A store that has only cache entries counts as empty.
     const caches = { prefix: cachesPrefix, from: "", to: "" };
     deleteUnboundedRange(store, caches, { count: keys.caches.entries, revision: context.revision });

@@ -279,13 +279,36 @@ posixTest("`cluster up` replaces one lost node, and refuses once all are lost [s
   expect(await run(`${up} && ${client} list`)).not.toMatch(/saved|fresh/);
 });
 
+posixTest(
+  "`cluster up` does not let a grown cluster's first node create a second one [slow]",
+  async () => {
+    const { data, run } = createPlace();
+    const up = `rusty-boat cluster up --base-port ${port} --http off --detach`;
+    const client = "rusty-boat client --timeout 60s";
+    const add = "rusty-boat cluster add";
+    cleanUps.push(() => run("rusty-boat cluster down"));
+    await run(`${up} 1 && ${client} put grown v && ${add} && rusty-boat cluster down`);
+    await run(`${up} && ${add} && rusty-boat cluster down`);
+    removeLogs(data, /^node1\.(log|location|\d)/);
+    await run(`${up}; true`);
+    await eventually("node 1 has refused", async () => {
+      return (await run("rusty-boat cluster logs 1")).includes("bootstrap-disabled") || null;
+    });
+    expect(existsSync(join(data, "node1.log"))).toBe(false);
+    expect(await run(`rusty-boat cluster replace 1 && ${client} list`)).toContain("grown");
+  },
+);
+
 posixTest("no member of a cluster that grew from one node starts empty [slow]", async () => {
   const { cwd, spawn, run, recover, startEmpty } = createPlace();
   const node = (id: number, flags = "") =>
     `exec rusty-boat node --id ${id} --listen 127.0.0.1:${port + id} --data n${id} --insecure ${flags}`;
   const joins = `--join 127.0.0.1:${port + 1}`;
   const client = `rusty-boat client --nodes 127.0.0.1:${port + 2} --timeout 60s`;
-  const nodes = [spawn(node(1)), spawn(node(2, joins))];
+  const founder = spawn(node(1));
+  await run(`rusty-boat client --nodes 127.0.0.1:${port + 1} --timeout 60s list`);
+  await founder.stop();
+  const nodes = [spawn(node(1, "--no-bootstrap")), spawn(node(2, joins))];
   const status = `rusty-boat cluster status --nodes 127.0.0.1:${port + 2} --json`;
   await eventually("node 2 is a voter", async () => {
     const { text } = await spawn(status).ended;

@@ -109,7 +109,7 @@ async function startGrown(): Promise<Setup> {
     data: join(folder, `${id}`),
     listen: addressOf(id),
     secretFile,
-    ...(id > 1 && { id, join: addressOf(1) }),
+    ...(id > 1 ? { id, join: addressOf(1) } : { bootstrap: false }),
     ...quiet,
   });
   const alone = await open({ data: join(folder, "1"), ...quiet });

@@ -99,6 +99,8 @@ export type RestoreOptions = DestinationOptions & {
   /** If set, nothing is written, and each difference is passed to this callback instead. */
   readonly dryRun?: ((difference: Difference) => unknown) | undefined;
   readonly batchKeysMax?: number | undefined;
+  /** Set by `restoreIfEmpty`. Any other restore counts as an operator's (operations/lineage.ts). */
+  readonly isAutomatic?: true;
   /** The source of randomness for generating the new store ID. */
   readonly random?: Random;
   readonly onProgress?: (progress: RestoreProgress) => void;
@@ -425,6 +427,7 @@ class Restore {
       at: this.#momentText(),
       overwrites: !how.onlyAdds,
       relation: how.relation,
+      isAutomatic: this.#options.isAutomatic,
       suspendsQuota: how.suspendsQuota || undefined,
     });
   }

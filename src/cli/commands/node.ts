@@ -192,7 +192,7 @@ const nodeArgs = {
   bootstrap: flag("Create a new cluster if the data folder is empty and --join is not given", {
     default: true,
     negativeDescription:
-      "Never create a cluster. Pass this to the first node before others join it",
+      "Never create a cluster. A node that started alone needs this before others can join it",
   }),
   "cluster-id": option("Cluster id, 12 hex digits. Default: a hash of --peers", clusterId),
   "secret-file": clusterSecretArg,

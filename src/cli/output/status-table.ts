@@ -13,7 +13,7 @@ import { unreachedLeader } from "../../client/status/cluster-status.ts";
 import type { ReportedMembers } from "../../client/status/node-status.ts";
 import { conflictJson, formatConflict, storeIdJson } from "../../client/stores/store-conflict.ts";
 import { findSplit, type StoreFacts } from "../../client/stores/store-facts.ts";
-import { findDispute } from "../../client/stores/store-verdict.ts";
+import { hasDisplacedMember } from "../../client/stores/store-verdict.ts";
 import { type ClusterLevel, clusterLevel } from "../../diagnostics/cluster-level.ts";
 import { formatRemovedNode } from "../../diagnostics/health-checks.ts";
 import { type ClusterLimit, clusterLimits } from "../../diagnostics/limit-warnings.ts";
@@ -212,7 +212,7 @@ const conflictLines = (status: ClusterStatus): readonly string[] =>
 
 function isLeaderDisputed({ conflict, nodes, leader }: ClusterStatus): boolean {
   const status = nodes.find((node) => node.id === leader && node.status?.role === "leader")?.status;
-  return conflict !== undefined && status != null && findDispute(conflict, status) !== null;
+  return conflict !== undefined && status != null && hasDisplacedMember(conflict, status);
 }
 
 /** Returns a warning line for each removed node that is still running. */

@@ -47,8 +47,6 @@ type DerivedFromFull = {
   readonly snapshotBytes: number;
   /** The lists are empty if the node does not report its members. */
   readonly members: ReportedMembers;
-  /** The IDs of members that were removed, if there are any. */
-  readonly formerMembers?: readonly number[];
   /** Set once the membership has changed. */
   readonly hasGrown?: true;
   /** Absent below feature level 7. */
@@ -114,7 +112,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const { role, term, commit, log, configuration, currentSnapshot, origin, memberHistory } = fields;
   if (role === undefined || term === undefined || commit === undefined || log === undefined)
     return null;
-  const { voters = [], outgoing = [], learners = [], former = [] } = configuration ?? {};
+  const { voters = [], outgoing = [], learners = [] } = configuration ?? {};
   return {
     ...fields,
     ...short,
@@ -127,7 +125,6 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     snapshot: currentSnapshot?.last?.index ?? 0,
     snapshotBytes: currentSnapshot?.bytes ?? 0,
     members: { voters, outgoing, learners, isChanging: fields.changing !== undefined },
-    ...(former.length > 0 && { formerMembers: former }),
     ...(configuration?.memberInfo !== undefined && { hasGrown: true }),
     ...((origin !== null || memberHistory.length > 0) && {
       lineage: { origin, members: memberHistory },

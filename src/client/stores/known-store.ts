@@ -24,7 +24,7 @@ export type KnownStore = {
   isReplaced: boolean;
   /** True if the store had already been restored or recovered when the client first saw it. */
   readonly isRestored: boolean;
-  /** True if the client has used this store before, or has found that it is the real one. */
+  /** True if the client has used this store before. */
   readonly isTrusted?: true;
   /** Set if the client has seen a store that was restored or recovered from this one. */
   readonly isSuperseded?: true;
@@ -155,11 +155,6 @@ export class StoreTracker {
     record(this.#superseded, parent);
   }
 
-  /** Records that a store is the real one, so that the client may go back to taking locks there. */
-  trust(id: StoreId): void {
-    record(this.#trusted, id);
-  }
-
   #isTrusted(id: StoreId): boolean {
     return this.#trusted.has(id) && !this.#superseded.has(id);
   }
@@ -197,7 +192,7 @@ export class StoreTracker {
   replace(by: NodeStore | null): void {
     if (this.current !== null) {
       this.current.isReplaced = true;
-      if (!this.isBehindEarlierStores) this.trust(this.current.id);
+      if (!this.isBehindEarlierStores) record(this.#trusted, this.current.id);
     }
     // The new store's revision must get past every revision of the old store. Other clients may
     // have seen higher revisions than this one has, so require a large jump, like the one that a

@@ -147,7 +147,7 @@ export class SplitCheck {
   }
 
   /**
-   * Called when a node denies a request because it does not know the client's named key, as a stray
+   * Called when a node denies a request because it does not know the client's named key, as a second
    * store would. Returns true if the request should be retried, because another store may know it.
    */
   onUnknownKey(node: Node, pending: Call | undefined, now: Millis): boolean {

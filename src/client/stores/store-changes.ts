@@ -91,7 +91,7 @@ export class StoreChanges {
   }
 
   /**
-   * Handles a message from a node of another cluster. A single stray node must not make the client
+   * Handles a message from a node of another cluster. A single such node must not make the client
    * switch clusters, so the client first gives the remaining nodes time to respond.
    */
   onOtherCluster(
@@ -125,11 +125,10 @@ export class StoreChanges {
   }
 
   /** Acts on the result of a search for other stores (split-check.ts). */
-  onChecked({ action, store, trusted, rivals }: Choice, responders: readonly Node[]): void {
+  onChecked({ action, store, rivals }: Choice, responders: readonly Node[]): void {
     const judged = [store?.id, ...rivals.map(({ id }) => id)];
     const others = this.#rivals.filter(({ id }) => !judged.includes(id));
     this.#rivals = [...rivals, ...others].slice(0, clientLimits.nodesMax);
-    if (trusted !== undefined) this.#stores.trust(trusted);
     if (action !== "move" || store === undefined) return;
     const { nodes, transport, core } = this.#options;
     for (const node of nodes.all) {

@@ -22,8 +22,6 @@ export type Rival = { readonly id: StoreId; readonly kind: "predecessor" | "wron
 export type Choice = {
   /** Null if nothing speaks for or against the client's store, so that a replacement may follow. */
   readonly action: "stay" | "move" | "wait" | null;
-  /** A store that has proved to be the real one, next to one that began by accident. */
-  readonly trusted: StoreId | undefined;
   readonly rivals: readonly Rival[];
   /** The store that the client uses from now on, and the conflict that it reports. */
   readonly store: StoreFacts | undefined;
@@ -66,26 +64,30 @@ export function chooseStore(view: ClientView): Choice {
 
   const used = store ?? lastUsed;
   const rivals = conflicts.flatMap((conflict) => rivalOf(used, conflict) ?? []);
-  if (used?.origin === "recovered") rivals.unshift({ id: used.parent, kind: "predecessor" });
-  // A stray store has often been stopped by the time that the real one responds.
-  const [first] = store === undefined && used ? findConflicts([...stores, used]) : conflicts;
-  const trusted = first?.real === first?.earlier ? first?.earlier.id : undefined;
+  if (used?.isByOperator === true) rivals.unshift({ id: used.parent, kind: "predecessor" });
+  // The old members of a restored store can have its cluster ID, and respond while it is down.
+  const awaitsSuccessor =
+    store === undefined &&
+    used !== undefined &&
+    findConflicts([...stores, used]).some(
+      ({ earlier, real }) => real === used && earlier.cluster === cluster,
+    );
 
   const conflict =
     blocking ?? conflicts.find(({ earlier, later }) => earlier === store || later === store);
-  const choice = { store, conflict, trusted, rivals };
+  const choice = { store, conflict, rivals };
   if (blocking !== undefined) return { ...choice, action: "wait" };
   if (moves) return { ...choice, action: "move" };
-  return { ...choice, action: own?.isLive === true && conflict?.likely === own ? "stay" : null };
+  const isBetter = own?.isLive === true && conflict?.likely === own;
+  return { ...choice, action: isBetter || awaitsSuccessor ? "stay" : null };
 }
 
 /** A guess does not make a client leave its store, but it is enough to make the client wait for it. */
 function rivalOf(used: StoreFacts | undefined, conflict: Conflict): Rival | null {
-  const { kind, earlier, later, claim, likely, real } = conflict;
+  const { kind, earlier, later, likely, real } = conflict;
   if (used === later && real === later) return { id: earlier.id, kind: "predecessor" };
   if (used === later && kind === "superseded" && later.origin !== "restored")
     return { id: earlier.id, kind: "wrong" };
   if (used !== earlier || likely !== earlier || !earlier.isLive) return null;
-  if (real === earlier || claim?.kind === "id") return { id: later.id, kind: "wrong" };
   return kind === "superseded" ? { id: later.id, kind: "copy" } : null;
 }

@@ -48,15 +48,11 @@ function compareSize({ earlier, later }: Conflict): string {
   return `${nameOf(one > other ? earlier : later)} has more data (${sizes})`;
 }
 
-function summarize({ kind, earlier, later, claim }: Conflict): string {
-  if (kind === "split" || kind === "unrelated")
+function summarize({ earlier, later, kind }: Conflict): string {
+  if (kind !== "superseded")
     return "the nodes have split into separate clusters that each accept writes";
   const origin = later.origin === "unknown" ? "restored or recovered" : later.origin;
-  if (kind === "superseded")
-    return `${nameOf(later)} was ${origin} after ${nameOf(earlier)}, and may lack its last writes`;
-  const tense = claim?.kind === "member" ? "has" : "once had";
-  const place = claim?.kind === "id" ? "with an id under which" : "at an address where";
-  return `node ${claim?.node} holds a second store, ${place} ${nameOf(earlier)} ${tense} a member`;
+  return `${nameOf(later)} was ${origin} after ${nameOf(earlier)}, and may lack its last writes`;
 }
 
 /** Says what the conflict is, which store is older, and which has more data. */
@@ -68,22 +64,10 @@ export function explainConflict(conflict: Conflict): string {
   return `${summarize(conflict)}: ${details.join("; ")}`;
 }
 
-/**
- * The advice for a cluster if a stray store has issued higher fencing tokens. An import makes the
- * revision jump, even if it has no keys.
- */
-export const raiseTokensAdvice =
-  "if a resource has seen that store's higher fencing tokens, raise the cluster's tokens by piping `[]` into `rusty-boat client import -`";
-
 export function adviseOnConflict({ kind, earlier, later, real }: Conflict): string {
   if (real === later)
     return `stop ${locate(earlier)}, and keep the data folders until you are sure`;
-  if (real === earlier) {
-    const stop = `stop ${locate(later)}, and keep the data folder, which has the writes that ${nameOf(later)} has accepted`;
-    if (later.origin === "founded") return stop;
-    return `${stop}; then, ${raiseTokensAdvice}; but if you restored ${nameOf(later)} on purpose, stop ${locate(earlier)} instead`;
-  }
-  if (kind === "contested" || kind === "superseded")
+  if (kind === "superseded")
     return `to keep ${nameOf(earlier)}, stop ${locate(later)}${earlier.isLive ? "" : ` and start the other members of ${nameOf(earlier)}`}; to keep ${nameOf(later)}, stop ${locate(earlier)}; in both cases, keep the data folders`;
   return "if the clusters are meant to be separate, pass the addresses of only one; otherwise stop the nodes of one store, and keep their data folders";
 }

@@ -14,8 +14,6 @@ export type StoreReport = {
   readonly cluster?: number | undefined;
   /** Addresses at which the node is known to run, besides those in its status. */
   readonly addresses?: readonly Address[];
-  /** True for the report of the node that is asking, which knows that it runs alone. */
-  readonly isSelf?: boolean;
 };
 
 export type StoreNode = { readonly id: NodeId; readonly addresses: readonly string[] };
@@ -27,6 +25,8 @@ export type StoreFacts = {
   readonly parent: StoreId;
   /** "unknown" if the store was either restored or recovered below feature level 7. */
   readonly origin: Origin["kind"] | "unknown";
+  /** True if the store was recovered, or if an operator restored it at feature level 10 or above. */
+  readonly isByOperator: boolean;
   /** When the store began, or null if that was not recorded. */
   readonly beganAt: number | null;
   /** True if the store began on one node, and has never had another member. */
@@ -45,8 +45,7 @@ export type StoreFacts = {
   readonly reports: readonly StoreReport[];
 };
 
-export const clusterOf = ({ status, cluster }: StoreReport): number =>
-  cluster ?? status.cluster ?? 0;
+const clusterOf = ({ status, cluster }: StoreReport): number => cluster ?? status.cluster ?? 0;
 
 /** Groups the reports by store. Nodes that were removed from their cluster are left out. */
 export function findStores(given: readonly StoreReport[]): readonly StoreFacts[] {
@@ -60,7 +59,7 @@ export function findStores(given: readonly StoreReport[]): readonly StoreFacts[]
   const groups = new Map<string, StoreReport[]>();
   for (const report of reports) {
     const store = report.status.identity?.id ?? noStore;
-    const key = report.isSelf === true ? "self" : `${clusterOf(report)} ${store}`;
+    const key = `${clusterOf(report)} ${store}`;
     groups.set(key, [...(groups.get(key) ?? []), report]);
   }
   const stores = [...groups.values()].map((group) => factsOf(group, reports));
@@ -115,6 +114,7 @@ function factsOf(reports: readonly StoreReport[], all: readonly StoreReport[]): 
     id: newest.identity?.id ?? noStore,
     parent: newest.identity?.parent ?? noStore,
     origin: newest.lineage?.origin?.kind ?? (isSuccessor ? "unknown" : "founded"),
+    isByOperator: newest.lineage?.origin?.kind === "recovered" || newest.isRestoredByOperator,
     beganAt: newest.lineage?.origin?.unixMs ?? null,
     isAlone: members.length === 1 && newest.hasGrown !== true,
     nodes: [...new Set(statuses.map(({ id }) => id))]

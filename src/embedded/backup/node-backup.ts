@@ -23,7 +23,6 @@ import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import { callOnAbort } from "../../library/recipes/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
-import { noIdentity } from "../../operations/identity.ts";
 import { applicationGarbage } from "../../platform/application-garbage.ts";
 import { deferred } from "../../platform/deferred.ts";
 import { memoryLimitBytes } from "../../platform/resources.ts";
@@ -34,7 +33,6 @@ import { BackupDuty } from "./backup-duty.ts";
 import { CheckedStores } from "./checked-stores.ts";
 import { OwnNode } from "./own-node.ts";
 import { listRestorable, restoreIfEmpty } from "./restore-if-empty.ts";
-import { hasSeveralMembers, removeLoneMark } from "./stray-stores.ts";
 
 const timing = {
   /** Interval between checks of whether this instance should run the backup. */
@@ -184,8 +182,6 @@ export class NodeBackup {
   /** The highest revision that the backups before `#latest` are known to have saved. */
   #savedEarlier: number = noRevision;
   #checkedStore = noStore;
-  /** The store whose lone mark this instance has removed, or has tried to remove. */
-  #grownStore = noStore;
   #hasNodeFailed = false;
   #hasReportedEmptyTarget = false;
   #supervised = Promise.resolve();
@@ -235,7 +231,7 @@ export class NodeBackup {
     }
   }
 
-  async #restore({ cluster, hasPeers, nodes }: EmbeddedNode): Promise<void> {
+  async #restore({ cluster, hasPeers }: EmbeddedNode): Promise<void> {
     const { signal } = this.#stopping;
     const { folder, log } = this.#settings;
     const target = this.#target.with({ signal });
@@ -244,7 +240,6 @@ export class NodeBackup {
       node: this.#node,
       cluster,
       hasPeers,
-      hasPort: nodes.some(({ address }) => address.port !== 0),
       folder,
       checked,
       target,
@@ -263,18 +258,6 @@ export class NodeBackup {
     if (id === noStore) return;
     this.#checkedStore = id;
     this.#checked.add(id);
-  }
-
-  /** Removes a restored store's lone mark (lone-marks.ts) once other nodes have joined it. */
-  #noteGrowth(status: NodeStatus | null): void {
-    const { id, parent } = status?.identity ?? noIdentity;
-    if (parent === noStore || id === this.#grownStore || !hasSeveralMembers(status)) return;
-    this.#grownStore = id;
-    const { signal } = this.#stopping;
-    removeLoneMark(this.#target.with({ signal }), id).catch((error: unknown) => {
-      if (signal.aborted || (error instanceof TargetError && error.isMissing)) return;
-      this.#log("warn", `cannot record that the store has several nodes: ${errorMessage(error)}`);
-    });
   }
 
   /**
@@ -307,7 +290,6 @@ export class NodeBackup {
       const status = await this.#node.status();
       if (this.#settings.restoresIfEmpty && this.#checkedStore === noStore)
         this.#noteChecked(status);
-      this.#noteGrowth(status);
       const hasBecomeLate =
         status !== null && alarm.update(performance.now(), status.backup?.ageMs);
       if (status !== null && duty.update(status)) {

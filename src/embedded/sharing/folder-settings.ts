@@ -12,8 +12,11 @@ const networkNames = [
 
 const tuningNames = ["memoryBytes", "heartbeatMs", "electionMs"] as const;
 
-/** The address and secret options, which are always applied as a group. */
-export type NetworkSettings = Pick<OpenOptions, (typeof networkNames)[number]>;
+/**
+ * The address and secret options, which are always applied as a group. `bootstrap` goes with them,
+ * because a member may be unable to start without it, but it does not count as one of them.
+ */
+export type NetworkSettings = Pick<OpenOptions, (typeof networkNames)[number] | "bootstrap">;
 
 export type Tuning = Pick<OpenOptions, (typeof tuningNames)[number]>;
 
@@ -23,10 +26,10 @@ const given = (settings: Partial<Settings>, names: readonly (keyof Settings)[]):
   );
 
 export const networkSettings = (settings: NetworkSettings): NetworkSettings =>
-  given(settings, networkNames);
+  hasNetworkSettings(settings) ? given(settings, [...networkNames, "bootstrap"]) : {};
 
 export const hasNetworkSettings = (settings: NetworkSettings): boolean =>
-  Object.keys(networkSettings(settings)).length > 0;
+  Object.keys(given(settings, networkNames)).length > 0;
 
 export const tuningOf = (settings: Tuning): Tuning => given(settings, tuningNames);
 

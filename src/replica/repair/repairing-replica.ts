@@ -222,7 +222,6 @@ export class RepairingReplica {
       case "snapshot-needed":
       case "hand-over":
       case "raise-level":
-      case "rejected":
       case "prepare-stop":
         return;
       default:

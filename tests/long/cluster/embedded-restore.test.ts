@@ -386,9 +386,9 @@ function untilThreeVoters(port: number) {
 async function grownApplication(name: string) {
   const app = application(name);
   const basePort = await freePorts();
-  const startNode = (id: number, disk: string, signal?: AbortSignal) =>
+  const startNode = (id: number, disk: string, options: Partial<OpenOptions> = {}) =>
     app.start({
-      signal,
+      ...options,
       id,
       disk: `${disk}${id}`,
       listen: `127.0.0.1:${basePort + id}`,
@@ -398,8 +398,9 @@ async function grownApplication(name: string) {
       electionMs: 300,
     });
   const startOthers = (disk: string, signal?: AbortSignal) =>
-    [2, 3].map((id) => startNode(id, disk, signal));
-  const first = await startNode(1, "old");
+    [2, 3].map((id) => startNode(id, disk, { signal }));
+  await (await startNode(1, "old")).dispose();
+  const first = await startNode(1, "old", { bootstrap: false });
   const boats = [first, ...(await Promise.all(startOthers("old")))];
   // `open` can return while a node is still a learner, and learners cannot form a quorum.
   await untilThreeVoters(basePort + 1);
@@ -409,37 +410,34 @@ async function grownApplication(name: string) {
   return { ...app, startNode, startOthers };
 }
 
-test("a first node that restores on its own does not disable the other members, and the advice repairs the backup", async () => {
-  const { start, startNode, startOthers, problems, backup, pathOf } =
-    await grownApplication("lone");
+test("a first node that has lost its disk restores only if its settings are changed", async () => {
+  const { startNode, startOthers, backup, pathOf } = await grownApplication("lone");
+  await expect(startNode(1, "new", { bootstrap: false })).rejects.toMatchObject({
+    code: "bootstrap-disabled",
+  });
   await writeAndEnd(startNode(1, "new"));
-  const members = await Promise.all(startOthers("old"));
-  await untilStored(members[0]!, (await members[0]!.put("order", "sent")).revision);
-  const advice = /^error: backup: a single node .* names contain (\w+) out of/m;
-  const [, stray] = advice.exec(problems.join("\n"))!;
-  await expect(start()).rejects.toMatchObject({ code: "several-stores" });
 
+  // The first failure leaves the other member without a quorum.
+  const stopping = new AbortController();
+  const openings = startOthers("old", stopping.signal);
+  const { message } = await Promise.race(openings).catch((error) => error);
+  stopping.abort();
+  await Promise.allSettled(openings);
+  const [, later] = /names contain (\w+) out of/.exec(message)!;
   mkdirSync(pathOf("aside"));
-  for (const name of readdirSync(backup).filter((file) => file.includes(stray!)))
+  for (const name of readdirSync(backup).filter((file) => file.includes(later!)))
     renameSync(join(backup, name), join(pathOf("aside"), name));
-  await untilStored(members[0]!, (await members[0]!.put("bill", "due")).revision);
+  const members = await Promise.all(startOthers("old"));
+  expect(await contentOf(members[0]!)).toBe("order=paid");
   await Promise.all(members.map((boat) => boat.dispose()));
-  await using restored = await start();
-  expect(await contentOf(restored)).toBe("bill=due order=sent");
-  // A node without a port cannot be a stray member.
-  expect(readdirSync(backup).join()).not.toContain(".alone");
-  await using saved = await start({ backup: pathOf("aside") });
-  expect(await contentOf(saved)).toBe("order=paid writes=1");
 });
 
 test("the old disks of a cluster are rejected once the store that replaced it has grown [soak]", async () => {
-  const { startNode, startOthers, backup } = await grownApplication("regrown");
-  const isMarked = () => readdirSync(backup).some((name) => name.endsWith(".alone"));
-  const first = await startNode(1, "new");
-  expect(isMarked()).toBe(true);
+  const { startNode, startOthers } = await grownApplication("regrown");
+  await (await startNode(1, "new")).dispose();
+  const first = await startNode(1, "new", { bootstrap: false });
   const second = await startNode(2, "new");
   await untilStored(first, (await first.put("order", "sent")).revision);
-  await eventually("the mark is removed", () => !isMarked() || null);
   await Promise.all([first.dispose(), second.dispose()]);
   // The first failure leaves the other member without a quorum.
   const stopping = new AbortController();

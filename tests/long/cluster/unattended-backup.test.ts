@@ -232,9 +232,12 @@ test("a second instance joins a node that awaits its restore, and takes the rest
   const boat = await client(1);
   await boat.put("orders", "40");
   await lost.stop("SIGTERM");
-  await startApp(1, { data: "new", restoreIfEmpty: true }, { GATE: join(root, "never") }).logs(
-    "waiting at the gate",
-  );
+  const gate = { GATE: join(root, "never") };
+  const founder = startApp(1, { data: "new", restoreIfEmpty: true }, gate);
+  await founder.logs("waiting at the gate");
+  await founder.stop();
+  const restarted = startApp(1, { data: "new", restoreIfEmpty: true, bootstrap: false }, gate);
+  await restarted.logs("waiting at the gate");
   const writer = await client(1);
   keepWriting(writer);
   // The long election timeout keeps the first node in the lead.

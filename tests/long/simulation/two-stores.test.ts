@@ -3,6 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { StoreTracker } from "../../../src/client/stores/known-store.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { StoreChanges } from "../../../src/client/stores/store-changes.ts";
+import * as identity from "../../../src/operations/identity.ts";
 import { StatusReporter } from "../../../src/replica/status-reporter.ts";
 import { checkStores } from "../../support/simulator/stores/scenario.ts";
 
@@ -15,7 +16,18 @@ function ignoreOtherClusters() {
   ];
 }
 
-const neverTrustAgain = () => [spyOn(StoreTracker.prototype, "trust").mockImplementation(() => {})];
+function neverTrustAgain() {
+  const { replace } = StoreTracker.prototype;
+  return [
+    spyOn(StoreTracker.prototype, "replace").mockImplementation(function (by) {
+      // The tracker then records the wrong ID as trusted.
+      if (this.current !== null) this.current.id = -this.current.id;
+      replace.call(this, by);
+    }),
+  ];
+}
+
+const forgetOperators = () => [spyOn(identity, "isAutomaticRestore").mockReturnValue(true)];
 
 function forgetRecoveries() {
   const { describe } = StatusReporter.prototype;
@@ -51,7 +63,8 @@ test.each([
   ["a timeout sends clients to the predecessor", forgetRivals, /went back to the predecessor/],
   ["clients ignore nodes of another cluster", ignoreOtherClusters, /used store \d instead of/],
   ["a client never trusts a store again", neverTrustAgain, /cannot take a lock/],
-  ["a recovered node looks like a restored one", forgetRecoveries, /rejected, .* the recovered/],
+  ["a recovered node looks like a restored one", forgetRecoveries, /used store \d instead of/],
+  ["an operator's restore looks like an automatic one", forgetOperators, /rejected, .* restored/],
 ])("the scenario notices if %s", (_, plant, violation) => {
   const spies = plant();
   let found = null;

@@ -22,12 +22,13 @@ function answersOf(store) {
   const listed = (ids) => ids.map((one) => `(${one} "${at(machines[one] ?? one)}")`).join(" ");
   const hasGrown = voters.length + former.length > 1;
   const records = `(cluster-id "00000000000${cluster}") (member-history ${listed(history)})
-    ${beganAt === null ? "" : `(origin ${origin} ${beganAt})`}`;
+    ${beganAt === null ? "" : `(origin ${origin} ${beganAt})`}
+    ${store.byOperator ? "(restored-by-operator)" : ""}`;
   return running.map((node) => ({
     machine: machines[node] ?? node,
     cluster,
     text: `(node ${node} (role ${node === leader ? "leader" : "follower"}) (term ${store.term ?? 4}) (commit 9)
-      (leader ${leader ?? "none"}) (log (last ${store.emptyLogs?.includes(node) ? 0 : 9}))
+      (leader ${leader ?? "none"}) (log (last 9))
       (addresses ${listed(voters)}) (store (revision 9))
       (members (voters ${voters.join(" ")}) ${hasGrown ? "(member-info)" : ""} (former ${former.join(" ")}))
       (space (used ${bytes}) (capacity (memory 1000000) (disk 1000000000)))
@@ -43,6 +44,7 @@ const replaced = { ...older, voters: [2, 3], former: [1] };
 const leftover = { ...listing, running: [2], leader: null };
 const recovered = { ...newer, origin: "recovered", parent: oldId };
 const restored = { ...recovered, origin: "restored" };
+const byOperator = { ...restored, byOperator: true };
 const elsewhere = { machines: { 1: 7, 2: 8 } };
 
 const reportsOf = (...stores) =>
@@ -51,72 +53,37 @@ const reportsOf = (...stores) =>
     .map(({ text, cluster }) => ({ status: parseNodeStatus(text), cluster }));
 
 test.each([
-  ["a founder at a present member's address", listing, newer, "stray", "older"],
-  ["a founder at a former member's address", replaced, newer, "stray", "older"],
-  [
-    "a founder with another ID",
-    replaced,
-    { ...newer, voters: [5], machines: { 5: 1 } },
-    "stray",
-    "older",
-  ],
-  ["a founder that has grown", listing, { ...newer, voters: [1, 4] }, "stray", "older"],
-  ["members that are electing", { ...listing, leader: null }, newer, "stray", "older"],
+  ["a founder at a member's address", listing, newer, "unrelated", null],
+  ["members that are electing", { ...listing, leader: null }, newer, "unrelated", null],
   [
     "one member that follows a leader",
     { ...listing, running: [2], leader: 3 },
     newer,
-    "stray",
-    "older",
+    "unrelated",
+    null,
   ],
-  ["half of the members", { ...leftover, voters: [1, 2] }, newer, "contested", null],
-  ["one member without a quorum", leftover, newer, "contested", null],
-  ["the same cluster ID", listing, { ...newer, cluster: 1 }, "split", "older"],
+  ["half of the members", { ...leftover, voters: [1, 2] }, newer, "single"],
+  ["the same cluster ID", listing, { ...newer, cluster: 1 }, "split", null],
   [
-    "the same cluster ID and no record",
-    { ...older, voters: [2] },
+    "the same, while the members are electing",
+    { ...listing, leader: null },
     { ...newer, cluster: 1 },
-    "split",
-    null,
-  ],
-  ["a founder whose clock is behind", listing, { ...newer, beganAt: 1 }, "stray", "older"],
-  [
-    "a cluster that is older than the one that lists it",
-    listing,
-    { ...newer, voters: [1, 4], beganAt: 1 },
-    "contested",
-    null,
-  ],
-  ["a store that had the address first", replaced, { ...newer, beganAt: 1 }, "unrelated", null],
-  ["a store of unknown age", { ...replaced, beganAt: null }, newer, "stray", "older"],
-  ["a member that 0.5.0 removed", { ...replaced, isReleased: true }, newer, "contested", null],
-  [
-    "the same, with the cluster's ID",
-    { ...replaced, isReleased: true },
-    { ...newer, cluster: 1 },
-    "split",
-    "older",
-  ],
-  [
-    "the ID of such a member on a trial restore",
-    { ...replaced, isReleased: true },
-    { ...restored, ...elsewhere },
-    "superseded",
+    "unrelated",
     null,
   ],
   [
-    "the ID of such a member on another store's successor",
-    { ...replaced, isReleased: true },
+    "another store's successor that had the address first",
+    replaced,
+    { ...recovered, parent: "100000000009", beganAt: 1 },
+    "unrelated",
+    null,
+  ],
+  [
+    "another store's successor with the same address as a running node",
+    { ...older, voters: [1] },
     { ...recovered, parent: "100000000009" },
-    "superseded",
+    "unrelated",
     null,
-  ],
-  [
-    "a member with the disk of another installation",
-    listing,
-    { ...newer, cluster: 1, voters: [1, 2, 3], running: [1], leader: null },
-    "stray",
-    "older",
   ],
   [
     "a member that has not applied its log",
@@ -129,20 +96,6 @@ test.each([
     listing,
     { ...restored, cluster: 1, voters: [1, 2, 3], running: [1], leader: 2 },
     "single",
-  ],
-  [
-    "a former member's ID at another address",
-    replaced,
-    { ...newer, ...elsewhere },
-    "unrelated",
-    null,
-  ],
-  [
-    "a former member's ID in a larger cluster",
-    { ...replaced, isReleased: true },
-    { ...newer, voters: [1, 4] },
-    "unrelated",
-    null,
   ],
   [
     "two single nodes that both call themselves the same",
@@ -173,14 +126,16 @@ test.each([
     "single",
   ],
   [
-    "the same, with its parent's snapshot",
+    "a recovered cluster with its parent's ID, before its first election",
     listing,
-    { ...older, cluster: 2, leader: null, voters: [1, 4], running: [1] },
-    "contested",
-    null,
+    { ...recovered, id: oldId, parent: undefined, leader: null, voters: [1, 4], running: [1] },
+    "single",
   ],
-  ["a restore on the founder alone", listing, restored, "stray", "older"],
-  ["a restore on a former founder alone", replaced, restored, "stray", "older"],
+  ["an automatic restore on the founder alone", listing, restored, "superseded", null],
+  ["an operator's restore on the founder alone", listing, byOperator, "superseded", "newer"],
+  ["the same, with the same cluster ID", listing, { ...byOperator, cluster: 1 }, "split", "newer"],
+  ["an operator's restore on a former member's machine", replaced, byOperator, "superseded", null],
+  ["an operator's restore elsewhere", listing, { ...byOperator, ...elsewhere }, "superseded", null],
   ["a restore on the founder, next to one old member", leftover, restored, "superseded", null],
   [
     "a restored cluster in a member's place",
@@ -190,7 +145,6 @@ test.each([
     null,
   ],
   ["a restored copy", listing, { ...restored, ...elsewhere }, "superseded", null],
-  ["a successor that runs 0.5.0", listing, { ...recovered, isReleased: true }, "stray", "older"],
   ["a successor that 0.5.0 created", listing, { ...recovered, beganAt: null }, "superseded", null],
   [
     "followers that lag behind a restore",
@@ -221,7 +175,7 @@ test("nodes that do not report their cluster ID count as members of their store'
   ];
   const reports = reportsOf(newer, ...mixed).map(({ status }) => ({ status }));
   expect(judgeStores(reports)).toMatchObject({
-    real: { leader: 2, nodes: [{ id: 2 }, { id: 3 }] },
+    earlier: { leader: 2, nodes: [{ id: 2 }, { id: 3 }] },
   });
 });
 
@@ -236,20 +190,17 @@ test("a description says only what is known about the stores' ages and sizes", (
 });
 
 test("without a leader, the member that has committed the most knows the members", () => {
-  const reports = reportsOf({ ...replaced, leader: null }, newer);
+  const reports = reportsOf({ ...replaced, leader: null }, byOperator);
   const [outdated] = reportsOf({ ...listing, running: [3], leader: null });
   reports[1] = { ...outdated, status: { ...outdated.status, commit: 2 } };
-  expect(judgeStores(reports).claim.kind).toBe("former-member");
+  expect(judgeStores(reports)).toMatchObject({ kind: "superseded", real: null });
 });
 
 test("a conflict that the observer's store loses comes before one that it wins", () => {
-  const stray = { ...newer, id: "100000000003", cluster: 3, voters: [4] };
-  const reports = reportsOf({ ...listing, former: [4] }, recovered, stray);
-  expect(judgeStores(reports, ({ cluster }) => cluster === 1).kind).toBe("superseded");
-  expect(judgeStores(reports).kind).toBe("stray");
-  const leftover = { ...stray, cluster: 1, voters: [4, 5], running: [4], leader: null };
-  const inOneCluster = reportsOf({ ...listing, former: [4] }, recovered, leftover);
-  expect(judgeStores(inOneCluster, ({ cluster }) => cluster === 1).kind).toBe("superseded");
+  const beaten = { ...older, id: "100000000009", cluster: 3, voters: [4], beganAt: 1 };
+  const own = { ...listing, origin: "recovered", parent: beaten.id };
+  const verdict = judgeStores(reportsOf(beaten, own, recovered), ({ cluster }) => cluster === 1);
+  expect([verdict.earlier.cluster, verdict.real.cluster]).toEqual([1, 2]);
 });
 
 test("a conflict between two other stores does not concern the observer", () => {
@@ -284,10 +235,6 @@ test.each([
   const reports = reportsOf(leftover, { ...leftover, running: [3], ...changes });
   Object.assign(reports[0].status, first);
   expect(findStores(reports)).toHaveLength(count);
-  const stray = reportsOf({ ...newer, id: "100000000003" });
-  expect(judgeStores([...reports, ...stray], ({ cluster }) => cluster === 2).kind).toBe(
-    "contested",
-  );
 });
 
 describe("a client's choice", () => {
@@ -304,23 +251,12 @@ describe("a client's choice", () => {
   const unknown = { ...restored, beganAt: null };
   const third = { ...newer, id: "100000000003", cluster: 3, voters: [4], beganAt: 1500 };
 
-  const unapplied = { ...leftover, id: null, beganAt: null };
-  const blank = { ...unapplied, emptyLogs: [2] };
-  const founders = { ...newer, voters: [1, 6] };
+  const blank = { ...leftover, id: null, beganAt: null };
 
   const uncertain = [
-    [
-      "an empty node that was given the members as its peers",
-      [listing, { ...blank, cluster: 2, voters: [2, 3, 4], running: [4], emptyLogs: [4] }],
-      1,
-    ],
-    ["a lone founder and an empty node that lists it", [blank, newer], 1],
-    ["two founders and a member that has not applied its log", [unapplied, founders], 1],
-    [
-      "the same, with another member that is empty",
-      [{ ...blank, voters: [1, 2, 3, 4, 5], running: [2, 3] }, founders],
-      1,
-    ],
+    ["a founder in a member's place", [listing, newer], 1],
+    ["an automatic restore on the founder alone", [listing, restored], 1],
+    ["an operator's trial restore", [listing, { ...byOperator, ...elsewhere }], 1],
     ["a restore in a member's place", [listing, inPlace], 2],
     [
       "the same, under another node ID",
@@ -332,7 +268,6 @@ describe("a client's choice", () => {
     ["a restore next to a minority", [leftover, { ...restored, ...elsewhere }], 2],
     ["a successor of unknown origin elsewhere", [listing, { ...unknown, ...elsewhere }], 1],
     ["a successor of unknown origin in a member's place", [listing, unknown], 2],
-    ["the ID of a member that 0.5.0 removed", [{ ...replaced, isReleased: true }, newer], 1],
     ["an unrelated store", [listing, { ...newer, ...elsewhere }], 1],
     [
       "one follower of an unrelated store",
@@ -347,16 +282,11 @@ describe("a client's choice", () => {
       ],
       1,
     ],
-    [
-      "a minority that lists an older store",
-      [leftover, { ...newer, voters: [1, 4], beganAt: 1 }],
-      2,
-    ],
   ];
 
   test.each([
     ...uncertain,
-    ["a recovered store and a stray one", [{ ...listing, former: [4] }, recovered, third], 2],
+    ["an operator's restore in a member's place", [listing, byOperator], 2],
     ["three stores that each beat another", [listing, recovered, third], 3],
   ])("is the same for all new clients that see %s", (_, stores, cluster) => {
     for (const order of [stores, stores.toReversed()]) {
@@ -398,8 +328,8 @@ describe("a client's choice", () => {
   });
 
   test("is not to wait if the worse store with the same cluster ID cannot accept writes", () => {
-    const stray = { ...newer, cluster: 1, voters: [1, 4], running: [1], leader: null };
-    expect(choicesOf([listing, stray]).map(({ action }) => action)).toEqual(["stay", null]);
+    const stores = [leftover, { ...byOperator, cluster: 1 }];
+    expect(choicesOf(stores, { isNew: false }).map(({ action }) => action)).toEqual([null, "stay"]);
   });
 
   test("is to wait if the better store has the same cluster ID", () => {
@@ -412,19 +342,16 @@ describe("a client's choice", () => {
     ["recovered twice", { ...recovered, parent: "100000000009" }, ["predecessor"]],
     ["restored or recovered", unknown, ["wrong"]],
     ["restored or recovered elsewhere", { ...unknown, ...elsewhere }, ["wrong"]],
-    ["restored", inPlace, []],
+    ["restored automatically", inPlace, []],
+    ["restored by an operator", byOperator, ["predecessor"]],
   ])("says how to treat the old members of a store that was %s", (_, later, kinds) => {
     const { rivals } = choicesOf([listing, later], { isNew: false })[1];
     const old = rivals.filter(({ id }) => id === Number.parseInt(oldId, 16));
     expect([...new Set(old.map(({ kind }) => kind))]).toEqual(kinds);
   });
 
-  const unrecorded = { ...replaced, isReleased: true };
   test.each([
-    ["a stray store", listing, newer, ["wrong"]],
-    ["a founder with the ID of a member that 0.5.0 removed", unrecorded, newer, ["wrong"]],
-    ["a restore under such an ID", unrecorded, restored, ["wrong"]],
-    ["such a founder, without a quorum", { ...unrecorded, running: [2], leader: null }, newer, []],
+    ["an automatic restore on the founder alone", listing, restored, ["copy"]],
     ["a trial restore", listing, { ...restored, ...elsewhere }, ["copy"]],
     ["a restore in a member's place", listing, inPlace, []],
     ["an unrelated store", listing, { ...newer, ...elsewhere }, []],
@@ -473,50 +400,29 @@ describe("status and doctor", () => {
     };
   }
 
-  test.each([0, 2])(
-    "report a member without a quorum, with the cluster ID %d",
-    async (clusterId) => {
-      const { state, error, text, json } = await examine([leftover, newer], { clusterId });
-      expect([state, error]).toEqual(["degraded", null]);
-      expect(text).toContain(": in conflict with another store, leader node1");
-      expect(text).toContain(
-        `store ${oldId} is older; store ${oldId} has more data (4.9 KiB against 100 bytes)`,
-      );
-      expect(text).toContain(`To keep store ${oldId}, stop node 1 (10.0.0.1:7101)`);
-      expect(json.otherStore).toMatchObject({
-        verdict: "contested",
-        stores: [
-          { store: oldId, nodes: [2], isReal: null },
-          { store: newId, leader: 1 },
-        ],
-      });
-    },
-  );
-
-  test("fail if both stores have a quorum, and name the stray one", async () => {
-    const { state, error, json } = await examine([replaced, newer]);
+  test("fail if both stores have a quorum, and say which is older and larger", async () => {
+    const { state, error, json, diagnosis } = await examine([replaced, newer]);
     expect([state, error.code]).toEqual(["broken", "cluster-split"]);
-    expect(error.suggestions).toEqual([
-      expect.stringMatching(/^stop node 1 .* keep the data folder/),
-    ]);
+    expect(diagnosis).toContain(
+      `store ${oldId} is older; store ${oldId} has more data (4.9 KiB against 100 bytes)`,
+    );
+    expect(json.otherStore).toMatchObject({
+      verdict: "unrelated",
+      stores: [
+        { store: oldId, nodes: [2, 3], isReal: null },
+        { store: newId, leader: 1 },
+      ],
+    });
     expect(json.split).toEqual([
       { store: newId, leader: 1, voters: [1], revision: 9 },
       { store: oldId, leader: 2, voters: [2, 3], revision: 9 },
     ]);
   });
 
-  test.each([
-    ["has restored the backup", restored, true],
-    ["is empty", newer, false],
-  ])(
-    "advise on fencing tokens only if they jumped: the stray store %s",
-    async (_, stray, jumps) => {
-      const { error } = await examine([listing, stray]);
-      expect(error.suggestions).toEqual([expect.stringMatching(/^stop node 1 /)]);
-      expect(error.suggestions[0].includes("client import -")).toBe(jumps);
-      expect(error.suggestions[0].includes("on purpose, stop nodes 2 and 3")).toBe(jumps);
-    },
-  );
+  test("advise stopping the old members of a store that an operator has restored", async () => {
+    const { error } = await examine([listing, byOperator]);
+    expect(error.suggestions).toEqual([expect.stringMatching(/^stop nodes 2 and 3/)]);
+  });
 
   test.each([
     ["elsewhere", { ...restored, ...elsewhere }, [2, 7]],
@@ -537,13 +443,6 @@ describe("status and doctor", () => {
     ["a recovered store that was selected by ID", [listing, recovered], { clusterId: 2 }, 1],
     ["the predecessor of a recovered store, without a quorum", [leftover, recovered], {}, 1],
     ["the predecessor of a restored store, without a quorum", [leftover, restored], {}, 1],
-    ["a stray store at a former address", [replaced, newer], { clusterId: 1 }, 2],
-    [
-      "a store that had a member with another ID here",
-      [replaced, { ...newer, voters: [5], machines: { 5: 1 } }],
-      { clusterId: 2 },
-      5,
-    ],
   ])("add only a note for %s", async (_, stores, options, leader) => {
     const { state, error, text, json } = await examine(stores, options);
     expect([state, error, json.leader]).toEqual(["well", null, leader]);
@@ -606,7 +505,7 @@ describe("status and doctor", () => {
   test("do not advise stopping a recovered node once its old members are stopped", async () => {
     const linesOf = async (store) =>
       loneNodeLines((await examine([store], { given: [1, 2, 3] })).nodes);
-    expect(await linesOf(recovered)).toEqual([]);
+    for (const store of [recovered, byOperator]) expect(await linesOf(store)).toEqual([]);
     // A node that has lost its disk may have restored the backup by itself.
     expect(await linesOf(restored)).toEqual([expect.stringMatching(/stop it.* on purpose/)]);
   });

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { explainNewStore } from "../../../src/client/stores/known-store.ts";
 import { putOperation, storeLimits } from "../../../src/operations/command.ts";
+import { isAutomaticRestore } from "../../../src/operations/identity.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { SimClient } from "../../../src/simulator/client.ts";
@@ -70,15 +71,17 @@ class Grown {
   }
 
   /** Restores a backup on node 1 alone, after the loss of its disk. */
-  restore() {
+  restore(mark = "m") {
     const parent = storeOf(this.nodes[1].replica).identity.id;
     this.stop(2, 3);
     this.loseFounder();
     const client = this.client([1]);
     const successor = { id: 2 ** 45, parent, revision: 2 ** 40 };
-    client.submit({ kind: "restore-begin", mark: "m", successor });
+    client.submit({ kind: "restore-begin", mark, successor });
     this.wait(100);
-    client.submit({ kind: "restore-end", mark: "m" });
+    client.submit({ kind: "restore-end", mark });
+    this.wait(100);
+    this.site.storeOn(founderId).kind = isAutomaticRestore(mark) ? "refilled" : "restored";
   }
 
   /** Restores a backup of the store of `source` on a machine of its own. */
@@ -115,11 +118,11 @@ test("new clients use the older store, take locks there, and warn once", () => {
     grown.wait(5000);
     grown.put(client);
     grown.wait(100);
-    expect(client.warnings).toEqual([expect.stringContaining("once had a member")]);
+    expect(client.warnings).toEqual([expect.stringContaining("reaches another store too")]);
     client.close();
   }
   const bound = grown.client([1, 2], stray.cluster);
-  expect([grown.put(bound), bound.warnings.length]).toEqual(["accidental", 1]);
+  expect(grown.put(bound)).toBe("accidental");
 });
 
 test("a new client that moves before it has used a store reports no replacement", () => {
@@ -164,37 +167,8 @@ test("a new client's watch waits for the check only as long as a request does", 
   expect(grown.site.cluster.clock.now() - startedAt).toBeWithin(250, 290);
 });
 
-test("a client that has started on the stray store moves once the older one is back", () => {
-  const grown = new Grown();
-  grown.removeFounder();
-  grown.stop(2, 3);
-  grown.loseFounder();
-  const client = grown.client();
-  expect([grown.put(client), grown.lock(client)]).toEqual(["accidental", "accidental"]);
-  const first = client.store;
-  grown.start(2, 3);
-  grown.put(client);
-  grown.wait(500);
-  expect([grown.lock(client), first.isReplaced]).toEqual(["original", true]);
-  expect(explainNewStore(client.store)).toContain("left a second store");
-});
-
-test("the same holds if the stray node has already stopped, unless it has issued higher tokens", () => {
-  const grown = new Grown();
-  grown.stop(2, 3);
-  grown.loseFounder();
-  const [modest, greedy] = [grown.client(), grown.client()];
-  grown.lock(modest);
-  times(20, () => grown.lock(greedy));
-  grown.put(modest);
-  grown.start(2, 3);
-  expect(grown.nodes[0].failure.details.code).toBe("node-rejected");
-  for (const client of [modest, greedy]) times(2, () => grown.put(client));
-  expect([grown.lock(modest), grown.lock(greedy)]).toEqual(["original", "store-replaced"]);
-});
-
-test("a client takes no lock in a stray store, and takes locks again after its return", () => {
-  const grown = new Grown();
+test("a client takes no lock in a second store, and takes locks again after its return", () => {
+  const grown = new Grown(false);
   const client = grown.client();
   grown.lock(client);
   grown.stop(2, 3);
@@ -284,59 +258,51 @@ test("clients use a recovered node next to the old members, unless they were not
   expect(grown.put(grown.client([1, 2, 3], grown.original.cluster))).toBe("original");
 });
 
-test("a client follows a store that it knows to be the wrong one only after a minute", () => {
-  const grown = new Grown();
-  grown.removeFounder();
-  grown.loseFounder();
-  const client = grown.client();
-  grown.put(client);
-  grown.stop(2, 3);
-  const outcomes = times(8, () => grown.put(client, { timeoutMs: 10_000 }));
-  expect(outcomes.indexOf("accidental")).toBeWithin(5, 8);
-  grown.start(2, 3);
-  grown.put(client);
-  grown.wait(500);
-  expect(grown.put(client)).toBe("original");
-});
-
-test("while only a minority of the older store runs, new clients wait for it, and others stay", () => {
-  const grown = new Grown();
-  grown.stop(2, 3);
-  grown.loseFounder();
-  const running = grown.client();
-  grown.put(running);
-  grown.start(2);
-  expect(times(6, () => grown.put(grown.client(), { timeoutMs: 1000 }))).toEqual(
-    times(6, () => "no-leader"),
-  );
-  expect([...times(2, () => grown.put(running)), grown.wait(500), grown.put(running)]).toEqual([
-    "accidental",
-    "accidental",
-    undefined,
-    "accidental",
-  ]);
-  expect(running.warnings).toHaveLength(1);
-});
-
 test("new clients use a restored store next to a minority of its predecessor", () => {
   const grown = new Grown();
   grown.restore();
   grown.start(2);
-  expect(times(6, () => grown.put(grown.client()))).toEqual(times(6, () => "accidental"));
+  expect(times(6, () => grown.put(grown.client()))).toEqual(times(6, () => "restored"));
 });
 
-test("a node that was restored on purpose and then rejected runs again after the suggested steps", () => {
+test("clients use a node that an operator has restored, next to the old members", () => {
   const grown = new Grown();
   grown.restore();
   grown.start(2, 3);
-  const advice = "on purpose, do not replace it: stop the old members, delete node1.rejected";
+  expect(times(6, () => grown.put(grown.client()))).toEqual(times(6, () => "restored"));
+  grown.stop(1);
+  grown.start(1);
+  expect(grown.put(grown.client())).toBe("restored");
+});
+
+test("with the old cluster ID, that node keeps running, and no client goes back to the old members", () => {
+  const grown = new Grown(false);
+  grown.restore();
+  const client = grown.client();
+  times(2, () => grown.put(client));
+  grown.wait(1500);
+  expect(grown.put(client)).toBe("restored");
+  grown.stop(1);
+  grown.start(2, 3);
+  expect(times(3, () => grown.put(client))).not.toContain("original");
+  grown.start(1);
+  expect(times(6, () => grown.put(grown.client(), { timeoutMs: 1000 }))).not.toContain("original");
+  expect(grown.put(grown.client([1]))).toBe("restored");
+  grown.stop(2, 3);
+  expect([grown.put(client), grown.put(grown.client())]).toEqual(["restored", "restored"]);
+});
+
+test("a node that has restored automatically is rejected, and runs again after the suggested steps", () => {
+  const grown = new Grown(false);
+  grown.restore('{"isAutomatic":true}');
+  grown.start(2, 3);
   expect(grown.nodes[0].failure.details.suggestions).toContainEqual(
-    expect.stringContaining(advice),
+    expect.stringContaining("stop its members for good, and delete node1.rejected"),
   );
   grown.stop(2, 3);
   grown.nodes[0].disk.remove("node1.rejected");
   grown.start(1);
-  expect(grown.put(grown.client())).toBe("accidental");
+  expect(grown.put(grown.client())).toBe("refilled");
 });
 
 test("a client does not switch to a store with the same cluster ID while its own elects a leader", () => {

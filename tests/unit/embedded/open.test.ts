@@ -110,7 +110,13 @@ test("a second node can `join` a single node, which transfers leadership when it
   await alone.put("k", "v");
   await alone.dispose();
 
-  await using first = await open({ ...common, data: at("one"), listen: one, log });
+  await using first = await open({
+    ...common,
+    data: at("one"),
+    listen: one,
+    bootstrap: false,
+    log,
+  });
   await using second = await open({
     ...{ ...common, data: at("two"), id: 2, listen: two, join: one },
     log: ({ message }) => message.includes("is a voter") && promoted.resolve(),
@@ -124,21 +130,19 @@ test("a second node can `join` a single node, which transfers leadership when it
     message:
       "node 1 cannot run without a port: it is not the only member: its cluster has members 1, 2\n  - pass its address as `listen`, and the secret as `secretFile`",
   });
-  expect(lines.join()).not.toContain("will not join");
 });
 
-test("a node that already has data ignores `join` and logs that, and its client ignores the other cluster [slow]", async () => {
-  const [own, other] = [`127.0.0.1:${basePort + 2}`, `127.0.0.1:${basePort + 3}`];
-  const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
-  await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
-  await (await open(common)).dispose();
-  const lines: string[] = [];
-  const log = ({ message }: LogEntry): void => void lines.push(message);
-  await using boat = await open({ ...common, id: 1, join: other, log });
-  expect(lines).toContainEqual(expect.stringContaining("will not join"));
-  expect((await boat.status()).nodes.filter(({ role }) => role !== null)).toMatchObject([
-    { id: 1 },
-  ]);
+test("a script that takes over a shared member inherits `bootstrap` with its address [slow]", async () => {
+  const [one, two] = [`127.0.0.1:${basePort + 2}`, `127.0.0.1:${basePort + 3}`];
+  const script = { data: at("shared-one"), shared: true, timeoutMs };
+  await (await open(script)).dispose();
+  await using first = await open({ ...script, insecure: true, listen: one, bootstrap: false });
+  const joining = { data: at("shared-two"), id: 2, listen: two, join: one, learner: true };
+  await using _ = await open({ ...joining, insecure: true, timeoutMs });
+  await using guest = await open(script);
+  await first.dispose();
+  await guest.put("k", "v");
+  expect((await guest.get("k"))?.text()).toBe("v");
 });
 
 test("if the node fails, its calls, watches and locks fail too, and the folder is released [slow]", async () => {

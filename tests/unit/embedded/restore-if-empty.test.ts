@@ -53,7 +53,6 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
   const target = {
     location: "/backup",
     with: (view) => ({ ...target, ...view }),
-    loneMarks: async () => options.loneMarks ?? [],
     stores() {
       seen.lists += 1;
       return list(this);
@@ -330,36 +329,4 @@ test("an abort cancels a wait, a listing or a restore, and the abort reason is r
     [[{}], { restores: [new Error("other")] }],
   ])
     expect((await run(looks, { ...options, stopping })).error).toBe("why");
-});
-
-test("a member is not rejected because of a check in which it did not report its status", async () => {
-  const looks = [{ ...used(["a"]), isSilent: true }, { revision: 4 }];
-  const status = { identity, revision: 4, members: { voters: [1], outgoing: [], learners: [] } };
-  const { error, looks: count } = await run(looks, { hasPeers: true, status });
-  expect([error, count]).toEqual([undefined, 2]);
-});
-
-test("a joining node that does not know the members yet opens beside a stray store, and reports it", async () => {
-  const stray = {
-    ...saved(9),
-    owner: { id: 9, parent: 5 },
-    spans: () => [],
-    omitted: { files: 0 },
-  };
-  const lackOf = (catalogs) => (catalogs.includes(stray) ? "the backup has continued" : null);
-  const looks = [{ revision: 4, keys: ["a"], lackOf }];
-  const options = {
-    list: async () => [saved(5), stray],
-    loneMarks: [{ store: 9 }],
-    status: { identity: noIdentity, revision: 0, members: { voters: [], learners: [] } },
-  };
-  const { error, log } = await run(looks, { ...options, hasPeers: true });
-  expect(error).toBeUndefined();
-  expect(log).toEqual([expect.stringMatching(/^error: backup: a single node has restored/)]);
-  expect((await run(looks, options)).error.details.code).toBe("backup-of-other-store");
-});
-
-test("a node without peers needs no status to be rejected", async () => {
-  const { error } = await run([{ ...used(["a"]), isSilent: true }, { revision: 4 }]);
-  expect(error.details.code).toBe("backup-of-other-store");
 });

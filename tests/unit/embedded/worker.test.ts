@@ -96,11 +96,6 @@ test.each([
     [serving({ nodes: [...addresses, { id: null, address: "seed" }] })],
   ],
   [
-    "cannot join",
-    { config: joins },
-    [{ level: "warn", message: expect.stringContaining("will not join") }, serving()],
-  ],
-  [
     "has lost its files",
     { task: { cluster: 7 }, files: ["node2.log"] },
     [failed({ details: { code: "folder-lost" } })],

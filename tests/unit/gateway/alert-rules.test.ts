@@ -60,7 +60,6 @@ const cases = {
     ['rusty_boat_sync_duration_seconds_bucket{le="+Inf"}', "0+100x30", "0+100x30"],
   ],
   RustyBoatDiskFull: [["rusty_boat_disk_full{}", "0x30", "1x30"]],
-  RustyBoatBootstrapsAlone: [["rusty_boat_bootstraps_alone{}", "0x30", "1x30"]],
   RustyBoatStoreFillingUp: [["rusty_boat_quota_warning{}", "0x30", "1x30"]],
   RustyBoatStoreFull: [
     ["rusty_boat_store_bytes{}", "90x30", "99x30"],

@@ -84,7 +84,18 @@ test("a join request is retried until it succeeds, and the reason is logged when
   stub(nodeClients, "runAdminRequest", async () =>
     reasons.length > 0 ? { kind: "timed-out", reason: reasons.shift() } : { kind: "done" },
   );
-  stub(nodeClients, "queryStatus", async () => []);
+  const statuses = [
+    [],
+    [],
+    [
+      {
+        kind: "answered",
+        cluster: 7,
+        text: "(node 1 (role leader) (term 1) (commit 0) (log (last 0)))",
+      },
+    ],
+  ];
+  stub(nodeClients, "queryStatus", async () => statuses.shift() ?? []);
   const configuration = { voters: [], outgoing: [], learners: [] };
   const lines = [];
   const join = { addresses: [], as: "learner", replaces: null };
@@ -93,9 +104,15 @@ test("a join request is retried until it succeeds, and the reason is logged when
     identity: {},
     start: { isFirstStart: true, isLogEmpty: true },
     replica: { cluster: 7, state: { membership: { current: configuration } } },
-    log: { info: (line) => lines.push(line.split(": ")[1]) },
+    log: { info: (line) => lines.push(line.split(": ").at(-1)) },
     signal,
     onMember: () => lines.push("member"),
   });
-  expect(lines.slice(1)).toEqual(["busy", "no leader found", "busy", "member"]);
+  expect(lines.slice(1)).toEqual([
+    "n4 is waiting for a member to respond",
+    "busy",
+    "no leader found",
+    "busy",
+    "member",
+  ]);
 });

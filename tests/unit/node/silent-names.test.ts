@@ -106,7 +106,10 @@ describe("a joining node does not wait for a silent name", () => {
       asked.push(...nodes());
       return { kind: "done" };
     });
-    stub(nodeClients, "queryStatus", async () => []);
+    const text = "(node 1 (role leader) (term 1) (commit 0) (log (last 0)))";
+    stub(nodeClients, "queryStatus", async ({ nodes }) =>
+      nodes.map(() => ({ kind: "answered", cluster: 7, text })),
+    );
     const join = { addresses: server.addresses, as: "learner", replaces: null };
     const current = { voters: [], outgoing: [], learners: [] };
     const joining = updateMembership({

@@ -19,7 +19,7 @@ const everyField =
   (loading-snapshot (last 51 3) (bytes 71) (loaded 61))
   (sending-snapshot (to 1) (last 4)) (sending-snapshot (to 3) (last 4))
   (waiting (writes 1) (reads 2) (messages 3) (log-window (size-us 40000) (used-us 5)))
-  (origin restored 1798600000000) (member-history (1 "db:1"))
+  (origin restored 1798600000000) (restored-by-operator) (member-history (1 "db:1"))
   (caches (bytes 10) (entries 2) (evictions 1)) (reserved-keys 3) (offers-backup)
   (watches (watchers 4) (first 2) (filters 5) (kept-bytes 6))
   (space (used 100) (quota (memory 900) (disk 800)) (capacity (memory 1200) (disk 1100) (surcharge 9))

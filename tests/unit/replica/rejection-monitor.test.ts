@@ -50,24 +50,6 @@ test("a member without a quorum cannot stop a new first node", () => {
   expect(first.disk.list()).not.toContain("node1.rejected");
 });
 
-test("a member that has lost its leader contacts the first node at least twice a second", () => {
-  const { cluster, first } = new GrownCluster();
-  cluster.clock.advance(5000);
-  const sentAt = [cluster.clock.now()];
-  cluster.server(2).hooks.push({
-    onSend: (datagrams) => {
-      if (datagrams.some(({ receiver }) => receiver === 1)) sentAt.push(cluster.clock.now());
-    },
-  });
-  first.pause();
-  cluster.server(3).kill();
-  cluster.clock.advance(5000);
-  const gaps = sentAt.slice(1).map((at, index) => at - sentAt[index]);
-  expect(Math.max(...gaps)).toBeLessThan(400);
-  expect(gaps.length).toBeGreaterThan(20);
-  expect(gaps.length).toBeLessThan(40);
-});
-
 test("a new first node that has grown ignores the old cluster, even if that cluster has a quorum", () => {
   const grown = new GrownCluster();
   const { cluster, first } = grown;
@@ -90,7 +72,6 @@ test("a cluster that has shrunk to its first node keeps running next to the remo
     server.kill();
     server.start();
   }
-  first.push({ kind: "rejected", by: two });
   cluster.clock.advance(5000);
   expect(grown.get(grown.client([1, 2, 3]))).toBe("old");
 });
@@ -133,9 +114,9 @@ test("a damaged mark still keeps the node from starting", () => {
 });
 
 test.each([
-  ["that runs alone", { peers: 1 }, 77, two],
+  ["that runs alone, but has not applied its log", { peers: 1 }, 77, null],
   ["that is unconfirmed", { unconfirmed: true }, 77, two],
-  ["with another incarnation", { peers: 1 }, 78, null],
+  ["with another incarnation", { unconfirmed: true }, 78, null],
   ["that its peers have confirmed", {}, 77, null],
   ["that is joining", { joining: true }, 77, null],
 ])("the effect of a rejection on a server %s", (_, options, incarnation, rejectedBy) => {

@@ -4,6 +4,7 @@ import { must } from "../../../src/base/assert.ts";
 import { featureLevel, logIndex, millis, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
+import { formatRestoreMark } from "../../../src/client/restore-mark.ts";
 import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
 import { identityToSexp } from "../../../src/operations/identity.ts";
 import { chooseStoreId, chooseSuccessor } from "../../../src/operations/revision-jump.ts";
@@ -104,6 +105,19 @@ describe("the lineage", () => {
     store.write(begin("n"));
     store.write({ kind: "restore-end", mark: "n", parent: 2 ** 45 });
     expect(lineageOf(store).origin).toEqual({ kind: "restored", unixMs: monday + 9000 });
+  });
+
+  test.each([
+    [10, "m", "operator"],
+    [10, formatRestoreMark({ target: '"isAutomatic":true' }), "operator"],
+    [10, formatRestoreMark({ isAutomatic: true, suspendsQuota: true }), undefined],
+    [9, "m", undefined],
+  ])("at level %d, records a restore with the mark %s as made by: %s", (level, mark, by) => {
+    const [empty, used] = [named(level), named(level)];
+    empty.write(begin(mark, successor(2)));
+    used.write(begin(mark));
+    used.write({ kind: "restore-end", mark, parent: 2 ** 45 });
+    for (const store of [empty, used]) expect(lineageOf(store).origin.by).toBe(by);
   });
 
   test("has no origin if the store had keys before it had an ID", () => {

@@ -28,13 +28,7 @@ import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { clusterLevel, stuckJobLines } from "../../../diagnostics/cluster-level.ts";
-import {
-  type Diagnosis,
-  diagnoseCluster,
-  findBootstrappingMembers,
-  formatBootstrapNote,
-  loneNodeLines,
-} from "../../../diagnostics/diagnosis.ts";
+import { type Diagnosis, diagnoseCluster, loneNodeLines } from "../../../diagnostics/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../diagnostics/health-checks.ts";
 import { findHeldBackClients } from "../../../diagnostics/held-back-clients.ts";
 import {
@@ -122,8 +116,6 @@ export const doctorCommand = command({
     const clocks = mostUpToDate(statuses)?.clocks ?? [];
     const skews = explainSkews(clocks);
     const clockJump = latestClockJump(statuses);
-    // `cluster up` chooses the flags of its nodes, and starts them together.
-    const bootstrapping = target.isLocalCluster ? [] : findBootstrappingMembers(statuses);
     const legacyHandshake = legacyHandshakeUse(statuses);
     const suspects =
       diagnosis.state === "broken" ? noSuspects : await readSuspects(target, args.timeout);
@@ -152,9 +144,6 @@ export const doctorCommand = command({
           ...stuckJobLines(level, space),
           ...levelLines(level),
           ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
-          ...bootstrapping.map((id) =>
-            formatBootstrapNote(id, " (`bootstrap: false` if embedded)"),
-          ),
           ...(conflict === undefined ? loneNodeLines(status?.nodes ?? []) : []),
         ]
           .map((line) => withClusterFlags(line, args))
@@ -181,7 +170,6 @@ export const doctorCommand = command({
         clockJump,
         suspects,
         legacyHandshake,
-        bootstrapping,
         otherStore: conflict === undefined ? null : conflictJson(conflict),
       }),
     });

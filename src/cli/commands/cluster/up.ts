@@ -158,7 +158,7 @@ function parseUpFlags(args: UpFlags) {
 function nodeConfig(
   plan: ClusterPlan,
   args: UpFlags,
-  { id, address, join }: NodeStartOptions,
+  { id, address, join, bootstrap }: NodeStartOptions,
 ): NodeConfig {
   const addresses = plan.file.nodes.map((node) => node.address);
   return {
@@ -168,7 +168,7 @@ function nodeConfig(
     advertiseClient: null,
     peers: join === null ? initialAddresses(plan.file) : new Map([[id, address]]),
     join,
-    bootstrap: true,
+    bootstrap,
     dataFolder: plan.dataFolder,
     clusterId: plan.file.clusterId,
     secretFile: secretFileOf(plan),
@@ -186,7 +186,7 @@ const secretFileOf = ({ dataFolder, file }: ClusterPlan): string =>
 function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
   for (const { id, address, joinedAs } of plan.file.nodes) {
     const join = joinedAs === null ? null : { addresses: [address], as: joinedAs, replaces: null };
-    checkNodeConfig(nodeConfig(plan, args, { id, address, join }));
+    checkNodeConfig(nodeConfig(plan, args, { id, address, join, bootstrap: true }));
   }
 }
 

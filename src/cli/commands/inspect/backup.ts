@@ -8,7 +8,6 @@ import { type BackupBlock, formatTime, guardFileName } from "../../../backup/bac
 import { notEncryptedError } from "../../../backup/encryption/errors.ts";
 import type { BackupKey } from "../../../backup/encryption/key-file.ts";
 import { encryptionFor, formatEncryption } from "../../../backup/encryption/recipients.ts";
-import { parseLoneMarkName } from "../../../backup/lone-marks.ts";
 import { catalogsOf, chooseCatalog } from "../../../backup/stores.ts";
 import {
   decodeStoredFile,
@@ -46,8 +45,9 @@ export async function pathsOfStore(
       .list({})
       .catch(() => []),
   );
+  // Earlier releases wrote files such as `5f0c2a9e41d7.alone`, which hold no data.
   const names = new Set(
-    paths.map((path) => basename(path)).filter((name) => parseLoneMarkName(name) === null),
+    paths.map((path) => basename(path)).filter((name) => !/\.alone(\.age)?$/.test(name)),
   );
   const catalogs = catalogsOf((await Promise.all(listings)).flat()).filter(({ files }) =>
     files.some(({ name }) => names.has(name)),

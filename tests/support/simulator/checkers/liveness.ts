@@ -10,7 +10,6 @@
 import { must } from "../../../../src/base/assert.ts";
 import { addMs } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { searchTiming } from "../../../../src/client/stores/member-search.ts";
 import { clientLimits, clientTiming } from "../../../../src/client/timing.ts";
 import { watchTiming } from "../../../../src/client/watches/watch.ts";
 import { memberIds } from "../../../../src/raft/membership.ts";
@@ -50,11 +49,6 @@ const timeLimits = {
   idleTimeouts: 5,
   /** The time allowed for a wiped server to stop serving once the leader can reach it. */
   rejectionTimeouts: 10,
-  /**
-   * The time added for a wiped first node. A search that began before the healing can still fail,
-   * and the node then backs off before its next search.
-   */
-  nextSearchMs: searchTiming.responseMs + searchTiming.delayMs.max,
   /** The time that wiped servers without a quorum are given to try to form a new cluster. */
   foundingTimeouts: 40,
 } as const;
@@ -165,18 +159,8 @@ export class LivenessChecker {
     delivery.reliableEnds = new Set([...delivery.reliableEnds, ...names]);
     this.#blockOutsiders("cut-off");
     this.#waitFor("L1", this.#leaderMs(), () => this.#leaderProblem());
-    // A wiped first node asks the members for their status from other ports than its own.
-    const { fullyReliableEnds } = delivery;
-    const searches = this.#reconnected.some((server) => wiped.isWipedFounder(server));
-    if (searches)
-      delivery.fullyReliableEnds = new Set([
-        ...fullyReliableEnds,
-        ...world.addressNames(this.#core),
-      ]);
-    const rejectionMs = timeLimits.rejectionTimeouts * this.#electionTimeoutMs;
-    const ms = rejectionMs + (searches ? timeLimits.nextSearchMs : 0);
+    const ms = timeLimits.rejectionTimeouts * this.#electionTimeoutMs;
     this.#waitFor("I32", ms, () => this.#leaderProblem() ?? wiped.servingProblem());
-    delivery.fullyReliableEnds = fullyReliableEnds;
     world.coverage.add("wiped-reconnected", names.length);
   }
 

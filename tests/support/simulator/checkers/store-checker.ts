@@ -111,6 +111,8 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
   if (cacheBytes(store) !== model.cacheSize)
     return `has caches of size ${cacheBytes(store)} instead of ${model.cacheSize}`;
   if (!valuesEqual(store.identity, model.identity)) return "has another identity";
+  if ((store.lineage.origin?.by === "operator") !== model.isRestoredByOperator)
+    return "has another origin";
   if (!valuesEqual(store.quota, model.quota)) return "has another quota";
   if (keys.compactRevision !== model.compactedRevision)
     return `is compacted at ${keys.compactRevision} instead of ${model.compactedRevision}`;

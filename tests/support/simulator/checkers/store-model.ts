@@ -148,6 +148,8 @@ export class StoreModel {
    */
   #retainedMs = 0;
   readonly #marks: { readonly time: Millis; readonly revision: Revision }[] = [];
+  /** Whether the latest restore was an operator's, and no recovery has followed it. */
+  isRestoredByOperator = false;
   /** Every identity that the store has had, with the index of the entry that set it. */
   readonly #identities: { readonly at: LogIndex; readonly identity: StoreIdentity }[] = [
     { at: noIndex, identity: { id: 0, parent: 0, unnamedUntil: toRevision(0), restoreMark: null } },
@@ -542,6 +544,7 @@ export class StoreModel {
       this.#identities.push({ at: at.index, identity: changed });
       this.leases.idOffset = Math.max(this.leases.idOffset, command.leasesAbove - at.index);
       if (command.isRecovery) this.#sessions.clear();
+      this.isRestoredByOperator = false;
       return { kind: "done" };
     }
     if (command.kind === "quota") {
@@ -572,8 +575,12 @@ export class StoreModel {
       return { kind: "identity", identity: this.identity };
     };
     const restoreMark = step.kind === "restore-end" ? null : step.mark;
+    const becomeSuccessor = (fields: Partial<StoreIdentity>): Reply => {
+      this.isRestoredByOperator = this.level >= 10 && !step.mark.includes('"isAutomatic":true');
+      return change({ ...fields, restoreMark, unnamedUntil: toRevision(0) });
+    };
     if (identity.restoreMark === step.mark && "parent" in step && step.parent !== undefined)
-      return change({ restoreMark, parent: step.parent, unnamedUntil: toRevision(0) });
+      return becomeSuccessor({ parent: step.parent });
     if (identity.restoreMark === step.mark) return change({ restoreMark });
     const isFree =
       identity.restoreMark === null ||
@@ -588,7 +595,7 @@ export class StoreModel {
     for (const lease of this.leases.openIds) this.leases.end(lease, at.index);
     for (const [name, { usedBy }] of this.#sessions)
       if (usedBy !== at.index) this.#sessions.delete(name);
-    return change({ id, parent, unnamedUntil: toRevision(0), restoreMark });
+    return becomeSuccessor({ id, parent });
   }
 
   outcomeAt(index: number): AppliedCommand | null {

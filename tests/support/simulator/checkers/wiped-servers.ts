@@ -2,9 +2,8 @@
  * Checks that a server that has lost its disk stops serving, and that no other server does (I32).
  *
  * A wiped server restarts with its original flags. If it was the only initial member, it creates a
- * second cluster, because a simulated server does not listen for members first. That is what a real
- * node does while the members are unreachable. The clients are therefore cut off from it, and the
- * checks are about what happens once the members reach it.
+ * second cluster, as a real node does if its operator removes `--no-bootstrap`. The clients are
+ * therefore cut off from it, and the checks are about what happens once the members reach it.
  */
 import { OperatorError } from "../../../../src/base/error.ts";
 import type { NodeId } from "../../../../src/base/ids.ts";

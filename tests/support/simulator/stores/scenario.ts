@@ -28,7 +28,7 @@ type Application = {
 };
 
 const accidentCount = 3;
-/** Enough time for an election, and for a node's search to find the members. */
+/** Enough time for an election, and for the leader to reject a node. */
 const settleMs = 3000;
 /** Enough time for a running client's next check of its addresses to become due. */
 const noticeMs = 10_000;
@@ -139,7 +139,7 @@ export class StoreScenario {
     }
   }
 
-  /** The founder starts on an empty disk, often while the other nodes are down. */
+  /** The operator lets the founder bootstrap on an empty disk, often while the others are down. */
   #loseFounder({ restores }: { readonly restores: boolean }): void {
     const { site } = this;
     const others = site.servers().filter((server) => server !== this.#founder);
@@ -162,17 +162,20 @@ export class StoreScenario {
   #restore(store: TrueStore, parent: number, server = this.#founder): void {
     const { clock } = this.site.cluster;
     const source = { random: this.#random, parent, unixMs: clock.unixMs(), knownRevision: 1000 };
+    const isAutomatic = this.#chance(2);
+    const mark = JSON.stringify({ isAutomatic });
     const steps: readonly Operation[] = [
-      { kind: "restore-begin", mark: "backup", successor: chooseSuccessor(source) },
-      { kind: "restore-end", mark: "backup" },
+      { kind: "restore-begin", mark, successor: chooseSuccessor(source) },
+      { kind: "restore-end", mark },
     ];
     const client = this.#openClient([server.id], store.cluster);
     for (const step of steps) this.#await(client.submit(step, { timeoutMs: 2000 }));
     client.close();
     const { replica } = server;
     if (replica === null || storeOf(replica).identity.parent !== parent) return;
-    this.site.note(`${store.name} is restored`);
-    if (store.kind !== "trial") store.kind = "restored";
+    const kind = isAutomatic ? "refilled" : "restored";
+    this.site.note(`${store.name} is ${kind}`);
+    if (store.kind !== "trial") store.kind = kind;
     this.#hasSuccessor = true;
   }
 
@@ -288,7 +291,8 @@ export class StoreScenario {
     const earlier = live.find((store) => store !== later);
     if (live.length !== 2 || later === undefined || earlier === undefined) return null;
     if (later.kind === "recovered") return later;
-    if (later.kind === "accidental" || later.machines.size === 1) return earlier;
+    if (later.kind === "accidental") return earlier;
+    if (later.kind === "refilled" && later.machines.size === 1) return earlier;
     const voters = this.site.leaderOf(earlier)?.replica?.state.membership.current.voters;
     return voters?.includes(founderId) === true ? later : null;
   }

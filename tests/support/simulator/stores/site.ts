@@ -21,7 +21,8 @@ import { Violation } from "../checkers/invariants.ts";
 export type TrueStore = {
   readonly name: string;
   readonly cluster: number;
-  kind: "original" | "accidental" | "restored" | "recovered" | "trial";
+  /** `restoreIfEmpty` has filled a "refilled" store, and an operator a "restored" one. */
+  kind: "original" | "accidental" | "refilled" | "restored" | "recovered" | "trial";
   /** The machines on which the store has had a member. */
   readonly machines: Set<NodeId>;
 };
@@ -63,7 +64,7 @@ export class Site {
   #checkRejection({ id, replica }: SimServer): void {
     if (replica?.rejectedBy == null) return;
     const { kind, machines, name } = must(this.#stores.get(id), "a running server has a store");
-    if ((kind === "accidental" || kind === "restored") && machines.size === 1) return;
+    if ((kind === "accidental" || kind === "refilled") && machines.size === 1) return;
     throw new Violation("I33", `n${id} was rejected, although it holds the ${kind} ${name}`);
   }
 
