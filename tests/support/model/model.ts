@@ -145,15 +145,22 @@ export class RecipesModel implements MachineModel {
    */
   #onRestored(mark: string): void {
     const { revision } = parseRestoreMark(mark)!;
+    // A completed job that is kept for minutes or less may expire before the restore.
+    const isBrief = ({ key, ttlMs }: Version): boolean =>
+      /:(id|done|recent)\//.test(key) && ttlMs > 0 && ttlMs <= 300_000;
     const lasting = (keys: string[]) =>
       new Set(
         keys
           .filter((key) => !lockPattern.test(key) && !/^rate-limit\/|:(limit|result)\//.test(key))
           .map((key) => key.replace(/\/:running\/\w{12}/, "/:running/")),
       );
-    const [wrong] = lasting(this.keysAt(Number.POSITIVE_INFINITY)).symmetricDifference(
-      lasting(this.#saved!.keysAt(revision)),
-    );
+    const restored = lasting(this.keysAt(Number.POSITIVE_INFINITY));
+    const [wrong] = [
+      ...restored.difference(lasting(this.#saved!.keysAt(revision))),
+      ...lasting(this.#saved!.keysAt(revision, (version) => !isBrief(version))).difference(
+        restored,
+      ),
+    ];
     check(wrong === undefined, `the restore of revision ${revision} differs in ${wrong}`);
     this.#tokens.clear();
     this.#windowStart = this.admissions.length;
@@ -221,10 +228,10 @@ export class RecipesModel implements MachineModel {
    * Returns one string for each key at `revision`, containing the key, its value and whether it has
    * a lease.
    */
-  keysAt(revision: number): string[] {
+  keysAt(revision: number, isWanted = (_: Version): boolean => true): string[] {
     const versions = this.#versions.filter((version) => version.revision <= revision);
     return [...new Map(versions.map((version) => [version.key, version])).values()]
-      .filter(({ text }) => text !== null)
+      .filter((version) => version.text !== null && isWanted(version))
       .map(({ key, text, ttlMs }) => `${key}=${text} ${ttlMs > 0}`);
   }
 

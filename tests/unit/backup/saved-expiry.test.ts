@@ -32,6 +32,10 @@ test.each([
   ["queue/q/:limit/0", 0],
   ["queue/q/:result/7", 0],
   ["queue/q/:reserved/nightly", 0],
+  ["queue/q/:id/7", 0],
+  ["queue/q/:done/1", 0],
+  ["queue/q/:recent/1", 0],
+  ["queue/q/:failed/7", 1],
   ["queue/q/:paused/acme", 1],
   ["queue/q/limit/0", 1],
 ])("skipping the expired key %s causes %d warnings", (key, count) => {
