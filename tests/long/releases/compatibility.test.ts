@@ -52,7 +52,7 @@ beforeAll(async () => {
       metrics = await (await fetch(`http://127.0.0.1:${basePort - 1}/metrics`)).text();
     },
   });
-}, 600_000);
+});
 
 test("every command line produces the expected exit code and output", () => {
   expect(unexpectedResults(results)).toEqual([]);
