@@ -80,7 +80,7 @@ test("a manual run survives a rewrite of its schedule, but not its removal", asy
 
 test("`add --from` copies the data and the options, and flags override them", async () => {
   const { queue, run } = await start();
-  const data = { bytes: Buffer.of(0, 255), large: 2 ** 70, text: "é\ud800\ufffd", third: 1 / 3 };
+  const data = { list: [0, 255], large: 2 ** 70, text: "é\ud800\ufffd", third: 1 / 3 };
   const options = {
     name: "n",
     group: "g",
