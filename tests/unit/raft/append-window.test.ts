@@ -14,6 +14,7 @@ import {
   onlyMessage,
   Solo,
 } from "../../support/harness/solo.ts";
+import { isWithinWindow } from "../../support/simulator/checkers/append-window.ts";
 
 /** The route that a `Solo` uses by default. */
 const route = {
@@ -220,7 +221,7 @@ test("empty appends count toward the limit on a follower's unacknowledged append
   expect(count).toBe(replicationLimits.inflightMessagesMax);
 });
 
-test("a follower whose window is full of entries gets no empty append", () => {
+test("a follower whose next entries wait for space in the window gets no empty append", () => {
   const solo = withReaders();
   const small = () => ({ ...route, keepsOrder: true, inflightBytesMax: 1, pendingSince: Infinity });
   streamTurn(solo, 10, { proposes: true });
@@ -230,3 +231,38 @@ test("a follower whose window is full of entries gets no empty append", () => {
   const appends = messagesOfKind(drainEffects(solo.state).messages, "append-request");
   expect(appends.map(({ to }) => to)).toEqual([2]);
 });
+
+test("a follower whose last entries have filled the window is still told of a commit, within the limits", () => {
+  const solo = withReaders();
+  const inflightBytesMax = 1000;
+  const routeTo = () => ({ ...route, keepsOrder: true, inflightBytesMax });
+  const flushToThree = () => {
+    step(solo.state, addMs(solo.now, 10), { kind: "flush", routeTo });
+    const appends = messagesOfKind(drainEffects(solo.state).messages, "append-request");
+    return appends.filter(({ to }) => to === 3);
+  };
+  const commands = [new Uint8Array(2 * inflightBytesMax)];
+  step(solo.state, addMs(solo.now, 10), { kind: "propose", commands });
+  expect(flushToThree()).toHaveLength(1);
+  commit(solo, 10, 2);
+  expect(flushToThree()).toMatchObject([{ entries: [], commitIndex: 2 }]);
+  const progress = solo.state.role.followers.get(3);
+  expect(progress.inflightBytes).toBeGreaterThan(inflightBytesMax);
+  expect(isWithinWindow(progress, inflightBytesMax)).toBe(true);
+});
+
+test.each([
+  [[999, 5000], true],
+  [[999, 5000, 0, 0], true],
+  [[1000, 1], false],
+  [[5000, 0, 1], false],
+  [[5000, 1, 0], false],
+  [Array(replicationLimits.inflightMessagesMax + 1).fill(0), false],
+])(
+  "the simulator accepts only appends that a window of 1,000 bytes allows (%#)",
+  (sizes, isAllowed) => {
+    const inflight = sizes.map((bytes) => ({ bytes }));
+    const inflightBytes = sizes.reduce((sum, bytes) => sum + bytes);
+    expect(isWithinWindow({ inflight, inflightBytes }, 1000)).toBe(isAllowed);
+  },
+);

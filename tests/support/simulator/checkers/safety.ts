@@ -17,13 +17,14 @@ import {
 } from "../../../../src/base/ids.ts";
 import { firstLevel } from "../../../../src/machine/feature-level.ts";
 import { majority } from "../../../../src/raft/quorum.ts";
-import { type Leader, type RaftState, replicationLimits } from "../../../../src/raft/state.ts";
+import type { Leader, RaftState } from "../../../../src/raft/state.ts";
 import type { Configuration, EntryId } from "../../../../src/raft/types.ts";
 import type { Replica } from "../../../../src/replica/replica.ts";
 import type { SimCluster } from "../../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimulationPlan } from "../plan.ts";
+import { isWithinWindow } from "./append-window.ts";
 import type { CommittedLog, MachineModel } from "./committed-log.ts";
 import type { DurableState } from "./durable-state.ts";
 import { Violation } from "./invariants.ts";
@@ -430,15 +431,13 @@ export class SafetyChecker implements CommittedLog {
       if (!role.followers.has(follower)) matchIndexes.delete(follower);
     }
     for (const [follower, progress] of role.followers) {
-      const { matchIndex, inflight, inflightBytes } = progress;
+      const { matchIndex, inflight } = progress;
       this.#checkMatch(observed, follower, matchIndex);
-      const { inflightMessagesMax } = replicationLimits;
       // The flow control window may have been larger when an earlier append was sent, so we check
       // against the maximum. The first release has no streams and uses a fixed window.
       const isFirstRelease = this.#cluster.server(id).supportedLevel === firstLevel;
       const inflightBytesMax = isFirstRelease ? 1 << 20 : 8 << 20;
-      const largest = inflight.at(-1)?.bytes ?? 0;
-      if (inflight.length > inflightMessagesMax || inflightBytes - largest > inflightBytesMax) {
+      if (!isWithinWindow(progress, inflightBytesMax)) {
         const what = `n${id} has ${inflight.length} appends under way to n${follower}`;
         throw new Violation("I24", what);
       }
