@@ -105,6 +105,7 @@ import {
   renewLeases,
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
+import { dropPayloads } from "./old-levels/level-5-payloads.ts";
 import {
   evictForDeletion,
   makeSpace,
@@ -112,7 +113,7 @@ import {
   trimCaches,
   usageOf,
 } from "./queues/make-space.ts";
-import { dropPayloads, reportedKeyBytes } from "./queues/payloads.ts";
+import { reportedKeyBytes } from "./queues/payloads.ts";
 import { answerQueueQuery, listTurns } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {

@@ -35,7 +35,7 @@
  *
  * Feature level 4 adds the keys below. Workers from earlier releases do not read them, so they
  * never claim or requeue a job that belongs to a group. The last five keys form an index of the
- * groups, which the store writes only at level 4 (store/queues/level-4/). At level 5 and above, the
+ * groups, which the store writes only at level 4 (store/old-levels/). At level 5 and above, the
  * store keeps that index in memory.
  *
  * ```

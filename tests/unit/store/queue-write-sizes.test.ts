@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { putOperation, storeLimits } from "../../../src/operations/command.ts";
-import { dropPayloads } from "../../../src/store/queues/payloads.ts";
+import { dropPayloads } from "../../../src/store/old-levels/level-5-payloads.ts";
 import { keys, Queue, times } from "./queue-store.ts";
 
 const stamp = (at: number) => `${"0".repeat(12)}-${`${at}`.padStart(12, "0")}-0000`;

@@ -8,9 +8,12 @@
  * a worker can finish a job with a plain delete, and no client can forget to update the index. The
  * index consists of ordinary keys, so snapshots and backups include it. "take" verifies each index
  * key before relying on that key.
+ *
+ * Only old data needs this file: a node replays each log entry with the rules of the entry's level.
+ * Its behavior must never change (tests/unit/store/released-rules.test.ts).
  */
-import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
-import { noLease } from "../../../operations/command.ts";
+import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { noLease } from "../../operations/command.ts";
 import {
   formatTurn,
   type GroupTurn,
@@ -24,10 +27,10 @@ import {
   queueKeysOf,
   queueNameOf,
   readyPrefix,
-} from "../../../operations/queues/queue-keys.ts";
-import { decodeLimits, type QueueLimits } from "../../../operations/queues/queue-limits.ts";
-import { formatDue, rankedLater, rankMax } from "../../../operations/queues/timed-steps.ts";
-import type { QueueView } from "../queue-view.ts";
+} from "../../operations/queues/queue-keys.ts";
+import { decodeLimits, type QueueLimits } from "../../operations/queues/queue-limits.ts";
+import { formatDue, rankedLater, rankMax } from "../../operations/queues/timed-steps.ts";
+import type { QueueView } from "../queues/queue-view.ts";
 
 export type ReadyJob = JobPosition & {
   readonly key: string;
