@@ -87,10 +87,6 @@ export function formatGroup(group: GroupInfo, limits: QueueLimits): string {
   });
 }
 
-/** Returns a group for `--json`, with its size even if that property is not enumerable. */
-export const groupJson = (group: GroupInfo): GroupInfo =>
-  group.bytes === undefined ? group : { ...group, bytes: group.bytes };
-
 export const formatSummary = (summary: ExplainedQueue, space: QueueSpace | null): string =>
   formatFields({
     state: formatPause(summary),

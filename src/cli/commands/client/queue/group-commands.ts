@@ -23,7 +23,7 @@ import {
 import { command } from "../../../command.ts";
 import { withClusterFlags } from "../../../output/format-error.ts";
 import { clientArgs } from "../context.ts";
-import { countNames, formatCountsLine, groupJson, labelGroup } from "./format-jobs.ts";
+import { countNames, formatCountsLine, labelGroup } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
 /** The size column is wider than the counts, because of sizes such as "1023 bytes". */
@@ -66,7 +66,7 @@ const groupsCommand = command({
       const heading = formatCountsLine([...countNames, sizeCell("size")], "group");
       await output.print({
         text: () => [output.colors.dim(heading), ...rows].join("\n"),
-        json: () => ({ ok: true, name: call.args.name, groups: groups.map(groupJson) }),
+        json: () => ({ ok: true, name: call.args.name, groups }),
       });
     }),
 });

@@ -41,7 +41,6 @@ import {
   formatSchedules,
   formatSummary,
   formatSuspects,
-  groupJson,
   withUserJson,
 } from "./format-jobs.ts";
 import {
@@ -157,7 +156,7 @@ const showCommand = command({
         const limits = await readLimits(calls, keys, {});
         return await output.print({
           text: () => formatGroup(info, limits),
-          json: () => ({ ok: true, name: queue, ...groupJson(info) }),
+          json: () => ({ ok: true, name: queue, ...info }),
         });
       }
       if (id === undefined) {
