@@ -41,14 +41,17 @@ export function chooseStore(view: ClientView): Choice {
   // Each conflict eliminates a store, in an order that does not depend on where the client began.
   let best = own ?? stores.find((store) => store.cluster === cluster);
   if (reason === "unknown-key") best ??= given.find(({ isLive }) => isLive);
-  const remaining = new Set(given);
+  const beatenBy = new Map<StoreFacts, StoreFacts>();
+  const survivorOf = (store: StoreFacts): StoreFacts =>
+    beatenBy.has(store) ? survivorOf(beatenBy.get(store)!) : store;
   for (const conflict of conflicts) {
     const winner = winnerOf(conflict);
-    if (winner === null || !remaining.has(winner)) continue;
+    if (winner === null || !given.includes(winner)) continue;
     const loser = otherThan(winner, conflict);
-    remaining.delete(loser);
-    if (loser === best) best = winner;
+    // A store that has lost to an eliminated one is eliminated too, unless that would close a circle.
+    if (!beatenBy.has(loser) && survivorOf(winner) !== loser) beatenBy.set(loser, winner);
   }
+  best &&= survivorOf(best);
   const moves = best !== undefined && best.cluster !== cluster;
   const store = moves ? best : own;
 

@@ -287,7 +287,16 @@ describe("a client's choice", () => {
   test.each([
     ...uncertain,
     ["an operator's restore in a member's place", [listing, byOperator], 2],
-    ["three stores that each beat another", [listing, recovered, third], 3],
+    [
+      "a store without a quorum that has lost to a trial restore",
+      [
+        { ...replaced, voters: [2, 3, 4], running: [2, 3] },
+        { ...third, voters: [1, 4], running: [4], leader: null },
+        byOperator,
+      ],
+      1,
+    ],
+    ["three stores that each beat another", [listing, recovered, third], 2],
   ])("is the same for all new clients that see %s", (_, stores, cluster) => {
     for (const order of [stores, stores.toReversed()]) {
       expect(clustersOf(order)).toEqual(order.map(() => cluster));
