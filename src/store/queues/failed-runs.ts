@@ -5,21 +5,14 @@
  */
 import { type ByteRange, viewOf } from "../../base/bytes.ts";
 import {
-  finishedAtOf,
   groupOf,
   RecordFields,
   randomIdPattern,
   readPlacement,
 } from "../../operations/queues/job-record.ts";
-import {
-  type QueueKeys,
-  queueKeysOf,
-  queuePrefixOf,
-  timedNameKey,
-} from "../../operations/queues/queue-keys.ts";
+import { queueKeysOf, queuePrefixOf } from "../../operations/queues/queue-keys.ts";
 import { groupBytesMax } from "../../operations/queues/timed-steps.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
-import type { WritableView } from "../schedule.ts";
 
 /**
  * The number of failed jobs that one "take" step deletes. A key has at most one failed job, unless
@@ -58,14 +51,4 @@ export class FailedRuns {
       yield entry.slice(prefix.length);
     }
   }
-}
-
-/** Deletes a failed job and its other keys, unless the transaction has already changed the job. */
-export function deleteFailedRun(view: WritableView, keys: QueueKeys, id: string): void {
-  const key = keys.failed + id;
-  if (view.writes.has(key)) return;
-  const finishedAt = finishedAtOf(new RecordFields(view.peek(key)!.value));
-  const indexKeys = finishedAt === undefined ? [] : [timedNameKey(keys.failure, finishedAt, id)];
-  for (const own of [key, keys.id + id, ...indexKeys])
-    if (view.peek(own) !== undefined) view.delete(own);
 }

@@ -10,6 +10,7 @@ import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../../operations/command.ts";
 import { noGroup } from "../../operations/queues/indexed-keys.ts";
 import {
+  finishedAtOf,
   isSuccessorRecord,
   RecordFields,
   withoutSuccessorMark,
@@ -18,6 +19,8 @@ import {
   groupedRunningKey,
   isGroupOfSchedule,
   isLaterKey,
+  type QueueKeys,
+  timedNameKey,
   timeOfStamp,
 } from "../../operations/queues/queue-keys.ts";
 import type { QueueLimits } from "../../operations/queues/queue-limits.ts";
@@ -37,9 +40,10 @@ import {
   type Outcome,
   stampRanges,
   type Take,
+  type WritableView,
   waitMs,
 } from "../schedule.ts";
-import { deletedRunsMax, deleteFailedRun } from "./failed-runs.ts";
+import { deletedRunsMax } from "./failed-runs.ts";
 import type { Group } from "./group-table.ts";
 import { type IndexedJob, type JobIndex, lastStartOf, turnOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
@@ -343,4 +347,14 @@ function nextDueMs(view: QueueView, index: JobIndex | null, step: Take, now: Now
         break;
       }
   return nextMs;
+}
+
+/** Deletes a failed job and its other keys, unless the transaction has already changed the job. */
+function deleteFailedRun(view: WritableView, keys: QueueKeys, id: string): void {
+  const key = keys.failed + id;
+  if (view.writes.has(key)) return;
+  const finishedAt = finishedAtOf(new RecordFields(view.peek(key)!.value));
+  const indexKeys = finishedAt === undefined ? [] : [timedNameKey(keys.failure, finishedAt, id)];
+  for (const own of [key, keys.id + id, ...indexKeys])
+    if (view.peek(own) !== undefined) view.delete(own);
 }
