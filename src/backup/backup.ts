@@ -7,7 +7,7 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import { addMs, nextRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
+import { addMs, nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import { errorTable } from "../client/failure.ts";
 import { systemClock } from "../platform/system.ts";
 import { BackupKeyError } from "./encryption/errors.ts";
@@ -140,17 +140,6 @@ export class Backup {
    */
   async catchUp(earlier?: Backup): Promise<void> {
     using backup = await this.#open(this.#target, earlier ? earlier.#current : null);
-    try {
-      await this.#saveLatest(backup);
-    } catch (error) {
-      // A new cluster gives its store an ID just after it starts, which can be during this call.
-      if (!(error instanceof StoreChangedError) || backup.id !== noStore) throw error;
-      using named = await this.#open(this.#target);
-      await this.#saveLatest(named);
-    }
-  }
-
-  async #saveLatest(backup: StoreBackup): Promise<void> {
     const target = this.#target;
     const current = await this.#context.source.currentRevision();
     await backup.saveAccess(target);
@@ -221,18 +210,13 @@ export class Backup {
    * until the backed-up data has been restored into the cluster.
    */
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
-    const { source, limits } = this.#context;
+    const { limits } = this.#context;
     const open = async (target: BackupTarget): Promise<void> => {
-      // If the cluster's store was replaced, the backup waits for a restore to record the new store
-      // as the successor of the old store. However, a restore can do that only if the new store has
-      // an ID, so the backup does not wait for a store without an ID.
-      const awaitsRestore = hasFollowed && (await source.identity()).id !== noStore;
       const { id } = await this.#open(target).catch((error) => {
         const isNew = error instanceof OtherStoreError && !(error instanceof OlderStoreError);
-        throw awaitsRestore && isNew ? new NewStoreError(target) : error;
+        throw hasFollowed && isNew ? new NewStoreError(target) : error;
       });
       await target.removeUnfinished(id);
-      if (id === noStore && (await source.servingNodes()).length === 0) throw releaseTooOldError();
     };
     while (!(await this.#attempt("start", open))) await this.#sleep(limits.retryMs);
     return this.#current!;
@@ -412,13 +396,3 @@ function isRetryable(error: OperatorError, work: Work): boolean {
   if (error instanceof TargetError) return !error.isRefused;
   return isClusterUnavailable(error);
 }
-
-const releaseTooOldError = (): OperatorError =>
-  new OperatorError({
-    code: "release-too-old",
-    message: "cannot follow the changes of the cluster",
-    reason: "no node running release 0.2.0 or later is responding",
-    suggestions: ["upgrade the nodes", "for a single full copy, omit --follow"],
-    exitCode: exitCodes.negative,
-    effect: "nothing was written",
-  });

@@ -7,7 +7,6 @@ import { OperatorError } from "../base/error.ts";
 import { pluralize } from "../base/plural.ts";
 import {
   type Compare,
-  firstLevelLimits,
   type LeaseId,
   noLease,
   type Operation,
@@ -19,7 +18,6 @@ import type { Destination } from "./destination.ts";
 import { JobKeys } from "./job-keys.ts";
 import type { KeyChange, LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
-import { tryJump } from "./older-levels.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
 const inFlightMax = 4;
@@ -56,7 +54,6 @@ export class BatchWriter {
    * raise the store's revision if its argument is at or below this value.
    */
   #jumpedOver = -1;
-  #isLevelTooLow = false;
   /**
    * If a request to raise the store's revision (a revision jump) was denied for lack of permission,
    * this is the store's revision at that time. Otherwise null.
@@ -83,33 +80,16 @@ export class BatchWriter {
     this.expiry = new SavedExpiry(destination, this.leases);
   }
 
-  /**
-   * Maximum number of keys in a batch. With `onlyAdds`, the transaction needs one comparison per
-   * key to check that the key is absent. Feature level 1 limits the number of comparisons, so such
-   * batches are smaller at that level.
-   */
-  get batchKeysMax(): number {
-    const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
-    const isLimited = this.#onlyAdds && this.#isLevelTooLow;
-    return isLimited ? compareNodesMax - 2 : txnOperationsMax;
-  }
-
   get warnings(): readonly string[] {
     const { name } = this.#destination;
     const expired = pluralize(this.#expiredKeys, "key");
     return [
-      ...(this.#isLevelTooLow
-        ? [
-            "revisions cannot jump at feature level 1, so fencing tokens may be lower than before; run `cluster upgrade`, then run this command again",
-          ]
-        : []),
       ...(this.#deniedAt !== null && this.#deniedAt < this.#knownRevision
         ? [
             "revisions cannot jump when a named key is used, so fencing tokens may be lower than in the saved store; to raise them, run this command again with a role key",
           ]
         : []),
       ...(this.#live?.warnings ?? []),
-      ...this.jobKeys.warnings,
       ...this.expiry.warnings,
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0
@@ -125,12 +105,12 @@ export class BatchWriter {
    */
   async jumpOver(knownRevision: number): Promise<void> {
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
-    if (knownRevision <= this.#jumpedOver || this.#isLevelTooLow || this.#deniedAt !== null) return;
+    if (knownRevision <= this.#jumpedOver || this.#deniedAt !== null) return;
     const destination = this.#destination;
     const operation = chooseJump({ unixMs: destination.unixMs(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
     try {
-      this.#isLevelTooLow = !(await tryJump(destination, operation));
+      await destination.expect(operation, "jumped");
     } catch (error) {
       // Raising the revision affects the whole store, so a caller with a named key may lack the
       // permission. In that case, we continue without raising the revision. If the caller may not
@@ -215,7 +195,6 @@ export class BatchWriter {
     await this.finish();
     await this.#live?.finish();
     await this.jobKeys.wakeWorkers();
-    await this.jobKeys.checkLevel();
   }
 
   /**

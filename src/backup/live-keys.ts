@@ -42,7 +42,6 @@ import {
 } from "../operations/queues/queue-keys.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
-import { tryGuardedWrite } from "./older-levels.ts";
 import { expiryOf } from "./saved-expiry.ts";
 
 /**
@@ -276,11 +275,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       always,
       steps.map((step) => step.operation),
     );
-    const reply = await tryGuardedWrite(destination, operation);
-    if (reply === null) {
-      for (const { group } of steps) sorted.rest.push(...group.changes);
-      return [];
-    }
+    const reply = await destination.expect(operation, "transacted");
     const again: Group<Item>[] = [];
     const writtenBefore = sorted.written.length;
     for (const [at, { group, queue }] of steps.entries()) {

@@ -6,12 +6,7 @@
 
 import { assert } from "../base/assert.ts";
 import { concat } from "../base/bytes.ts";
-import {
-  readPrincipals,
-  readSelfIfKnown,
-  readUsers,
-  type SendAccess,
-} from "../connection/named-keys.ts";
+import { readPrincipals, readSelf, readUsers, type SendAccess } from "../connection/named-keys.ts";
 import { principalFields } from "../operations/access-commands.ts";
 import {
   passwordHash,
@@ -24,7 +19,6 @@ import {
 import { array, boolean, struct, type ValueOf } from "../protocol/schema.ts";
 import { DamagedBackupError, isEncryptedName } from "./backup-file.ts";
 import { BackupKeyError } from "./encryption/errors.ts";
-import { orNoHash } from "./older-levels.ts";
 import type { StoredFile } from "./storage.ts";
 import type { BackupTarget } from "./target.ts";
 
@@ -116,13 +110,8 @@ export class AccessReader {
     this.#send = send;
   }
 
-  /**
-   * Returns the current access rules, or null if the nodes run a release that has no users or named
-   * keys.
-   */
-  async read(): Promise<SavedAccess | null> {
-    const self = await readSelfIfKnown(this.#send);
-    if (self === null) return null;
+  async read(): Promise<SavedAccess> {
+    const self = await readSelf(this.#send);
     for (;;) {
       const { isEnabled: isAuthEnabled, revision } = await this.#status();
       if (self.role !== "operator")
@@ -135,7 +124,7 @@ export class AccessReader {
         return { isAuthEnabled, isComplete: true, roles, users, keys };
       }
       // The next iteration checks whether the users and roles changed while they were being read.
-      const [roles, users] = await Promise.all([this.#roles(), this.#users(isAuthEnabled)]);
+      const [roles, users] = await Promise.all([this.#roles(), this.#users()]);
       this.#known = { revision, isAuthEnabled, roles, users };
     }
   }
@@ -172,12 +161,12 @@ export class AccessReader {
     });
   }
 
-  async #users(isAuthEnabled: boolean): Promise<readonly SavedUser[]> {
+  async #users(): Promise<readonly SavedUser[]> {
     return mapInGroups(await readUsers(this.#send), async ({ name, roles, hasPassword }) => {
-      const answer = await orNoHash(this.#ask({ kind: isAuthEnabled ? "password" : "hash", name }));
-      if (answer?.kind === "password")
+      const answer = await this.#ask({ kind: "hash", name });
+      if (answer.kind === "password")
         return { name, roles, passwordHash: answer.hash, isPasswordLost: false };
-      const hasNone = answer?.kind === "refused" && answer.refusal === "noPasswordUser";
+      const hasNone = answer.kind === "refused" && answer.refusal === "noPasswordUser";
       return { name, roles, passwordHash: hasNone ? null : "", isPasswordLost: hasPassword };
     });
   }

@@ -6,16 +6,16 @@
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import { addMs, type LogIndex, logIndex, noRevision, type Revision } from "../base/ids.ts";
+import { addMs, type LogIndex, logIndex, noRevision, noStore, type Revision } from "../base/ids.ts";
 import { explainDenial } from "../client/denial.ts";
 import type { NodeQuery, NodeResponse } from "../client/request.ts";
 import { denialIn } from "../client/request.ts";
 import { restoreIncompleteError } from "../client/restore-mark.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import type { Client } from "../connection/client.ts";
-import { orNoNamedKeys } from "../connection/older-levels.ts";
 import { readPages } from "../connection/pages.ts";
 import { Patience } from "../connection/patience.ts";
+import { cacheLevel } from "../machine/feature-level.ts";
 import { isCacheKey } from "../operations/cache-keys.ts";
 import {
   isInRange,
@@ -45,13 +45,6 @@ import { skippingEntries } from "./cache-entries.ts";
 import { KeyCopy } from "./key-copy.ts";
 import type { LeaseTtls } from "./lease-ttls.ts";
 import { MessageFilter } from "./messages.ts";
-import {
-  hasCaches,
-  knowsEndedLeases,
-  orNoIdentity,
-  orNoTime,
-  servesBackups,
-} from "./older-levels.ts";
 import { TemporaryFileError } from "./spool.ts";
 
 export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report">;
@@ -120,6 +113,9 @@ export class CompactedError extends OperatorError {
   }
 }
 
+/** Returns whether the keys under the caches' prefix are entries, and not ordinary data. */
+const hasCaches = ({ level }: NodeStatus): boolean => level >= cacheLevel;
+
 export class BackupSource {
   readonly #options: SourceOptions;
   /** The nodes to request changes from, starting with the one that answered most recently. */
@@ -156,8 +152,11 @@ export class BackupSource {
     return must(page, "the current revision can be read").revision;
   }
 
+  /** Throws if the store has no ID, because it could then be replaced without being noticed. */
   async identity(): Promise<StoreIdentity> {
-    const identity = await orNoIdentity(this.read({ kind: "identity" }, "identity"));
+    const reply = await this.read({ kind: "identity" }, "identity");
+    const { identity } = must(reply, "the identity can be read");
+    if (identity.id === noStore) throw noIdError();
     // A store that has replaced the earlier one can have a lower level, without caches.
     const isOutdated = ({ status }: Node): boolean =>
       hasCaches(status) && status.identity?.id !== identity.id;
@@ -169,12 +168,12 @@ export class BackupSource {
    * Returns the store's clock offset. The store has its own clock for TTLs and delays
    * (store/time/clock.ts), and the offset is how far that clock is ahead of wall-clock time.
    *
-   * The offset is normally 0. At feature level 3 or higher, it can be nonzero if a system clock has
-   * ever been wrong by more than a second.
+   * The offset is normally 0. It can be nonzero if a system clock has ever been wrong by more than
+   * a second.
    */
   async leadMs(): Promise<number> {
-    const reply = await orNoTime(this.read({ kind: "time" }, "time"));
-    const leadMs = reply === null ? 0 : reply.realTime - reply.unixMs;
+    const reply = must(await this.read({ kind: "time" }, "time"), "the time can be read");
+    const leadMs = reply.realTime - reply.unixMs;
     return Math.abs(leadMs) > 1000 ? leadMs : 0;
   }
 
@@ -187,12 +186,10 @@ export class BackupSource {
       kind: "users",
       query: { kind: "status", needsRoot: false, reads: [] },
     } as const;
-    const reply = await orNoNamedKeys(this.read({ kind: "access-read", query }, "access")).catch(
-      (error) => {
-        if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
-        throw error;
-      },
-    );
+    const reply = await this.read({ kind: "access-read", query }, "access").catch((error) => {
+      if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
+      throw error;
+    });
     const status = reply?.answer.kind === "users" ? reply.answer.answer : null;
     return status?.kind === "status" && status.isEnabled;
   }
@@ -245,7 +242,7 @@ export class BackupSource {
     if (unknown().length === 0) return;
     if (this.#serving.length === 0) this.#serving = await this.servingNodes();
     for (const node of this.#serving) {
-      if (!knowsEndedLeases(node.status) || unknown().length === 0) continue;
+      if (unknown().length === 0) break;
       const query = { kind: "ttls", leases: unknown() } as const;
       const answer = await this.#query(node, query, this.#statusMs);
       const page = answer?.kind === "data" ? changePageSchema.decode(answer.bytes) : null;
@@ -312,7 +309,7 @@ export class BackupSource {
     if (copy === null) return this.#copySnapshot({ ...first, ...options }, listed);
     if (!lacksTtl || !isAnyRevision) return copy;
     try {
-      // Some TTLs are missing. Nodes that run release 0.2.0 forget a lease as soon as it ends. A
+      // Some TTLs are missing. A lease has ended during the listing, and no node has reported it. A
       // snapshot always includes every key's lease, so try copying a snapshot instead.
       const exact = await this.#copySnapshot({ ...first, ...options }, listed);
       copy[Symbol.dispose]();
@@ -364,10 +361,7 @@ export class BackupSource {
       const [node] = (await this.servingNodes())
         .filter(({ status }) => (status.revision ?? 0) >= listed)
         .sort((a, b) => cost(a) - cost(b));
-      if (node === undefined)
-        throw new CompactedError(
-          `${compacted}, and no node running release 0.2.0 or later is responding`,
-        );
+      if (node === undefined) throw new CompactedError(`${compacted}, and no node is responding`);
       try {
         return await collect((copy) => this.#fetchSnapshot(node, range, copy));
       } catch (error) {
@@ -498,18 +492,18 @@ export class BackupSource {
   async reportStored(revision: Revision, timeMs: number): Promise<void> {
     const reports = this.#askAll(this.#statusMs).map(async (asked) => {
       const node = await asked;
-      if (node === null || !servesBackups(node.status)) return;
+      if (node === null) return;
       const ageMs = Math.max(0, Math.ceil((this.#options.unixMs ?? Date.now)() - timeMs));
       await this.#query(node, { kind: "stored", revision, ageMs }, this.#statusMs);
     });
     await Promise.all(reports);
   }
 
-  /** Returns the responding nodes whose release supports backup requests. */
+  /** Returns the responding nodes. */
   async servingNodes(): Promise<Node[]> {
     const nodes = await this.#findNodes(allResponses);
     this.throwIfAborted();
-    return nodes.filter(({ status }) => servesBackups(status));
+    return nodes;
   }
 
   get #timeoutMs(): number {
@@ -591,6 +585,15 @@ function firstResponse(
     () => [],
   );
 }
+
+const noIdError = (): OperatorError =>
+  new OperatorError({
+    code: "level-too-low",
+    message: "cannot identify the cluster's store",
+    reason: "the store has no id, because the cluster's feature level is too low",
+    suggestions: [{ command: "cluster upgrade" }],
+    exitCode: exitCodes.notApplied,
+  });
 
 const deniedError = (reason: string): OperatorError =>
   new OperatorError({

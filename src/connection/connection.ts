@@ -72,11 +72,12 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
       ageMsMax,
       onBehalfOf,
       pin,
+      levelMin,
     } = request;
     const deadline = addMs(this.client.now, timeoutMs);
     return new Promise((resolve) =>
       this.submit(
-        { operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf, pin },
+        { operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf, pin, levelMin },
         (result) => resolve(toOutcome(result, operation)),
       ),
     );

@@ -10,7 +10,6 @@ import type { AccessChange } from "../../operations/access-commands.ts";
 import type { Permission, UserChange } from "../../operations/user-commands.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";
 import type { Destination } from "../destination.ts";
-import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
 import {
   AccessReader,
   mapInGroups,
@@ -41,9 +40,8 @@ const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
 /**
  * Plans the changes to users, roles and named keys, without writing anything.
  *
- * Throws if the restored keys would lose the protection of etcd's authentication, or if the feature
- * level or the caller's role keeps the saved rules from being restored. With `withoutAuth`, the user
- * has accepted that.
+ * Throws if the restored keys would lose the protection of etcd's authentication, or if the caller's
+ * role keeps the saved rules from being restored. With `withoutAuth`, the user has accepted that.
  */
 export async function planAccess(
   destination: Destination,
@@ -60,7 +58,7 @@ export async function planAccess(
   if (saved === null) return relation === "own" ? nothing() : nothing(missing!);
   if (saved.isComplete && isEmpty(saved) && relation !== "blank") return nothing();
   const current = await new AccessReader((operation) => destination.send(operation)).read();
-  const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
+  const isOpened = saved.isAuthEnabled && !current.isAuthEnabled;
   const leaveUnchanged = (reason: string, ...warnings: readonly string[]): AccessPlan => {
     if (isOpened && !withoutAuth) throw unprotectedError(reason);
     return nothing(...warnings);
@@ -75,11 +73,9 @@ export async function planAccess(
       missing,
     );
   const lost = `${formatAccess(summaryOf(saved))} in the backup were not restored`;
-  if (current?.isComplete !== true || !canAddPrincipals(destination)) {
-    const isPermitted = current === null || current.isComplete;
-    const reason = isPermitted ? "this requires feature level 2" : "this requires an operator key";
-    if (!withoutAuth && !isEmpty(saved)) throw notRestorableError(reason, isPermitted);
-    return nothing(`${lost}: ${reason}`);
+  if (!current.isComplete) {
+    if (!withoutAuth && !isEmpty(saved)) throw notRestorableError();
+    return nothing(`${lost}: this requires an operator key`);
   }
   if (relation === "other" && !isEmpty(current))
     return leaveUnchanged(
@@ -89,10 +85,8 @@ export async function planAccess(
   if (relation === "blank" && current.isAuthEnabled && !saved.isAuthEnabled && !withoutAuth)
     throw disablingError();
   const secrets = (await destination.source.statuses()).flatMap((status) => status.secrets);
-  const hasQuotas = hasKeyQuotas(destination);
   return planChanges(saved, current, {
     secrets,
-    hasQuotas,
     relation: isEmpty(current) ? "blank" : relation,
   });
 }
@@ -139,11 +133,9 @@ function planChanges(
   current: SavedAccess,
   {
     secrets,
-    hasQuotas,
     relation,
   }: {
     readonly secrets: readonly string[];
-    readonly hasQuotas: boolean;
     readonly relation: Relation;
   },
 ): AccessPlan {
@@ -203,10 +195,6 @@ function planChanges(
   const withoutPassword = saved.users.filter(({ isPasswordLost }) => isPasswordLost);
   const remarks = [
     [displaced, "not restored, because the name now belongs to another user or key"],
-    [
-      newKeys.filter(({ quotaBytes }) => quotaBytes !== undefined && !hasQuotas),
-      "named keys restored without their quota, which requires feature level 3",
-    ],
     [extra, "users and named keys that are not in the backup and were kept"],
     [
       ofOtherSecret,
@@ -234,7 +222,7 @@ function planChanges(
           name,
           grants,
           key: key!,
-          quotaBytes: hasQuotas ? quotaBytes : undefined,
+          quotaBytes,
         }),
       ),
     ],
@@ -291,11 +279,11 @@ export const unprotectedError = (reason: string): OperatorError =>
     passWithoutAuth("to write the keys anyway"),
   );
 
-const notRestorableError = (reason: string, isPermitted: boolean): OperatorError =>
+const notRestorableError = (): OperatorError =>
   accessError(
     "cannot restore the etcd users and named keys",
-    reason,
-    isPermitted ? { command: "cluster upgrade" } : "pass the cluster secret: --secret-file FILE",
+    "this requires an operator key",
+    "pass the cluster secret: --secret-file FILE",
     passWithoutAuth("to restore the keys without them, and without etcd authentication"),
   );
 

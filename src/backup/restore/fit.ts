@@ -24,11 +24,11 @@ export type SizeOptions = {
   readonly level: number;
   /**
    * Returns true if a lease's keys get TTLs instead, which the quota counts per key and not per
-   * lease. At feature level 3 and above, this is how a lease that has ended is restored.
+   * lease. This is how a lease that has ended is restored.
    */
   readonly becomesTtl: (lease: LeaseId) => boolean;
   /** The number of keys that are written together. */
-  readonly batchKeysMax?: number;
+  readonly batchKeysMax?: number | undefined;
 };
 
 export type SizedKey = Pick<KeyVersion, "key" | "value" | "lease" | "expiresAt">;

@@ -27,7 +27,7 @@ import {
 } from "../../client/restore-mark.ts";
 import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import { joinPages } from "../../connection/pages.ts";
-import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
+import { floorLevel, latestLevel } from "../../machine/feature-level.ts";
 import { cachesPrefix, isCacheKey } from "../../operations/cache-keys.ts";
 import { type KeyVersion, type LeaseId, listAllKeys, noLease } from "../../operations/command.ts";
 import type { StoreIdentity } from "../../operations/identity.ts";
@@ -50,7 +50,6 @@ import {
   loadBackup,
   type Selection,
 } from "../load.ts";
-import { enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
 import { ReservedKeys, renamedKey } from "../reserved-keys.ts";
 import type { RestorePoint } from "../restore-point.ts";
 import { storeWord } from "../stores.ts";
@@ -162,11 +161,8 @@ class Restore {
   #selection: Selection;
   /** The cluster's feature level, once the check of its quota has read it. */
   #level: number = latestLevel;
-  /**
-   * Set if the restore needs a quota that the nodes provide only once the store is marked. It fails
-   * with `refusal` if it cannot set the mark.
-   */
-  #fallback: { readonly quotaBytes: number; readonly refusal: OperatorError } | null = null;
+  /** Set if the restore needs a quota that the nodes provide only once the store is marked. */
+  #largerQuotaBytes: number | null = null;
   #counts = noCounts();
   readonly #warnings: string[] = [];
 
@@ -437,12 +433,11 @@ class Restore {
     loaded: Loaded,
   ): Promise<Relation> {
     const { id, unnamedUntil } = identity;
-    if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
-      return "own";
+    if (isSuccessorOf(identity, loaded.store) || id === loaded.store) return "own";
     // If the backup files have no store ID, we can only match them to a store by cluster ID. That
     // is not enough, because a fresh installation would have the same cluster ID. The store must
     // therefore also have reached the backup's last revision.
-    const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
+    const wasUnnamed = loaded.store === noStore && unnamedUntil > 1;
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
     return hasKeys ? "other" : "new";
@@ -468,9 +463,9 @@ class Restore {
   async #checkFit(work: Work): Promise<boolean> {
     const { copy } = work.loaded;
     const statuses = await this.#destination.source.statuses();
-    const level = Math.max(firstLevel, ...statuses.map((status) => status.level));
+    const level = Math.max(floorLevel, ...statuses.map((status) => status.level));
     this.#level = level;
-    const saved = new Size({ level, becomesTtl: () => work.store.identity.id !== noStore });
+    const saved = new Size({ level, becomesTtl: () => true });
     const unknownTtls = new UnknownTtls();
     for (const page of copy.pages()) {
       saved.add(page);
@@ -503,20 +498,18 @@ class Restore {
     }
     const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
     const fallback = this.#isWhole ? fallbackSpace(statuses) : null;
-    if (fallback !== null && enforcesQuota(statuses)) {
+    if (fallback !== null) {
       const { fit: larger } = await this.#predict(work, fallback, level);
       const isHeld = maySuspend && couldHaveHeld(fallback, remaining, larger);
       if (isHeld || larger.neededBytesMin <= fallback.quotaBytes) {
-        const quotaBytes = Math.min(larger.neededBytes, fallback.quotaBytes);
-        this.#fallback = { quotaBytes, refusal: doesNotFitError(space, reason) };
+        this.#largerQuotaBytes = Math.min(larger.neededBytes, fallback.quotaBytes);
         await this.#warn(
           `${reason}; the restore needs a larger quota, with which the nodes can run out of memory, so raise the memory limit of their containers`,
         );
         return isHeld && larger.neededBytes > fallback.quotaBytes;
       }
     }
-    if (this.#options.dryRun === undefined && enforcesQuota(statuses))
-      throw doesNotFitError(space, reason);
+    if (this.#options.dryRun === undefined) throw doesNotFitError(space, reason);
     await this.#warn(`the restore does not fit: ${reason}`);
     return false;
   }
@@ -533,18 +526,14 @@ class Restore {
       work.cluster !== null && replaced.leases.has(lease);
     const saved = new Size({
       level,
-      becomesTtl: (lease) => work.store.identity.id !== noStore && !isAlive(lease),
-      batchKeysMax: this.#batchKeysMax(work.writer),
+      becomesTtl: (lease) => !isAlive(lease),
+      batchKeysMax: this.#options.batchKeysMax,
     });
     for await (const added of compareKeys(work.loaded.copy.pages(), [])) {
       const remaining = await withoutExpired(added, work, false);
       saved.add(remaining.map(({ version }) => version));
     }
     return { fit: predictFit(space, { saved, replaced }), remaining: saved };
-  }
-
-  #batchKeysMax(writer: BatchWriter): number {
-    return Math.min(writer.batchKeysMax, this.#options.batchKeysMax ?? writer.batchKeysMax);
   }
 
   /**
@@ -589,10 +578,11 @@ class Restore {
   ): Promise<void> {
     const { loaded, writer } = work;
     const { mark, access } = plan;
-    const isMarked = access !== null && (await this.#begin(work, mark, access.relation));
-    if (this.#fallback !== null && !isMarked) throw this.#fallback.refusal;
+    const isMarked = access !== null;
+    if (isMarked) await this.#begin(work, mark, access.relation);
     try {
-      if (this.#fallback !== null) await awaitQuota(this.#destination, this.#fallback.quotaBytes);
+      if (this.#largerQuotaBytes !== null)
+        await awaitQuota(this.#destination, this.#largerQuotaBytes);
       // Access rules are written first, so that no restored key is ever readable without
       // authentication.
       if (access !== null) await writeAccess(this.#destination, access);
@@ -608,7 +598,7 @@ class Restore {
       const blocked = "until then, the store is unavailable to other clients and to backups";
       const repeat = isMarked
         ? `run the restore again to finish it; ${blocked}`
-        : `run the command again with --at ${loaded.copy.revision}${access === null ? "" : " --overwrite"}; it writes only the differences, and deletes keys that are not in the backup`;
+        : `run the command again with --at ${loaded.copy.revision}; it writes only the differences, and deletes keys that are not in the backup`;
       if (!(error instanceof OperatorError)) {
         await this.#warn(`the restore is incomplete: ${written}; ${repeat}`);
         throw error;
@@ -633,10 +623,9 @@ class Restore {
 
   /**
    * Marks the destination store as being restored. If the destination is empty, it is also recorded
-   * as the backed-up store's successor. Returns false if the cluster's feature level does not
-   * support the restore mark.
+   * as the backed-up store's successor.
    */
-  async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<boolean> {
+  async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<void> {
     const { identity, hasKeys } = store;
     const { random = systemRandom() } = this.#options;
     const destination = this.#destination;
@@ -651,9 +640,8 @@ class Restore {
         ? null
         : chooseSuccessor({ ...source, random, parent: loaded.store });
     const replaces = identity.restoreMark ?? undefined;
-    const begin = () => this.#step({ kind: "restore-begin", mark, successor, replaces });
-    destination.isRestoring = await tryMark(destination, begin);
-    return destination.isRestoring;
+    await this.#step({ kind: "restore-begin", mark, successor, replaces });
+    destination.isRestoring = true;
   }
 
   /**
@@ -662,14 +650,8 @@ class Restore {
    */
   async #end(mark: string, parent: StoreId | null): Promise<void> {
     const identity = await this.#destination.source.identity();
-    if (parent !== null && !isSuccessorOf(identity, parent)) {
-      const end = () => this.#step({ kind: "restore-end", mark, parent });
-      if (await tryBecomeSuccessor(this.#destination, end)) return;
-      await this.#warn(
-        "the cluster was not empty, so below feature level 4 its backup cannot continue on this target; use an empty target, or run `cluster upgrade` and restore again",
-      );
-    }
-    await this.#step({ kind: "restore-end", mark });
+    const needsParent = parent !== null && !isSuccessorOf(identity, parent);
+    await this.#step({ kind: "restore-end", mark, ...(needsParent && { parent }) });
   }
 
   async #step(operation: Parameters<Destination["send"]>[0]): Promise<void> {
@@ -689,7 +671,7 @@ class Restore {
     const isWanted = ({ kind }: Difference): boolean =>
       !onlyAdds || kind === "added" || work.live !== undefined;
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // Write the saved turn numbers last. At feature level 4, a queue serves its job groups
+    // Write the saved turn numbers last. A queue serves its job groups
     // round-robin, and a group's turn number is its position in the rotation. The store assigned
     // new turn numbers while the jobs were being restored. If we kept those, a group whose number
     // exceeds the queue's restored turn counter would be stuck until the counter caught up.
@@ -712,7 +694,7 @@ class Restore {
     compared: AsyncIterable<readonly Difference[]>,
     isWanted: (difference: Difference) => boolean,
   ): Promise<void> {
-    const batches = new Batches(this.#batchKeysMax(writer));
+    const batches = new Batches(this.#options.batchKeysMax);
     const from = { cluster, revision: loaded.copy.revision, leadMs: loaded.leadMs };
     for await (const group of compared) {
       for (const difference of group) {
@@ -726,8 +708,8 @@ class Restore {
   }
 }
 
-const isSuccessorOf = ({ id, parent, unnamedUntil }: StoreIdentity, saved: StoreId): boolean =>
-  id !== noStore && unnamedUntil === noRevision && parent === saved;
+const isSuccessorOf = ({ parent, unnamedUntil }: StoreIdentity, saved: StoreId): boolean =>
+  unnamedUntil === noRevision && parent === saved;
 
 type RestoredChange = KeyChange & { readonly kind: Difference["kind"]; isLeftOut: boolean };
 

@@ -83,7 +83,7 @@ export async function findOwnFiles(
     await checkContinues(candidate, own);
     return { owner: own.owner, catalog: own };
   }
-  const isSuccessor = id !== noStore && identity.unnamedUntil === noRevision;
+  const isSuccessor = identity.unnamedUntil === noRevision;
   const owner = { id, parent: isSuccessor ? identity.parent : null, isUpgraded: false };
   const others = catalogs.filter(({ isBlank }) => !isBlank);
   if (others.length === 0 || others.some((other) => isParentOf(owner, other)))
@@ -147,7 +147,7 @@ async function compareKeys(
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
   // Files without a store ID are very unlikely to belong to a store that has always had an ID.
-  const wasUnnamed = identity.id === noStore || identity.unnamedUntil > 1;
+  const wasUnnamed = identity.unnamedUntil > 1;
   const revision = page === null ? noRevision : newest.to;
   const saved = { hasKeys: false, isComplete: catalog.spans().at(-1)?.to === newest.to };
   for await (const samples of sampleKeys(candidate, catalog, newest)) {

@@ -75,11 +75,6 @@ export class EtcdError extends Error {
   }
 }
 
-/** Thrown when a request needs a higher feature level than the cluster has. */
-export class LevelTooLowError extends EtcdError {
-  readonly details = { code: "level-too-low" };
-}
-
 /** Thrown when a write has failed, but may have been applied or may still be applied. */
 export class UnknownOutcomeError extends EtcdError {
   readonly result: RequestResult;
@@ -140,7 +135,7 @@ const failureNames: Readonly<Partial<Record<RequestFailure["kind"], EtcdErrorNam
 
 export function requestError({ kind, reason, commandLine }: RequestFailure): EtcdError {
   if (commandLine === "restore-incomplete") return new EtcdError("unavailable", reason);
-  if (kind === "level-too-low") return new LevelTooLowError("unimplemented", reason);
+  if (kind === "level-too-low") return new EtcdError("unimplemented", reason);
   const name = failureNames[kind];
   return name === undefined ? new EtcdError("unavailable", reason) : etcdError(name);
 }

@@ -60,8 +60,7 @@ export function describeStatus(
   alarms: readonly Alarm[],
 ): MessageOf<typeof statusResponse> {
   const { revision, term: raftTerm, leader, commit, applied, snapshotBytes } = status;
-  // The size must not be 0, because etcdctl divides by it. Nodes of release 0.1.0 only report the
-  // size of their snapshot.
+  // The size must not be 0, because etcdctl divides by it.
   const dbSize = Math.max(1, status.space?.usedBytes ?? snapshotBytes);
   return {
     header: { ...store.header(revision ?? 0), raftTerm },

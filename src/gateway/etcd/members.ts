@@ -19,7 +19,6 @@ import type { NodeAddress } from "../../client/nodes.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
 import { type NodeStatus, parseNodeStatus } from "../../client/status/node-status.ts";
 import { EtcdError, etcdError } from "./errors.ts";
-import { namesClientUrls } from "./first-level.ts";
 import type { Member } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
 
@@ -113,10 +112,8 @@ export class MemberView {
       own !== null && (node === null || (!isLinearizable && memberIds(own).length > 0));
     const status = isSufficient ? own : await this.leading();
     // Merge the client URLs reported by several nodes, because a single node's list can be
-    // incomplete. Older releases report no URLs, and a newly announced URL may be known only to
-    // this gateway's own node.
-    const isInformed = own !== null && namesClientUrls(own);
-    const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
+    // incomplete. A newly announced URL may be known only to this gateway's own node.
+    const sources = own !== null ? [status, own] : await Promise.all(this.#askAll());
     const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
     const server = { id: this.#store.memberId, isNode: node !== null, urls };
     return listMembers({ ...status, clientUrls }, server, requestUrl);

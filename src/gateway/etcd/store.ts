@@ -97,8 +97,7 @@ type PageReader = <Paged extends ListOperation | CountOperation>(
 /**
  * Caches the number of keys that remain in a range after each recently read page. Every Range
  * response includes this count, so the gateway needs a count for each page that a client reads.
- * Counting is slow if many keys have changed since the requested revision. It is also slow on nodes
- * that run the first release.
+ * Counting is slow if many keys have changed since the requested revision.
  */
 class RemainingKeys {
   static readonly #limits = { countsMax: 256, keyBytesMax: 4096 } as const;

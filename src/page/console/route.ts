@@ -61,16 +61,12 @@ export function formatRoute(place: Route): string {
 export function parseRoute(hash: string, firstView: Route["view"] = "cluster"): Route {
   const textOf = (field: string): string =>
     decode(new RegExp(`[#&]${field}=([^&]*)`).exec(hash)?.[1] ?? "");
-  const place = routeTo({
+  return routeTo({
     view:
       views.find((view) => view === textOf("view")) ??
       (textOf("at") === "" ? firstView : "cluster"),
     ...Object.fromEntries(fields.map((field) => [field, textOf(field)])),
   });
-  // Earlier releases linked to a queue's failed jobs through the "locks" view. Redirect those links
-  // to the "queues" view.
-  const isOfFailedJobs = place.view === "locks" && place.queue !== "";
-  return isOfFailedJobs ? { ...place, view: "queues", state: "failed" } : place;
 }
 
 export const route = signal(routeTo({}));

@@ -36,7 +36,7 @@ export const listPage = async (
 
 /**
  * Counts the keys in a range. The nodes can compute the count without scanning the keys. Returns
- * null at feature level 1, which does not support counting.
+ * null if the count would take more than one request.
  */
 export const countKeys = (read: Read, range: Partial<KeyRange>): Promise<number | null> =>
   countInOneRequest(async (operation) => expectReply(await read(operation), "counted"), range);

@@ -2,7 +2,7 @@
 
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
-import { readSelfIfKnown } from "../../../connection/named-keys.ts";
+import { readSelf } from "../../../connection/named-keys.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../../connection/prefix-sizes.ts";
 import type { Operation } from "../../../operations/command.ts";
 import { remainderOf } from "../../../operations/sizes/sizes-read.ts";
@@ -32,9 +32,7 @@ export const duCommand = command({
     withConnection(call, async (scope) => {
       const { prefix = "", limit: count } = call.args;
       const { output, messages } = scope.context;
-      const self = await readSelfIfKnown(
-        async (operation) => (await execute(scope, { operation })).reply,
-      );
+      const self = await readSelf(async (operation) => (await execute(scope, { operation })).reply);
       const source = {
         sizes: async (operation: Operation) =>
           (await executeExpecting(scope, { operation }, "sizes-listed")).reply,
@@ -45,7 +43,7 @@ export const duCommand = command({
       const sizes = await readPrefixSizes(source, {
         prefix,
         count,
-        readable: self && (await readableBy(scope, self)),
+        readable: await readableBy(scope, self),
         onProgress: ({ keys }) => progress(() => `measured ${pluralize(keys, "key")}`),
       });
       const { items, total, isPartial } = sizes;

@@ -198,9 +198,7 @@ async function findKeysOfOldSecret(
     });
   } catch (error) {
     if (!(error instanceof OperatorError)) throw error;
-    // These error codes mean that the cluster does not support named keys, so the result is an
-    // empty list.
-    return ["level-too-low", "refused"].includes(error.details.code) ? [] : null;
+    return null;
   }
 }
 

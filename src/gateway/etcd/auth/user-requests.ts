@@ -15,7 +15,6 @@ import {
 } from "../../../operations/user-commands.ts";
 import { validateOperation } from "../../../operations/validation.ts";
 import { DeniedError, EtcdError, etcdError } from "../errors.ts";
-import { orUnimplemented, orWithoutUsers } from "../first-level.ts";
 import { type EtcdStore, unexpected } from "../store.ts";
 
 const tooMany = (limit: string): EtcdError => new EtcdError("resourceExhausted", limit);
@@ -50,8 +49,8 @@ async function send(store: EtcdStore, operation: Operation, isStale = false): Pr
 
 export async function changeUsers(store: EtcdStore, change: UserChange): Promise<void> {
   const operation = { kind: "access", change: { kind: "users", change } } as const;
-  const answer = await orUnimplemented(send(store, operation), change);
-  if (answer?.kind === "refused") throw refusalError(answer.refusal);
+  const answer = await send(store, operation);
+  if (answer.kind === "refused") throw refusalError(answer.refusal);
 }
 
 export async function queryUsers<Query extends UserQuery>(
@@ -60,7 +59,7 @@ export async function queryUsers<Query extends UserQuery>(
   isStale = false,
 ): Promise<Extract<UserAnswer, { kind: Query["kind"] }>> {
   const operation = { kind: "access-read", query: { kind: "users", query } } as const;
-  const answer = await orWithoutUsers(send(store, operation, isStale), query);
+  const answer = await send(store, operation, isStale);
   if (answer.kind === "refused") throw refusalError(answer.refusal);
   return answer as never;
 }

@@ -1,6 +1,6 @@
 /**
  * Asks the store to retain its history for `keptHistoryMs`, and retries until that succeeds. The
- * request needs a leader and feature level 2.
+ * request needs a leader.
  */
 import { etcdError } from "../errors.ts";
 import type { EtcdStore } from "../store.ts";

@@ -1,9 +1,9 @@
 /** Implements the `Txn` method of etcd's KV service. */
 import { assert } from "../../../base/assert.ts";
 import type { KeyRange, TxnRefusal } from "../../../operations/command.ts";
+import { validateOperation } from "../../../operations/validation.ts";
 import { readStatus } from "../auth/user-requests.ts";
 import { DeniedError, EtcdError, etcdError } from "../errors.ts";
-import { sendTransaction } from "../first-level.ts";
 import {
   type RangeRequest,
   type RangeResponse,
@@ -16,7 +16,7 @@ import { type EtcdStore, toKeyRange, unexpected } from "../store.ts";
 import { checkSize, checkTxn, checkWrites, contentBytesOf, operationsMax } from "./checks.ts";
 import type { Caller } from "./range-source.ts";
 import { RangeAllowance, range } from "./ranges.ts";
-import { isLong, keyOfPut, type PastRanges, toTransaction } from "./txn-operations.ts";
+import { isReadLater, keyOfPut, type PastRanges, toTransaction } from "./txn-operations.ts";
 import { TxnResponder } from "./txn-responses.ts";
 
 export async function transact(
@@ -36,10 +36,7 @@ export async function transact(
   return response;
 }
 
-/**
- * Executes a transaction that has already been validated. Returns null if it is too large for the
- * cluster's feature level.
- */
+/** Executes a transaction that has already been validated. Returns null if it is too large. */
 export const executeTransaction = (
   store: EtcdStore,
   request: TxnRequest,
@@ -59,16 +56,14 @@ async function execute(
   if (later.length > 0 && (await readStatus(store, later)).mayRead.includes(false))
     throw new DeniedError("permissionDenied");
   const past = await readPast(store, request, allowance);
-  const sent = await sendTransaction(store, (isUnbounded) =>
-    toTransaction(request, { past, isUnbounded }),
-  );
-  if (sent === null) return null;
-  const { reply, isUnbounded } = sent;
+  const transaction = toTransaction(request, past);
+  if (validateOperation(transaction) !== null) return null;
+  const reply = await store.request(transaction);
   if (reply.kind === "range-too-large" || reply.kind === "lease-limit") return null;
   if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
   if (reply.kind !== "transacted") throw unexpected(reply);
   return new TxnResponder(store, {
-    translation: { past, isUnbounded },
+    past,
     allowance,
     operations: allOperations(request),
   }).respond(request, reply);
@@ -94,7 +89,7 @@ function rangesReadLater(request: TxnRequest): readonly KeyRange[] {
   for (const { requestRange, requestPut, requestDeleteRange } of allOperations(request)) {
     const written = requestPut?.prevKv ? keyOfPut(requestPut) : null;
     const keys = requestRange ?? (requestDeleteRange?.prevKv ? requestDeleteRange : written);
-    if (keys !== null && isLong(keys)) ranges.push(toKeyRange(keys));
+    if (keys !== null && isReadLater(keys)) ranges.push(toKeyRange(keys));
   }
   return ranges;
 }

@@ -32,65 +32,47 @@ export type Transaction = Extract<TxnOperation, { kind: "txn" }>;
  */
 export type PastRanges = ReadonlyMap<RangeRequest, RangeResponse | EtcdError>;
 
-export type Translation = {
-  readonly past: PastRanges;
-  /** True if the transaction is exempt from the size limits that apply at feature level 1. */
-  readonly isUnbounded: boolean;
-};
-
 export function toPut({ key, value, lease: id }: PutRequest): PutOperation {
   const { lease } = toStoreLease(id);
   return putOperation(key, value, { expiry: lease === noLease ? null : { kind: "lease", lease } });
 }
 
-export function toTransaction(request: TxnRequest, translation: Translation): Transaction {
-  const transaction = toNested(request, translation);
-  return translation.isUnbounded ? { ...transaction, isUnbounded: true } : transaction;
-}
+export const toTransaction = (request: TxnRequest, past: PastRanges): Transaction => ({
+  ...toNested(request, past),
+  isUnbounded: true,
+});
 
-const toNested = (
-  { compare, success, failure }: TxnRequest,
-  translation: Translation,
-): Transaction => ({
+const toNested = ({ compare, success, failure }: TxnRequest, past: PastRanges): Transaction => ({
   kind: "txn",
   compare: { kind: "and", operands: compare.map(toCondition) },
-  success: success.flatMap((operation) => toOperations(operation, translation)),
-  failure: failure.flatMap((operation) => toOperations(operation, translation)),
+  success: success.flatMap((operation) => toOperations(operation, past)),
+  failure: failure.flatMap((operation) => toOperations(operation, past)),
 });
 
 /**
- * Returns whether the keys must be read after the transaction instead of inside it. There are two
- * such cases:
- *
- * - The keys are long. A list operation inside the transaction would contain the keys a second
- *   time, and the request could become too large.
- * - A write asks for `prev_kv` at feature level 1. If the replies included the previous values,
- *   they would be so large that a session could cache only a few of them. A retried write whose
- *   reply was not cached would then have an unknown outcome.
+ * Returns whether the keys must be read after the transaction, because they are long. A list
+ * operation inside it would contain the keys a second time, and the request could become too large.
  */
-export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
-  isUnbounded ? isLong(keys) : !("limit" in keys);
-
-export const isLong = ({ key, rangeEnd }: Keys): boolean =>
+export const isReadLater = ({ key, rangeEnd }: Keys): boolean =>
   key.length + rangeEnd.length > firstLevelLimits.keyBytesMax;
 
 export const keyOfPut = ({ key }: PutRequest): Keys => ({ key, rangeEnd: "" });
 
 function toOperations(
   { requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp,
-  translation: Translation,
+  past: PastRanges,
 ): readonly TxnOperation[] {
   const list = (keys: Keys | null, includeValues = true): TxnOperation => ({
     ...listAllKeys,
-    ...(keys === null || isReadLater(keys, translation) ? noKeys : toKeyRange(keys)),
+    ...(keys === null || isReadLater(keys) ? noKeys : toKeyRange(keys)),
     includeValues,
   });
   if (requestRange !== null) {
-    const past = translation.past.get(requestRange);
-    if (past instanceof EtcdError) return [{ kind: "abort" }];
+    const read = past.get(requestRange);
+    if (read instanceof EtcdError) return [{ kind: "abort" }];
     // If the range was read in advance, list nothing. The operation is then only needed to report
     // the current revision.
-    return [list(past === undefined ? requestRange : null, needsValues(requestRange))];
+    return [list(read === undefined ? requestRange : null, needsValues(requestRange))];
   }
   if (requestPut !== null) {
     const { prevKv, ignoreValue, ignoreLease } = requestPut;
@@ -106,5 +88,5 @@ function toOperations(
     return requestDeleteRange.prevKv ? [list(requestDeleteRange), write] : [write];
   }
   assert(requestTxn !== null, "checkTxn has refused an empty operation");
-  return [toNested(requestTxn, translation)];
+  return [toNested(requestTxn, past)];
 }

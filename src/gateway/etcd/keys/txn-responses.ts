@@ -27,7 +27,7 @@ import {
 } from "../messages.ts";
 import { type EtcdStore, type Keys, toKeyRange, unexpected } from "../store.ts";
 import { type RangeAllowance, range, rangeResponse } from "./ranges.ts";
-import { isReadLater, keyOfPut, type Translation } from "./txn-operations.ts";
+import { isReadLater, keyOfPut, type PastRanges } from "./txn-operations.ts";
 
 export type Transacted = Extract<Reply, { kind: "transacted" }>;
 
@@ -37,7 +37,7 @@ type Listed = Extract<Reply, { kind: "listed" }>;
 
 export class TxnResponder {
   readonly #store: EtcdStore;
-  readonly #translation: Translation;
+  readonly #past: PastRanges;
   readonly #allowance: RangeAllowance;
   /** The keys written by the operations processed so far. */
   readonly #written: KeyRange[] = [];
@@ -51,13 +51,13 @@ export class TxnResponder {
   constructor(
     store: EtcdStore,
     parts: {
-      readonly translation: Translation;
+      readonly past: PastRanges;
       readonly allowance: RangeAllowance;
       readonly operations: readonly RequestOp[];
     },
   ) {
     this.#store = store;
-    this.#translation = parts.translation;
+    this.#past = parts.past;
     this.#allowance = parts.allowance;
     for (const operation of parts.operations) {
       const { requestPut, requestDeleteRange } = operation;
@@ -90,11 +90,9 @@ export class TxnResponder {
     if (requestRange !== null) {
       const reply = expect(next(), "listed");
       const header = store.header(reply.revision);
-      const past = this.#translation.past.get(requestRange);
+      const past = this.#past.get(requestRange);
       assert(!(past instanceof EtcdError), "the transaction would have failed");
-      const read =
-        past ??
-        (await this.#rangeOf(requestRange, reply, isReadLater(requestRange, this.#translation)));
+      const read = past ?? (await this.#rangeOf(requestRange, reply, isReadLater(requestRange)));
       return responseOp.create({ responseRange: { ...read, header } });
     }
     if (requestPut !== null) {
@@ -123,7 +121,7 @@ export class TxnResponder {
   }
 
   async #previous(keys: Keys, reply: TxnOperationReply): Promise<readonly KeyValue[]> {
-    const isLater = isReadLater(keys, this.#translation);
+    const isLater = isReadLater(keys);
     return (await this.#rangeOf(allOf(keys), expect(reply, "listed"), isLater)).kvs;
   }
 

@@ -4,7 +4,6 @@ import { isUint48, revision as toRevision } from "../../../base/ids.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
 import type { ListOperation, Operation } from "../../../operations/command.ts";
 import { etcdError } from "../errors.ts";
-import { deleteInOneRequest } from "../first-level.ts";
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
@@ -76,14 +75,14 @@ export async function deleteRange(
       refused = operation.to;
       return null;
     }
-    const reply = await deleteInOneRequest(store, operation);
+    const reply = await store.request({ ...operation, isUnbounded: true });
     if (reply.kind === "range-too-large") return null;
     if (reply.kind !== "range-deleted") throw unexpected(reply);
     return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
   };
   const list = store.pageReader({ revision: 0, isStale: false })<ListOperation>;
-  // At feature level 1, the range may be deleted in several parts, each with its own revision. At
-  // higher levels, this happens only if the deletion would not fit in the nodes' memory.
+  // If the deletion would not fit in the nodes' memory, the range is deleted in several parts, each
+  // with its own revision.
   const parts = await Array.fromAsync(deleteInParts({ remove, list }, range));
   const deleted = parts.reduce((sum, part) => sum + part.deleted, 0);
   return { header: parts.at(-1)!.header, deleted, prevKvs: parts.flatMap((part) => part.prevKvs) };

@@ -3,7 +3,6 @@
  * and resume each group.
  */
 import { formatBytes } from "../../../base/byte-size.ts";
-import { ifSupported } from "../../../connection/features.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import { pause, resume } from "../../../library/queue/pauses.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
@@ -26,10 +25,7 @@ export function Groups({
   readonly summary: QueueSummary;
 }) {
   const loaded = useLoaded(
-    (read) =>
-      ifSupported(
-        listGroups(readingCalls(read).root, keysOfQueue(queue), { limit: groupsMax + 1 }),
-      ),
+    (read) => listGroups(readingCalls(read).root, keysOfQueue(queue), { limit: groupsMax + 1 }),
     [],
   );
   const groups = loaded.value ?? [];
