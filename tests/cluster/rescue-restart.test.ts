@@ -170,6 +170,24 @@ posixTest(
   },
 );
 
+posixTest("only `cluster restore` counts as an operator's restore [slow]", async () => {
+  const { cwd, data, run } = createPlace();
+  const backup = join(cwd, "backup");
+  const options = { listen: `127.0.0.1:${port}`, insecure: true, timeoutMs, log() {} };
+  const target = `--nodes 127.0.0.1:${port} --timeout 60s`;
+  const show = () => run(`rusty-boat cluster show 1 --sexpr ${target}`);
+  await writeAndDeleteLog(data, { backup });
+  {
+    await using _ = await open({ ...options, data: join(cwd, "by operator") });
+    await run(`rusty-boat cluster restore backup ${target}`);
+    expect(await show()).toContain("restored-by-operator");
+  }
+  await using _ = await open({ ...options, data, backup, restoreIfEmpty: true });
+  const status = await show();
+  expect(status).toContain("(origin restored");
+  expect(status).not.toContain("restored-by-operator");
+});
+
 posixTest("giving up a saved store does not give up a later log [slow]", async () => {
   const { data, startEmpty } = createPlace();
   await loseEmbedded(data, "saved");

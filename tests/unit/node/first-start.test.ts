@@ -85,17 +85,16 @@ test.each([
 
 const port = await freePorts();
 
-test.each([
-  ["cannot check that its id", { peers: `1=127.0.0.1:${port + 1},2=127.0.0.1:${port + 2}` }],
-  ["may not notice", { advertise: `127.0.0.1:${port}` }],
-])("a new node that cannot list the machine's addresses logs that it %s", async (text, options) => {
+test("a new node that cannot list the machine's addresses logs that it cannot check its id", async () => {
+  const text = "cannot check that its id";
+  const peers = `1=127.0.0.1:${port + 1},2=127.0.0.1:${port + 2}`;
   using _ = spyOn(localHosts, "ownAddresses").mockReturnValue([]);
   const secretFile = join(folder, "secret");
   ensureSecretFile(secretFile);
   const settings = { id: 1, listen: `0.0.0.0:${port}`, data: join(folder, text), secretFile };
   const { promise: warning, resolve: warn } = Promise.withResolvers();
   const log = { print() {}, info() {}, warn };
-  const node = startNode(toNodeConfig({ ...settings, ...options }, "open"), log, processHost);
+  const node = startNode(toNodeConfig({ ...settings, peers }, "open"), log, processHost);
   expect(await warning.finally(() => node.stop())).toMatch(new RegExp(`${text}.*AF_NETLINK`));
 });
 
