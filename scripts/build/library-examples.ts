@@ -6,6 +6,7 @@
  */
 
 import assert from "node:assert/strict";
+import { Emitter } from "../../src/adapters/socket.io.ts";
 import { type Boat, BoatError, ConditionFailedError, PermanentError } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 
@@ -389,5 +390,14 @@ export const examples: Readonly<Record<string, Example>> = {
 
     await cluster.killLeader();
     assert.equal((await boat.get("color"))?.text(), "blue");
+  },
+
+  "Emitter.emit": async (boat) => {
+    const emitter = new Emitter(boat);
+    emitter.to("user:7").emit("export-ready", { url: "/exports/42" });
+    emitter.of("/admin").emit("job-done", 42);
+
+    // Wait for the events to be sent before the process exits.
+    await boat.dispose();
   },
 };

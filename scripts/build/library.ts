@@ -53,9 +53,8 @@ const adapted: Readonly<Record<string, string>> = {
   "express-session": ">=1.0.2",
   keyv: ">=5",
   "node-cron": ">=4.4.1",
-  // A narrower range would make `npm install` fail in applications that have an older version.
-  "rate-limiter-flexible": "*",
-  "socket.io-adapter": "*",
+  "rate-limiter-flexible": ">=2.4.0",
+  "socket.io-adapter": ">=2.5.4",
   unstorage: ">=1.10",
 };
 

@@ -227,11 +227,8 @@ test.skipIf(isSkipped)(
     await buildLibrary();
     const library = join(import.meta.dir, "../../../dist/library");
     const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
-    const lowestOfAny = { "rate-limiter-flexible": "2.4", "socket.io-adapter": "2.5.4" };
     const lowest = Object.entries(peerDependencies).map(([name, range]) => {
-      const [major, minor = 0, patch = 0] = (range === "*" ? lowestOfAny[name] : range).match(
-        /\d+/g,
-      );
+      const [major, minor = 0, patch = 0] = range.match(/\d+/g);
       return `${name}@${major}.${minor}.${patch}`;
     });
     const user = new UserFolder(temporaryFolder(), {
@@ -267,7 +264,8 @@ test.skipIf(isSkipped)(
       code.includes("RateLimiterBoat"),
     );
     expect(await run(limited)).toContain("remaining:");
-    const [chat] = (await examplesIn("reference/adapters.md")).slice(-1);
+    const [chat, emitting] = (await examplesIn("reference/adapters.md")).slice(-2);
+    await run(emitting);
     const secondServer = `const other = new Server({ adapter: createAdapter(await connect()) });
       io.on("ask", (ack) => ack("pong"));
       while ((await other.sockets.adapter.serverCount()) < 2) await Bun.sleep(10);

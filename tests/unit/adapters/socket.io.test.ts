@@ -1,10 +1,12 @@
 /** Tests the adapter with real Socket.IO servers and clients, on a simulated cluster. */
-import { expect, onTestFinished, spyOn, test } from "bun:test";
+import { expect, onTestFinished, test } from "bun:test";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { pack, unpack } from "msgpackr";
 import { Server } from "socket.io";
+import { ClusterAdapterWithHeartbeat } from "socket.io-adapter";
 import { io as connectTo } from "socket.io-client";
-import { createAdapter } from "../../../src/adapters/socket.io.ts";
+import { createAdapter, Emitter } from "../../../src/adapters/socket.io.ts";
 import { poll } from "../../support/harness/poll.ts";
 import { useWarnings } from "../library/jobs/support.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
@@ -100,20 +102,22 @@ test("a new server's first `fetchSockets` includes the others, but not those wit
   await Promise.all([start(t.boat), start(t.boat, { key: "other" })]);
   const [a, b] = ["a", "b"].map(() => new Server({ adapter: createAdapter(t.other) }));
   onTestFinished(() => [a, b].map((io) => io.sockets.adapter.close()));
-  const counted = a.sockets.adapter.serverCount();
-  expect([(await b.fetchSockets()).length, await counted]).toEqual([1, 3]);
+  expect(await b.fetchSockets()).toHaveLength(1);
+  await b.sockets.adapter.serverCount();
+  expect(await a.sockets.adapter.serverCount()).toBe(3);
 });
 
-test("events cross a full store, and a custom parser encodes them", async () => {
+test("events and requests cross a full store, and a custom parser encodes them", async () => {
   await restartWithQuota(t);
   await fillStore(t.boat);
   const parser = {
     encode: JSON.stringify,
-    decode: (bytes) => JSON.parse(`${bytes}`.replace("in", "out")),
+    decode: (bytes) => JSON.parse(`${bytes}`.replace('"in"', '"out"')),
   };
   const [a, b] = await startTwo({ parser });
   a.io.emit("say", "in");
   await until(() => expect(b.events).toEqual(["out"]));
+  expect(await a.io.fetchSockets()).toHaveLength(2);
 });
 
 test("in an outage, local sockets get events at once, and the failures are reported", async () => {
@@ -124,8 +128,8 @@ test("in an outage, local sockets get events at once, and the failures are repor
   const code = "outcome-unknown";
   await poll(() => expect(a.events.toSorted()).toEqual(["direct", "during", code]));
   expect(a.events.filter((event) => event !== code)).toEqual(["during", "direct"]);
-  expect((await errorOf(a.io.fetchSockets())).code).toBe(code);
-  expect((await errorOf(a.io.serverSideEmitWithAck("ping servers"))).code).toBe(code);
+  expect((await errorOf(a.io.fetchSockets())).code).toBe("unreachable");
+  expect((await errorOf(a.io.serverSideEmitWithAck("ping servers"))).code).toBe("unreachable");
   expect(await a.io.local.fetchSockets()).toHaveLength(1);
   t.cluster.restart(1);
   await t.cluster.advance("5s");
@@ -148,15 +152,14 @@ test("a server that starts during an outage joins later, and reports that it has
   await until(() => expect(a.events).toContain("missed /"));
   b.io.emit("say", "welcome");
   await until(() => expect(a.events.at(-1)).toBe("welcome"));
-  // Only heartbeats were lost.
   expect(b.events).not.toContain("missed /");
 });
 
-test("without callbacks, a replaced store and an oversized event cause warnings", async () => {
+test("without callbacks, a replaced store and a lost event cause warnings", async () => {
   const codes = () => warnings.map(({ code }) => code);
   const a = await start(t.boat, { onMissed: undefined, onError: undefined });
   await a.io.sockets.adapter.serverCount();
-  a.io.to("empty-room").emit("say", "x".repeat(2 << 20));
+  a.io.of("x".repeat(5000)).emit("say");
   await until(() => expect(codes()).toEqual(["socket-io-error"]));
   expect(await a.io.fetchSockets()).toHaveLength(1);
   t.cluster.reinstall();
@@ -165,19 +168,132 @@ test("without callbacks, a replaced store and an oversized event cause warnings"
 });
 
 test("`requestsTimeout` limits the wait for a server that does not answer", async () => {
-  const [a] = await startTwo({ requestsTimeout: 1 });
+  const [a] = await startTwo({ requestsTimeout: 50 });
   t.cluster.pause(t.other);
-  expect((await errorOf(a.io.fetchSockets())).message).toContain("timeout reached");
+  const calls = [a.io.of("/new").fetchSockets(), a.io.serverSideEmitWithAck("ping servers")];
+  for (const error of await Promise.all(calls.map(errorOf)))
+    expect(error.message).toContain("timeout reached");
+  expect(a.io.sockets.adapter.requests.size).toBe(0);
 });
 
-test("the adapter stops its heartbeats once its client has been closed", async () => {
+test("after its client has been closed, a server reports its calls, and stops", async () => {
   const a = await start(t.boat);
-  await a.io.sockets.adapter.serverCount();
-  const cleared = spyOn(globalThis, "clearInterval");
-  onTestFinished(() => cleared.mockRestore());
   t.boat.close();
-  for (const text of ["a", "b"]) a.io.to("empty-room").emit("say", text);
-  await until(() => expect([a.events, cleared.mock.calls.length]).toEqual([["closed"], 1]));
+  a.io.to("empty-room").emit("say");
+  expect((await errorOf(a.io.fetchSockets())).code).toBe("closed");
+  await until(() => expect(a.events).toEqual(["closed"]));
+});
+
+test("room changes take effect before the next event, on every server", async () => {
+  const both = await startTwo();
+  const { io } = both[0];
+  for (const { socket } of both) socket.join("old");
+  io.socketsLeave("old");
+  io.to("old").emit("say", "for those who stay");
+  io.socketsJoin("new");
+  io.to("new").emit("say", "welcome");
+  io.disconnectSockets();
+  io.emit("say", "too late");
+  await until(() => expect(both.map(({ client }) => client.connected)).toEqual([false, false]));
+  expect(both.map(({ events }) => events)).toEqual([["welcome"], ["welcome"]]);
+});
+
+test("an event that cannot be encoded throws, and reaches no socket", async () => {
+  const [a, b] = await startTwo();
+  const circular = { self: {} };
+  circular.self = circular;
+  for (const sender of [a.io, new Emitter(t.boat)]) {
+    for (const value of [{ id: 7n }, circular]) expect(() => sender.emit("say", value)).toThrow();
+    expect(() => sender.serverSideEmit("say", circular)).toThrow();
+  }
+  await errorOf(a.io.timeout(1).emitWithAck("say", 7n));
+  a.io.emit("say", "end");
+  await until(() => expect([a.events, b.events]).toEqual([["end"], ["end"]]));
+  b.socket.data = circular;
+  expect((await errorOf(a.io.fetchSockets())).message).toContain("another server could not reply");
+});
+
+test("events and replies that are larger than a value arrive, in order", async () => {
+  const [a, b] = await startTwo();
+  const large = Buffer.from(times(4 << 20, (at) => at % 251));
+  b.io.on("echo", (value, ack) => ack(value));
+  a.io.emit("say", large);
+  a.io.emit("say", "end");
+  const [echo] = await a.io.serverSideEmitWithAck("echo", large);
+  await until(() => expect(b.events).toHaveLength(2));
+  expect([large.equals(echo), large.equals(b.events[0]), b.events[1]]).toEqual([true, true, "end"]);
+});
+
+test("`fetchSockets` returns 20,000 sockets of another server [slow]", async () => {
+  const [a, b] = await startTwo({ requestsTimeout: 60_000 });
+  const { sockets, adapter } = b.io.of("/many");
+  for (const id of times(20_000, String)) {
+    sockets.set(id, { id, handshake: { auth: "t".repeat(1900) }, rooms: [id], data: {} });
+    adapter.addAll(id, new Set([id]));
+  }
+  const found = await a.io.of("/many").fetchSockets();
+  sockets.clear();
+  expect([new Set(found.map(({ id }) => id)).size, a.events]).toEqual([20_000, []]);
+});
+
+test("a server that lacks the namespace answers for it", async () => {
+  const [a] = await startTwo();
+  const namespace = a.io.of("/only-here");
+  expect(await namespace.fetchSockets()).toEqual([]);
+  expect(await namespace.serverSideEmitWithAck("ask")).toEqual([]);
+  expect(await namespace.timeout(30_000).emitWithAck("ask")).toEqual([]);
+  expect(await namespace.local.timeout(30_000).emitWithAck("ask")).toEqual([]);
+});
+
+test("`onMissed` can call `fetchSockets`", async () => {
+  const found = [];
+  const onMissed = async () => found.push((await a.io.fetchSockets()).length);
+  const a = await start(t.boat, { onMissed });
+  await start(t.other);
+  await t.other.publish("socket.io#/#", pack({ type: "loss" }));
+  await until(() => expect(found).toEqual([2]));
+});
+
+test("an emitter selects sockets like a server, and does not count as one", async () => {
+  const [a, b] = await startTwo();
+  const worker = await t.cluster.connect();
+  const emitter = new Emitter(worker);
+  a.io.on("job done", (id) => a.events.push(id));
+  emitter.in(b.socket.id).socketsJoin(["room", "old"]);
+  emitter.socketsLeave("old");
+  emitter.to("old").emit("say", "left");
+  emitter.to("room").to("other").compress(false).volatile.emit("say", "in");
+  emitter.serverSideEmit("job done", 7);
+  emitter.except("room").emit("say", "out");
+  emitter.of("elsewhere").emit("say", "elsewhere");
+  emitter.to("room").disconnectSockets();
+  expect(() => emitter.emit("say", () => {})).toThrow("cannot receive acknowledgements");
+  expect(() => emitter.emit("connect")).toThrow("reserved");
+  expect(await a.io.sockets.adapter.serverCount()).toBe(2);
+  await worker.dispose();
+  await until(() =>
+    expect([a.events, b.events, b.client.connected]).toEqual([[7, "out"], ["in"], false]),
+  );
+});
+
+test("events pass to and from a server with Socket.IO's own cluster adapter, as in 0.11.0", async () => {
+  const channel = "socket.io#/#";
+  class EarlierAdapter extends ClusterAdapterWithHeartbeat {
+    doPublish = async (message) => void (await t.other.publish(channel, pack(message)));
+    doPublishResponse = (_, response) => this.doPublish(response);
+  }
+  const [a, b] = [await start(t.boat), await start(t.other, {}, { adapter: EarlierAdapter })];
+  const { adapter } = b.io.sockets;
+  await t.other.subscribe(channel, ({ bytes }) => adapter.onMessage(unpack(bytes)));
+  b.client.on("ask", (ack) => ack(b.events.push("asked")));
+  a.client.on("ask", (ack) => ack());
+  a.io.emit("say", "new");
+  await a.io.timeout(30_000).emitWithAck("ask");
+  await until(() => expect(b.events).toEqual(["new", "asked"]));
+  b.io.emit("say", "old");
+  await until(() => expect(a.events).toEqual(["new", "old"]));
+  // Neither server waits for the other.
+  expect([(await a.io.fetchSockets()).length, (await b.io.fetchSockets()).length]).toEqual([1, 1]);
 });
 
 test("the Redis adapter's arguments and invalid options are rejected", () => {

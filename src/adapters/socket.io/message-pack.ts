@@ -1,0 +1,23 @@
+/** The default encoding of the messages between servers. */
+import { Packr } from "msgpackr/pack";
+
+const packr = new Packr({ useRecords: false, variableMapSize: true });
+
+/** @internal */
+export const messagePack = {
+  encode: (message: unknown): Uint8Array => packr.pack(toPlain(message)),
+  decode: (bytes: Uint8Array): unknown => packr.unpack(bytes),
+};
+
+/** @internal Keeps what Socket.IO would send to a local socket: binary data, and what JSON keeps. */
+export function toPlain(value: unknown): unknown {
+  if (typeof value === "function" || typeof value === "symbol") return undefined;
+  if (typeof value !== "object" || value === null || value instanceof Date) return value;
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  if (ArrayBuffer.isView(value))
+    return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  if ("toJSON" in value && typeof value.toJSON === "function") return toPlain(value.toJSON());
+  if (Array.isArray(value)) return value.map(toPlain);
+  const fields = Object.entries(value).map(([name, field]) => [name, toPlain(field)] as const);
+  return Object.fromEntries(fields.filter(([, field]) => field !== undefined));
+}

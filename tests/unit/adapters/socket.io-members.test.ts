@@ -1,0 +1,181 @@
+/**
+ * Runs the life cycle of Socket.IO's servers through the faults of a simulated cluster. The servers
+ * have no ports, and each has one stand-in for a socket, so that only simulated time passes.
+ */
+import { expect, onTestFinished, test } from "bun:test";
+import { Server } from "socket.io";
+import { PartJoiner, split } from "../../../src/adapters/socket.io/parts.ts";
+import { createAdapter } from "../../../src/adapters/socket.io.ts";
+import { testCluster } from "../../../src/testing.ts";
+import { errorOf, times, useBench } from "../library/recipe-support.ts";
+
+const t = useBench();
+
+async function start(boat, id, options = {}) {
+  const [events, errors, missed] = [[], [], []];
+  const callbacks = { onError: ({ code }) => errors.push(code), onMissed: (n) => missed.push(n) };
+  const adapter = createAdapter(boat, { requestsTimeout: 60_000, ...callbacks, ...options });
+  const io = new Server({ adapter });
+  const client = { writeToEngine: ([text]) => events.push(JSON.parse(text.slice(1))[1]) };
+  io.sockets.sockets.set(id, { id, client, handshake: {}, rooms: [id], data: {} });
+  io.sockets.adapter.addAll(id, new Set([id]));
+  const close = () => Promise.all([...io._nsps.values()].map(({ adapter }) => adapter.close()));
+  onTestFinished(() => void close());
+  await io.sockets.adapter.serverCount().catch(() => undefined);
+  const ids = async () => (await io.fetchSockets()).map((socket) => socket.id).sort();
+  return { boat, io, ids, close, events, errors, missed };
+}
+
+const startTwo = async () => [await start(t.boat, "a"), await start(t.other, "b")];
+const keys = async () => (await t.boat.list()).map(({ key }) => key);
+
+test("an idle server has one key, and writes no message, however many namespaces it has", async () => {
+  const { io } = await start(t.other, "a");
+  for (const at of times(300, String)) io.of(`/doc-${at}`);
+  const { revision } = await t.boat.list();
+  const changes = [];
+  const watch = t.boat.watch({ after: revision });
+  void (async () => {
+    for await (const change of watch) changes.push(change);
+  })();
+  await t.cluster.advance("30s");
+  expect([changes, await keys()]).toEqual([[], [expect.stringContaining("socket.io#/#/")]]);
+});
+
+test.each([
+  ["`dispose`", ({ boat }) => boat.dispose()],
+  ["`io.close`", ({ close }) => close()],
+])("%s removes the key, and a request stops waiting for the server", async (_, end) => {
+  const [a, b] = await startTwo();
+  b.io.on("ask", () => undefined);
+  const answers = a.io.serverSideEmitWithAck("ask");
+  await t.cluster.advance("100ms");
+  await end(b);
+  expect([await answers, await keys(), await a.ids()]).toEqual([[], [expect.any(String)], ["a"]]);
+  expect([a.errors, b.errors]).toEqual([[], []]);
+});
+
+test("an answer counts even if its server closes right after it", async () => {
+  const [a, b] = await startTwo();
+  b.io.on("stop", (ack) => [ack("x".repeat(2 << 20)), b.close()]);
+  expect(await a.io.serverSideEmitWithAck("stop")).toHaveLength(1);
+});
+
+test("a killed server fails requests, until its key is gone within five seconds", async () => {
+  const [a] = await startTwo();
+  t.other.close();
+  const request = errorOf(a.io.timeout(200).fetchSockets());
+  await t.cluster.advance("4900ms");
+  expect(await a.ids()).toEqual(["a"]);
+  expect((await request).message).toContain("timeout reached");
+});
+
+test.each(["600ms", "3500ms", "8s"])(
+  "a request waits for a server that is busy for %s",
+  async (ms) => {
+    const [a] = await startTwo();
+    t.cluster.pause(t.other);
+    const ids = a.ids();
+    await t.cluster.advance(ms);
+    t.cluster.resume(t.other);
+    expect(await ids).toEqual(["a", "b"]);
+    await t.cluster.advance("1s");
+    expect([await a.ids(), (await keys()).length]).toEqual([["a", "b"], 2]);
+  },
+);
+
+test.each([
+  ["deleted", () => t.boat.delete({ prefix: "semaphore/" })],
+  ["lost with the store", () => t.cluster.reinstall()],
+])("a server writes its key again if it is %s", async (_, lose) => {
+  const [a] = await startTwo();
+  await lose();
+  await t.cluster.advance("15s");
+  expect(await a.ids()).toEqual(["a", "b"]);
+});
+
+test("a named key needs only the right to the channels, even if its quota is full", async () => {
+  const secret = await t.boat.createKey("chat", { write: ["app/"], quotaBytes: 100_000 });
+  const boat = (await t.cluster.connect({ secret })).namespace("app/");
+  for (let bytes = 1 << 16; bytes >= 1; bytes /= 2)
+    await boat.put(`${bytes}`, "x".repeat(bytes)).catch(() => undefined);
+  const [a, b] = [await start(boat, "a"), await start(boat, "b")];
+  await start(t.other, "outside the namespace");
+  expect([await a.ids(), a.errors, b.errors]).toEqual([["a", "b"], [], []]);
+});
+
+test("events pass while a server cannot write its key", async () => {
+  t.other.lease = () => Promise.reject(Object.assign(new Error(), { code: "lease-limit" }));
+  const [a, b] = await startTwo();
+  a.io.emit("say", "from a");
+  await t.cluster.advance("100ms");
+  b.io.emit("say", "from b");
+  await t.cluster.advance("100ms");
+  expect([a.events, b.events]).toEqual(times(2, () => ["from a", "from b"]));
+  expect([b.errors, await b.ids()]).toEqual([["lease-limit"], ["a", "b"]]);
+  delete t.other.lease;
+  await t.cluster.advance("2s");
+  expect(await a.ids()).toEqual(["a", "b"]);
+});
+
+test.each([1, 2, 3, 4])(
+  "requests and events survive failovers and pauses, seed %d",
+  async (seed) => {
+    await using cluster = await testCluster({ nodes: 3, seed });
+    const servers = [];
+    for (const id of ["a", "b", "c"]) servers.push(await start(await cluster.connect(), id));
+    const faults = [
+      (node) => [() => cluster.kill(node), () => cluster.restart(node)],
+      (node) => [() => cluster.pause(node), () => cluster.resume(node)],
+      (node) => [() => cluster.partition([node]), () => cluster.heal()],
+      (node) => [
+        () => cluster.pause(servers[node - 1].boat),
+        () => cluster.resume(servers[node - 1].boat),
+      ],
+    ];
+    const results = [];
+    let sent = 0;
+    // Each fault hits every node in turn, and so the leader too.
+    for (const [begin, end] of faults.flatMap((fault) => [1, 2, 3].map(fault))) {
+      begin();
+      for (let step = 0; step < 8; step++) {
+        const server = servers[(step + seed) % servers.length];
+        results.push(server.ids());
+        servers[0].io.emit("say", sent++);
+        await cluster.advance("300ms");
+      }
+      end();
+      await cluster.advance("2s");
+    }
+    for (const ids of await Promise.all(results)) expect(ids).toEqual(["a", "b", "c"]);
+    for (const { io, events, errors, missed } of servers) {
+      expect([events, errors, missed]).toEqual([times(sent, (at) => at), [], []]);
+      expect(io.sockets.adapter.requests.size).toBe(0);
+    }
+  },
+);
+
+test.each(["3s", "7s", "20s"])("no request omits a server after an outage of %s", async (ms) => {
+  const [a] = await startTwo();
+  t.cluster.kill(1);
+  await t.cluster.advance(ms);
+  t.cluster.restart(1);
+  for (let step = 0; step < 30; step++) {
+    expect(await a.ids()).toEqual(["a", "b"]);
+    await t.cluster.advance("200ms");
+  }
+});
+
+test("a message is dropped if a part is missing, or comes after a minute", () => {
+  let now = 0;
+  const joiner = new PartJoiner({ now: () => now });
+  const bytes = Buffer.alloc(2 << 20, "abc");
+  const [first, second] = [1, 2].map((number) => split(bytes, { sender: "a".repeat(12), number }));
+  const lengths = (parts) => parts.flatMap((part) => joiner.add(part)?.length ?? []);
+  const interleaved = first.flatMap((part, at) => [part, second[at]]);
+  expect(lengths(interleaved)).toEqual([bytes.length, bytes.length]);
+  expect(lengths([first[0], first[2], first[2], first[3]])).toEqual([]);
+  lengths(first.slice(0, -1));
+  now = 61_000;
+  expect(lengths(first.slice(-1))).toEqual([]);
+});
