@@ -14,7 +14,6 @@ const meanings: Readonly<Record<WarningCode, string>> = {
   "mirror-failing": "A mirror keeps failing, and may be out of date.",
   "nested-lock": "A lock's callback is waiting for the same lock.",
   "other-store": "The client's addresses lead to more than one store.",
-  "rate-windows": "A rate limit has several windows below feature level 3.",
   "result-failing": "Job results arrive late, because their watches keep falling behind.",
   "session-store": "A session store call without a callback failed.",
   "socket-io-error": "The Socket.IO adapter could not send or handle a message.",

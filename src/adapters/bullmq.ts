@@ -1,7 +1,6 @@
 /** Moves the jobs and schedules of a BullMQ queue to rusty-boat. BullMQ itself is not imported. */
 import { toSafeMessage } from "../base/safe-message.ts";
 import { BoatError, type Overlap, type Queue } from "../index.ts";
-import { hasScriptTraces, undoScriptHolds } from "./bullmq/earlier-script.ts";
 import { formatLimits, planLimits } from "./bullmq/limits.ts";
 import { Move } from "./bullmq/move.ts";
 import { Notes } from "./bullmq/notes.ts";
@@ -26,8 +25,8 @@ export type MoveOptions = {
    */
   readonly stalled?: boolean;
   /**
-   * If true, each job's data becomes `{ name, data }`, as with the script that release 0.5.0
-   * documented. Required if that script or an earlier call has wrapped data. Default: false.
+   * If true, each job's data becomes `{ name, data }`. Required if an earlier call has wrapped
+   * data. Default: false.
    */
   readonly wrapData?: boolean;
   /** Called after each batch with the number of jobs and schedules that have been moved so far. */
@@ -82,7 +81,7 @@ export type MoveResult = {
  *
  * BullMQ's producers and workers can keep running, and each job runs in only one of the two
  * systems. If the call fails or its process is killed, call it again. The error has the `notes` so
- * far. Requires feature level 4, or level 3 with `overlap: "allow"` if there are no limits to copy.
+ * far.
  */
 export async function moveQueue<Data, Result>(
   bullQueue: BullQueue,
@@ -117,16 +116,14 @@ async function moveOrPreview<Data, Result>(
   call: Call<Data, Result>,
 ): Promise<Omit<MoveResult, "notes">> {
   const { redis, queue, notes } = call;
-  const { dryRun, wrapData, overlap = "wait", onProgress = () => undefined } = call.options;
+  const { dryRun, wrapData, onProgress = () => undefined } = call.options;
   const into = queue.startImport();
   const found = await redis.describe();
   if (!found.isUsed)
     throw moveError(
       `Redis has never had a job or schedule under ${JSON.stringify(redis.prefix)}. Check the queue's name, its \`prefix\` and the connection's database`,
     );
-  const isFirstCall = found.state["source"] === undefined;
-  const followsScript = isFirstCall && (await hasScriptTraces(found, into));
-  if (wrapData === undefined && (followsScript || found.state["wrapped"]))
+  if (wrapData === undefined && found.state["wrapped"])
     throw moveError(
       "an earlier move has wrapped the data of jobs as `{ name, data }`. Pass `wrapData: true` if your handler expects that form, and `wrapData: false` otherwise",
     );
@@ -165,9 +162,7 @@ async function moveOrPreview<Data, Result>(
     ...flags,
     formatLimits(found.meta),
   ]);
-  const position = await into.start(source, overlap !== "allow");
-  const hasJob = async (id: string): Promise<boolean> => (await queue.get(id)) !== null;
-  await undoScriptHolds(found, { redis, into, hasJob });
+  const position = await into.start(source);
   const move = new Move({ ...parts, onProgress }, position);
   const left = await move.run();
   return { moved: move.moved, left };

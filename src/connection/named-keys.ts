@@ -134,7 +134,7 @@ export type NewKey = {
   readonly grants: readonly Grant[];
   /** The key's lifetime, or null if it never expires. */
   readonly ttlMs: number | null;
-  /** A storage quota for the data that this key may write. Requires feature level 3. */
+  /** A storage quota for the data that this key may write. */
   readonly quotaBytes?: number | undefined;
   /** The current wall-clock time. */
   readonly unixMs: number;

@@ -1,6 +1,6 @@
 /**
- * Removes an entire queue in several steps. Requires feature level 5. Used by `remove`, and by
- * range deletes that are split into multiple requests.
+ * Removes an entire queue in several steps. Used by `remove`, and by range deletes that are split
+ * into multiple requests.
  */
 import type { Operation } from "../operations/command.ts";
 import { queueKeysOf } from "../operations/queues/queue-keys.ts";

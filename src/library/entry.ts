@@ -27,13 +27,13 @@ export type Entry = {
   readonly revision: number;
   /**
    * The time at which the key's TTL expires, in Unix milliseconds. Absent if the key has no TTL or
-   * is attached to a `lease`. Always absent on clusters below feature level 3.
+   * is attached to a `lease`.
    */
   readonly expiresAt?: number;
   /**
-   * When the key was last written, in Unix milliseconds. Absent in `txn` results and for writes
-   * made below feature level 3. The store rounds older timestamps down, so this value can change
-   * between reads.
+   * When the key was last written, in Unix milliseconds. Absent in `txn` results and for old data
+   * that has no timestamp. The store rounds older timestamps down, so this value can change between
+   * reads.
    */
   readonly changedAt?: number;
   /** The value as raw bytes. */

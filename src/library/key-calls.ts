@@ -40,9 +40,7 @@ export type KeyCalls = {
     options?: CallOptions,
     fields?: { readonly withShifts?: true },
   ): ReturnType<typeof readTime>;
-  /**
-   * Queries the jobs, groups or space usage of queues. Requires nodes that support feature level 5.
-   */
+  /** Queries the jobs, groups or space usage of queues. */
   queryQueue<Topic extends QueueQuery["topic"]>(
     query: Query<Topic>,
     options: CallOptions,

@@ -35,10 +35,10 @@ export type BackupStatus = {
   readonly error: string | null;
   /** The `backupIntervalMs` option, if it is set. A lag of about this length is normal. */
   readonly intervalMs?: number;
-  /** Whether this instance encrypts the backup. Always set by `status`. */
-  readonly encrypted?: boolean;
-  /** The number of keys that this instance encrypts the backup for. Always set by `status`. */
-  readonly recipientCount?: number;
+  /** Whether this instance encrypts the backup. */
+  readonly encrypted: boolean;
+  /** The number of keys that this instance encrypts the backup for. */
+  readonly recipientCount: number;
 };
 
 /** The result of `status`. */

@@ -3,6 +3,8 @@
 import { emptyBytes } from "../base/bytes.ts";
 import { describeValue } from "../base/describe-value.ts";
 import { idLimits } from "../base/ids.ts";
+import type { Committed } from "../connection/connection.ts";
+import { floorLevel } from "../machine/feature-level.ts";
 import {
   type Compare,
   getOperation,
@@ -41,7 +43,7 @@ import {
   missingError,
 } from "./arguments.ts";
 import { withStackOfCall } from "./call-stack.ts";
-import { type CallOptions, callOptions, type Requests } from "./calls.ts";
+import { type CallOptions, callOptions, type Requests, type SendOptions } from "./calls.ts";
 import {
   checkedKey,
   type Entry,
@@ -53,10 +55,9 @@ import {
   toListed,
   type Value,
 } from "./entry.ts";
-import { type BoatError, replyError } from "./errors.ts";
+import { type BoatError, hasCode, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
 import { isAbsolute, markAbsolute } from "./namespace.ts";
-import { sendAtBestLevel, sendTraced } from "./older-levels.ts";
 import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
 import { checkOwnExpiry, encodeExpiry } from "./writes.ts";
 
@@ -72,9 +73,7 @@ export type TxnCondition = ({ readonly key: string } | Range) &
     | { readonly revision: number }
     /** True if none of the selected keys that currently exist was written after this revision. */
     | { readonly maxRevision: number }
-    /**
-     * True if the number of existing keys in the range equals `count`. Requires feature level 2.
-     */
+    /** True if the number of existing keys in the range equals `count`. */
     | { readonly count: number }
   );
 
@@ -112,15 +111,14 @@ export type TxnListStep = { readonly list: Range; readonly limit?: number };
 export type Rate = { readonly limit: number; readonly windowMs: number; readonly cost?: number };
 
 /**
- * The low-level transaction steps on which queues and rate limits are built. These steps require
- * feature level 2.
+ * The low-level transaction steps on which queues and rate limits are built.
  *
  * If a step names a `clock` key, the step's delays are measured in cluster time. Cluster time
  * pauses while the cluster has no leader. The store saves the cluster time in the `clock` key so
  * that the time survives a restore.
  *
  * If a step has no `clock` key, the step's delays continue to elapse even while the cluster is
- * down. Omitting `clock` requires feature level 3.
+ * down.
  */
 export type TxnTimedStep =
   /**
@@ -171,8 +169,6 @@ export type TxnTimedStep =
       readonly rate?: { readonly jobs: number; readonly windowMs: number } | undefined;
       /** @internal */
       readonly suspects?: { readonly crashes: number; readonly jobs: number } | undefined;
-      /** @internal */
-      readonly needsLevel6?: true | undefined;
     }
   /**
    * Counts a call against a rate limit, unless the call would exceed the limit. `admit` is the name
@@ -245,6 +241,14 @@ export type Transaction<Step extends TxnStep | TxnListStep | TxnTimedStep = TxnS
 
 const call = "txn";
 
+const floored = Symbol("floored");
+
+/**
+ * @internal Spread this object into the options of a transaction that a cluster below the floor
+ * level would accept, but not act on. Only a leader of the previous release serves such a cluster.
+ */
+export const atFloorLevel: object = { [floored]: true };
+
 /** @internal */
 export async function transact(
   calls: Requests,
@@ -254,14 +258,42 @@ export async function transact(
   checkOptions(options, callOptions, call);
   const operation = encodeTransaction(transaction);
   const traced = withTracedValues(transaction);
+  const how = floored in options ? { levelMin: floorLevel } : undefined;
   try {
     const { reply } = await (traced === null
-      ? sendAtBestLevel(calls, operation, options)
-      : sendTraced(calls, { plain: operation, encode: () => encodeTransaction(traced) }, options));
+      ? calls.send(operation, options, how)
+      : sendTraced({ plain: operation, traced }, (one, settings) =>
+          calls.send(one, options, { ...how, ...settings }),
+        ));
     return toTxnResult(operation, reply);
   } catch (error) {
     throw withStackOfCall(error);
   }
+}
+
+/**
+ * Sends a transaction whose jobs include a trace context, or else `plain`, which has none. The first
+ * request is made at once, so that later calls cannot pass it.
+ *
+ * Tracing makes the transaction larger, so it may be the cause of a rejection. `plain` is then sent
+ * as a new call, unless the store has refused the transaction and a later write shares one of its
+ * keys. It would take effect out of order.
+ */
+async function sendTraced(
+  { plain, traced }: { readonly plain: Operation; readonly traced: Transaction<AnyTxnStep> },
+  send: (operation: Operation, settings?: SendOptions) => Promise<Committed>,
+): Promise<Committed> {
+  try {
+    let isFollowed = false;
+    const onFollowed = (): void => {
+      isFollowed = true;
+    };
+    const committed = await send(encodeTransaction(traced), { onFollowed });
+    if (committed.reply.kind === "transacted" || isFollowed) return committed;
+  } catch (error) {
+    if (!hasCode(error, "transaction-too-large")) throw error;
+  }
+  return send(plain);
 }
 
 function toTxnResult(operation: Extract<Operation, { kind: "txn" }>, reply: Reply): AnyTxnResult {
@@ -297,32 +329,26 @@ export function encodeTransaction(
 
 const tracedValue = Symbol("traced value");
 
-/**
- * An alternative value for a transaction step, with the trace context included. `guard` is a no-op
- * step whose only purpose is to make the transaction fail below feature level 4.
- */
-type TracedValue = { readonly value: Uint8Array; readonly guard: AnyTxnStep };
-type TracedStep = AnyTxnStep & { readonly [tracedValue]?: TracedValue };
+type TracedStep = AnyTxnStep & { readonly [tracedValue]?: Uint8Array };
 
 /**
- * @internal Attaches a variant of the step's value that includes a trace context. If the cluster
- * supports traces, the step writes this variant instead of its original value.
+ * @internal Attaches a variant of the step's value that includes a trace context. The step writes
+ * this variant instead of its original value, unless it is too large.
  */
-export const withTracedValue = (step: AnyTxnStep, traced: TracedValue): AnyTxnStep =>
-  ({ ...step, [tracedValue]: traced }) as TracedStep;
+export const withTracedValue = (step: AnyTxnStep, value: Uint8Array): AnyTxnStep =>
+  ({ ...step, [tracedValue]: value }) as TracedStep;
 
 /**
  * Returns a copy of the transaction in which each step that has a trace context includes that
  * context in its value. Returns null if no step has a trace context.
  */
 function withTracedValues(transaction: Transaction<TracedStep>): Transaction<AnyTxnStep> | null {
-  const guard = transaction.do.find((step) => step[tracedValue])?.[tracedValue]?.guard;
-  if (guard === undefined) return null;
+  if (!transaction.do.some((step) => tracedValue in step)) return null;
   const steps = transaction.do.map((step): AnyTxnStep => {
-    const value = step[tracedValue]?.value;
+    const value = step[tracedValue];
     return value === undefined ? step : { ...step, value };
   });
-  return { ...transaction, do: steps, else: [...(transaction.else ?? []), markAbsolute(guard)] };
+  return { ...transaction, do: steps };
 }
 
 const invalidError = (problem: InvalidOperationReason): BoatError =>
@@ -495,7 +521,6 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       "withGroups",
       "rate",
       "suspects",
-      "needsLevel6",
     );
     const { listKeysMax } = storeLimits;
     const limit =
@@ -515,7 +540,6 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       rateWindowMs: step.rate?.windowMs,
       suspectCrashes: step.suspects?.crashes,
       suspectsMax: step.suspects?.jobs,
-      needsLevel6: step.needsLevel6,
     };
   }
   allow(

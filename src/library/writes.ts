@@ -43,13 +43,13 @@ export type PutOptions = CallOptions & {
   readonly ifRevision?: number;
   /** Milliseconds after which the key expires. The TTL keeps running while the cluster is down. */
   readonly ttlMs?: number;
-  /** When the key expires, as a Date or in Unix milliseconds. Requires feature level 3. */
+  /** When the key expires, as a Date or in Unix milliseconds. */
   readonly expiresAt?: Date | number;
   /** Attaches the key to a lease, so that it is deleted when the lease expires or is revoked. */
   readonly lease?: Lease;
   /**
    * Keeps the key's current lease or TTL. If the key does not exist, `put` throws a
-   * ConditionFailedError. Requires feature level 2.
+   * ConditionFailedError.
    */
   readonly keepLease?: boolean;
 };
@@ -72,7 +72,7 @@ export type DeleteOptions = CallOptions & {
 export type ExpireOptions = CallOptions & {
   /** Milliseconds from now after which the key expires. */
   readonly ttlMs?: number;
-  /** When the key expires, as a Date or in Unix milliseconds. Requires feature level 3. */
+  /** When the key expires, as a Date or in Unix milliseconds. */
   readonly expiresAt?: Date | number;
 };
 
@@ -86,7 +86,7 @@ export type IncrementOptions = CallOptions & {
   readonly ttlMs?: number;
   /**
    * The key's expiry time, as a Date or in Unix milliseconds. It applies under the same
-   * condition as `ttlMs`. Requires feature level 3.
+   * condition as `ttlMs`.
    */
   readonly expiresAt?: Date | number;
 };

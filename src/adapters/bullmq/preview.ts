@@ -1,9 +1,11 @@
 /** Works out what a move would do, and which calls the application needs. Nothing is written. */
+
 import { predictFit, Size } from "../../backup/restore/fit.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import type { QueueLimits } from "../../index.ts";
 import type { ImportedSchedule } from "../../library/queue/job-import.ts";
 import type { StoreSpace } from "../../library/status.ts";
+import { floorLevel } from "../../machine/feature-level.ts";
 import { type LeaseId, noLease } from "../../operations/command.ts";
 import { type Candidate, Examiner, type ExaminerParts, type Left } from "./examiner.ts";
 import { needsRate, translateLimits } from "./limits.ts";
@@ -42,7 +44,6 @@ const texts = {
   overlap:
     'With the default `overlap: "wait"`, at most one run of a schedule waits, as in BullMQ. However, it also waits for the previous run and its retries, whereas BullMQ starts it as soon as a worker is free',
   zone: "A schedule without `tz` gets the time zone of this process, so your BullMQ workers must use the same zone",
-  script: "The preview leaves out the jobs and schedules that the earlier script has on hold",
 } as const;
 
 /** In a `Size`, a key with this lease counts as a key with a TTL. */
@@ -67,7 +68,6 @@ export class Preview {
     notes.add(texts.worker);
     notes.add(texts.backoff);
     this.#noteAttempts();
-    if (found.scriptBatch || found.scriptSchedule) notes.add(texts.script);
     const beforeMove = this.#limitCalls();
     await this.#countHeld();
 
@@ -186,8 +186,7 @@ export class Preview {
   }
 
   #newSize(): Size {
-    // No level charges more for a key than the first one.
-    return new Size({ level: this.#parts.space?.level ?? 1, becomesTtl: () => true });
+    return new Size({ level: this.#parts.space?.level ?? floorLevel, becomesTtl: () => true });
   }
 
   #fit(): Pick<Outcome["preview"], "fits" | "bytes"> {

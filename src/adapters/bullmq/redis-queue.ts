@@ -73,8 +73,6 @@ export type Description = {
   readonly state: Fields;
   /** True during a window of a rate limit, which can be global or a worker's `limiter`. */
   readonly isLimiterActive: boolean;
-  readonly scriptBatch: string | false;
-  readonly scriptSchedule: string | false;
 };
 
 export type Listing = {

@@ -35,11 +35,8 @@ export type Context = {
 
 export type ScheduleConversion = Conversion & { readonly item: ImportedSchedule };
 
-/** Marks a scheduler whose next job the earlier script may have moved. See earlier-script.ts. */
-export const halfMovedField = "halfMoved";
-
 const timingFields = ["pattern", "every", "tz", "offset", "limit", "startDate", "endDate"];
-const knownFields = [...timingFields, "name", "data", "opts", "ic", halfMovedField];
+const knownFields = [...timingFields, "name", "data", "opts", "ic"];
 const knownRepeatOptions = [...timingFields, "count", "immediately", "prevMillis", "utc"];
 const knownOldStyleOptions = [...knownRepeatOptions, "key", "jobId"];
 
@@ -153,10 +150,9 @@ export function convertSchedule(schedule: RedisSchedule, context: Context): Sche
     throw new Stays("it has a limit or an end date", stepForBounds(schedule, context));
   if (redis.hasRepeatStrategy && all["pattern"])
     throw new Stays("its queue has a `repeatStrategy`");
-  const isHalfMoved = !isOld && halfMovedField in fields;
-  if (!isHalfMoved && (!hasJob || job.fields["finishedOn"] !== undefined))
+  if (!hasJob || job.fields["finishedOn"] !== undefined)
     throw new Stays("it has no next job, so BullMQ no longer runs it");
-  if (hasJob && job.fields["data"] !== (template["data"] ?? "{}"))
+  if (job.fields["data"] !== (template["data"] ?? "{}"))
     throw new Stays("the data of its next job differs from its template");
 
   const timing = timingOf(all, isOld ? 5 : redis.majorVersion, into);

@@ -6,8 +6,6 @@
  *                    `hasDigests` is missing if release 0.6.0, which wrote no digests, began the move.
  *     move:digests   a hash: for each moved schedule, the digest of its definition at that time
  *     move:held      a list: the ID of the batch that is on hold, followed by its converted items
- *     move:batch     the batch on hold of the script in the manual of release 0.5.0
- *     move:schedule  the job scheduler on hold of that script
  */
 
 const prelude = `
@@ -86,8 +84,6 @@ return cjson.encode({
   meta = call("HGETALL", prefix .. "meta"),
   state = call("HGETALL", moveState),
   isLimiterActive = call("EXISTS", prefix .. "limiter") > 0,
-  scriptBatch = call("GET", prefix .. "move:batch"),
-  scriptSchedule = call("GET", prefix .. "move:schedule"),
 })`;
 
 /** Arguments: a new source ID, two flags, and the limits. Returns the source ID, which never changes. */
@@ -172,33 +168,6 @@ const release = `
 if call("LINDEX", held, 0) == ARGV[1] then call("DEL", held) end
 return "true"`;
 
-/**
- * Ends the batch of the earlier script. Arguments: the batch as it was read, and for each job its
- * ID, its former state or "moved", and its score. Jobs that were not moved return to their state.
- */
-const undoScriptBatch = `
-if call("GET", prefix .. "move:batch") ~= ARGV[1] then return "false" end
-local isPaused = call("HEXISTS", prefix .. "meta", "paused") == 1
-for at = #ARGV - 2, 2, -3 do
-  local id, state, score = unpack(ARGV, at, at + 2)
-  if state == "moved" then call("DEL", prefix .. id, prefix .. id .. ":logs")
-  elseif state == "paused" and isPaused then call("RPUSH", prefix .. "paused", id)
-  elseif state == "paused" or state == "wait" then call("RPUSH", prefix .. "wait", id)
-  else call("ZADD", prefix .. state, score, id) end
-end
-call("DEL", prefix .. "move:batch")
-return "true"`;
-
-/**
- * Puts back the job scheduler of the earlier script, unless the application has created it again.
- * Arguments: the scheduler as it was read, its ID, its next run, and its fields.
- */
-const undoScriptSchedule = `
-if call("GET", prefix .. "move:schedule") ~= ARGV[1] then return "false" end
-if call("ZADD", repeats, "NX", ARGV[3], ARGV[2]) == 1 then call("HSET", repeats .. ":" .. ARGV[2], unpack(ARGV, 4)) end
-call("DEL", prefix .. "move:schedule")
-return "true"`;
-
 const bodies = {
   list,
   describe,
@@ -207,8 +176,6 @@ const bodies = {
   claim,
   readHeld,
   release,
-  undoScriptBatch,
-  undoScriptSchedule,
 };
 
 export type ScriptName = keyof typeof bodies;

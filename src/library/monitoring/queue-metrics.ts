@@ -88,7 +88,7 @@ export const queueMetricTable: readonly QueueMetric[] = [
   {
     name: "rusty_boat_queue_completed_jobs_total",
     type: "counter",
-    help: "Jobs that workers have completed. Requires feature level 5.",
+    help: "Jobs that workers have completed.",
     samples: ofEach(({ totals }) => totals.completed),
   },
   {
@@ -100,7 +100,7 @@ export const queueMetricTable: readonly QueueMetric[] = [
   {
     name: "rusty_boat_queue_crashes_total",
     type: "counter",
-    help: "Runs that ended because the job's worker died or lost the lease. Requires feature level 6.",
+    help: "Runs that ended because the job's worker died or lost the lease.",
     samples: ofEach(({ crashes }) => crashes),
   },
   {
@@ -164,14 +164,6 @@ export const queueMetricTable: readonly QueueMetric[] = [
     name: "rusty_boat_queue_skipped_runs_total",
     type: "counter",
     help: `Runs that a schedule with \`overlap\` has skipped. Covers the first ${queueMetricLimits.schedulesMax} schedules of a queue.`,
-    samples: skippedRuns,
-  },
-  {
-    // This gauge duplicates the counter above. It is kept because earlier releases exported it, and
-    // dashboards may depend on its name and type. The counter cannot be named `…_moments_total`,
-    // because OpenMetrics would then treat the counter and this gauge as one metric family.
-    name: "rusty_boat_queue_skipped_moments",
-    help: "The same number as rusty_boat_queue_skipped_runs_total, as a gauge. Prefer the counter.",
     samples: skippedRuns,
   },
   {

@@ -47,7 +47,7 @@ export type AddOptions = JobOptions &
     /**
      * Adds the job in the `failed` state, with this error, instead of running it. Use this option to
      * import failed jobs from another system. Cannot be combined with `delayMs`, `runAt` or
-     * `coalesce`. The limits per group do not reject such a job. Requires feature level 3.
+     * `coalesce`. The limits per group do not reject such a job.
      */
     readonly failedWith?: { readonly message: string; readonly stack?: string | undefined };
   };
@@ -211,7 +211,7 @@ async function commitJobs(
   { jobs, trace }: { readonly jobs: readonly CheckedJob[]; readonly trace: JobTrace | undefined },
   options: CallOptions,
 ): Promise<AddedJob[]> {
-  const steps = jobs.map(({ step }) => withTrace(keys, step, trace));
+  const steps = jobs.map(({ step }) => withTrace(step, trace));
   try {
     const { results } = await host.root.txn({ do: steps }, options);
     return jobs.map((job, at) => outcomeOfAdd(job, results[at] as Scheduled));

@@ -3,14 +3,13 @@
  * processes one page of jobs per step (store/queues/sweep.ts) and serves other requests between
  * steps.
  */
-import { ifSupported } from "../../connection/features.ts";
 import { removeQueueInSteps } from "../../connection/queue-removal.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
 import { BoatError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { resolveFailedJob, resolveFailedOneByOne } from "./failed-jobs.ts";
+import { resolveFailedJob } from "./failed-jobs.ts";
 import {
   type BulkCall,
   checkSelector,
@@ -48,7 +47,7 @@ export async function changeJobs(
   return await sumSteps(call, options, (limits) =>
     call === "retry"
       ? retryPages(root, keys, selection, limits)
-      : pagesAtAnyLevel(root, keys, { action: "delete", selection }, limits),
+      : sweepPages(root, keys, { action: "delete", selection }, limits),
   );
 }
 
@@ -85,7 +84,7 @@ export async function countSelected(
 ): Promise<number> {
   const selection = checkSelector(selector, call);
   let jobs = 0;
-  for await (const count of pagesAtAnyLevel(root, keys, { action: "count", selection }, {}))
+  for await (const count of sweepPages(root, keys, { action: "count", selection }, {}))
     jobs += count;
   return jobs;
 }
@@ -103,7 +102,7 @@ async function* retryPages(
   const action = "retry";
   // A coalescing job has no group.
   if (selection.group !== undefined)
-    return yield* pagesAtAnyLevel(root, keys, { action, selection }, options);
+    return yield* sweepPages(root, keys, { action, selection }, options);
   const now = async (): Promise<number> => (await root.readTime(options)).unixMs;
   const untilRevision = await presentRevision(root, keys.failed, options);
   const failedUntil =
@@ -114,28 +113,10 @@ async function* retryPages(
   const olderThanMs =
     failedUntil === undefined ? undefined : Math.max(0, (await now()) - failedUntil);
   const rest = { ...selection, olderThanMs };
-  yield* pagesAtAnyLevel(root, keys, { action, selection: rest, untilRevision }, options);
+  yield* sweepPages(root, keys, { action, selection: rest, untilRevision }, options);
 }
 
-/**
- * Processes the selected jobs page by page, and yields the number of jobs in each page. This
- * normally uses the store's `sweep` step. Clusters below feature level 5 lack that step, so the
- * client falls back to processing failed jobs one by one.
- */
-async function* pagesAtAnyLevel(
-  root: KeyCalls,
-  keys: QueueKeys,
-  sweep: Sweep,
-  options: CallOptions,
-): AsyncGenerator<number, undefined> {
-  const pages = sweepPages(root, keys, sweep, options);
-  const hasFallback = sweep.selection.states[0] === "failed";
-  const first = await (hasFallback ? ifSupported(pages.next()) : pages.next());
-  if (first === null) return yield* resolveFailedOneByOne(root, keys, sweep, options);
-  yield first.value!;
-  yield* pages;
-}
-
+/** Processes the selected jobs page by page, and yields the number of jobs in each page. */
 async function* sweepPages(
   root: KeyCalls,
   keys: QueueKeys,

@@ -3,7 +3,6 @@
  * individually. Also adds a job directly to that list.
  */
 import { decodeUtf8 } from "../../base/bytes.ts";
-import { ifSupported } from "../../connection/features.ts";
 import { storeLimits } from "../../operations/command.ts";
 import { groupOf, isSuccessorRecord, RecordFields } from "../../operations/queues/job-record.ts";
 import { checkCount, checkOptions } from "../arguments.ts";
@@ -14,7 +13,6 @@ import type { AnyTxnStep } from "../transaction.ts";
 import { describeThrown } from "./job-errors.ts";
 import { failureKey } from "./job-list.ts";
 import { failedJob } from "./job-lookup.ts";
-import type { Sweep } from "./job-selector.ts";
 import {
   type CheckedJob,
   checkJobId,
@@ -23,8 +21,6 @@ import {
   enqueueAgain,
   type JobRecord,
   nameOf,
-  needsLevel3,
-  needsLevel4,
   type Producer,
   type QueueKeys,
 } from "./jobs.ts";
@@ -47,8 +43,6 @@ export type FailedOptions = CallOptions & {
   /** Returns only jobs whose ID sorts after this one. Use it for pagination. */
   readonly after?: string;
 };
-
-const partJobsMax = 500;
 
 /** @internal Returns a queue's failed jobs, sorted by ID. */
 export async function failedJobs(
@@ -108,10 +102,8 @@ export async function addFailedJob(
   };
   const steps = failedSteps(keys, record, 0);
   const isNew = [keys.id, keys.failed].map((prefix) => ({ key: prefix + id, exists: false }));
-  // Require the feature level that a retry of the job will need.
-  const guard = fields.group === undefined ? needsLevel3(keys) : needsLevel4(keys);
   try {
-    return (await host.root.txn({ if: isNew, do: steps, else: [guard] }, options)).succeeded;
+    return (await host.root.txn({ if: isNew, do: steps }, options)).succeeded;
   } catch (error) {
     await explainFullStore(host, keys, error);
     throw error;
@@ -227,8 +219,8 @@ async function readNewestBackoff(
     group: encodeKey(group),
     limit: 2,
   } as const;
-  const page = await ifSupported(boat.queryQueue(query, options));
-  const records = (page?.items ?? []).map(({ value }) => new RecordFields(value!));
+  const page = await boat.queryQueue(query, options);
+  const records = page.items.map(({ value }) => new RecordFields(value!));
   const inBackoff = records.filter((record) => !isSuccessorRecord(record));
   return Math.max(0, ...inBackoff.map((record) => record.number("addedAt") ?? 0));
 }
@@ -256,44 +248,4 @@ function resolutionSteps(
       ? enqueueAgain(keys, again, { delayMs: 0 }, { waitsInLine })
       : deleteId(keys, record)),
   ];
-}
-
-/**
- * @internal Retries, deletes or counts the selected failed jobs, one page at a time. This is the
- * client-side fallback for clusters below feature level 5. Yields the number of jobs in each page.
- */
-export async function* resolveFailedOneByOne(
-  boat: KeyCalls,
-  keys: QueueKeys,
-  { action, selection, untilRevision = Number.POSITIVE_INFINITY }: Sweep,
-  options: CallOptions,
-): AsyncGenerator<number, undefined> {
-  const { group, olderThanMs } = selection;
-  const until =
-    olderThanMs === undefined
-      ? Number.POSITIVE_INFINITY
-      : (await boat.readTime(options)).unixMs - olderThanMs;
-  const isSelected = (entry: Entry): boolean => {
-    if (entry.revision > untilRevision) return false;
-    const { record } = failedJob(keys, entry);
-    return (group === undefined || record.group === group) && failureTimeOf(record) <= until;
-  };
-  // The loop terminates even if a retried job fails again. The job's new key sorts before `from`,
-  // so the loop does not list the job a second time.
-  for (let from = ""; ; ) {
-    const part = await boat.list({ prefix: keys.failed, from }, { ...options, limit: partJobsMax });
-    const outcomes = await Promise.allSettled(
-      part
-        .filter((entry) => entry.key !== from && isSelected(entry))
-        .map(
-          async (entry) =>
-            action === "count" || (await resolveFailedJob(boat, keys, { action, entry }, options)),
-        ),
-    );
-    yield outcomes.filter((one) => one.status === "fulfilled" && one.value).length;
-    const errors = outcomes.flatMap((one) => (one.status === "rejected" ? [one.reason] : []));
-    if (errors.length > 0) throw errors.find((error) => error.applied === "unknown") ?? errors[0];
-    if (!part.hasMore) return;
-    from = part.at(-1)!.key;
-  }
 }

@@ -1,4 +1,4 @@
-/** Cancels and reschedules jobs. Both require at least feature level 3. */
+/** Cancels and reschedules jobs. */
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import type { ListedKey } from "../entry.ts";
@@ -15,7 +15,6 @@ import {
   enqueueAgain,
   type JobRecord,
   type JobTime,
-  needsLevel3,
   type QueueCalls,
   type QueueKeys,
   type Signal,
@@ -110,7 +109,7 @@ export async function rescheduleJob(
 
 /**
  * Adjusts `record` so that the job gets an `id/ID` key when it is requeued. The job may not have
- * that key yet, because producers at feature level 2 omit it for generated IDs.
+ * that key yet, because producers at feature level 2 omitted it for generated IDs.
  */
 const withIdKey = (record: JobRecord): JobRecord =>
   record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;
@@ -142,7 +141,7 @@ async function changeJob(
     const coalesces = coalesceKeyOf(job.record) !== undefined;
     const ignoresValue = job.place === "running" || (coalesces && call === "cancel");
     const isThere = ignoresValue ? { key, exists: true } : { key, revision };
-    const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
+    const change = { if: [isThere], do: steps };
     if ((await root.txn(change, options)).succeeded) return true;
     // A lease renewal may have moved the running job to a new key. Find that key with a single
     // read. If we called `findJob` instead, the search would take several round trips, and another

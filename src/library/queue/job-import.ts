@@ -7,9 +7,9 @@
  */
 import { formatPointer, formatWaiting } from "../../operations/queues/queue-keys.ts";
 import { encodeKey, encodeValue, type Value } from "../entry.ts";
-import { hasCode, racesLostError, racesMax } from "../errors.ts";
+import { racesLostError, racesMax } from "../errors.ts";
 import type { StoreSpace } from "../status.ts";
-import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
+import { type AnyTxnStep, atFloorLevel, type TxnCondition } from "../transaction.ts";
 import { readCron } from "./cron-expression.ts";
 import { failedSteps } from "./failed-jobs.ts";
 import { describeThrown } from "./job-errors.ts";
@@ -23,8 +23,6 @@ import {
   encodeJob,
   type JobRecord,
   type JobRules,
-  needsLevel3,
-  needsLevel4,
   type Producer,
   scheduleStep,
 } from "./jobs.ts";
@@ -169,17 +167,6 @@ export class JobImport {
     return describe(entry.json()) !== describe((put as { value: StoredSchedule }).value);
   }
 
-  /** Returns whether a key outside the queue starts with `prefix`, or null if we may not know. */
-  async hasKeys(prefix: string): Promise<boolean | null> {
-    try {
-      const { root } = this.#producer.host;
-      return (await root.list({ prefix }, { limit: 1, keysOnly: true })).length > 0;
-    } catch (error) {
-      if (hasCode(error, "not-permitted")) return null;
-      throw error;
-    }
-  }
-
   /** Throws a BoatError if a commit would reject the item. */
   check(item: Imported): void {
     this.#stepsOf(item);
@@ -202,11 +189,13 @@ export class JobImport {
    * Creates the source's key if necessary, and returns the position. Fails if the client may not
    * write to the queue, or if the cluster's feature level is too low.
    */
-  async start(source: string, needsGroups: boolean): Promise<ImportPosition> {
-    const { host, keys } = this.#producer;
+  async start(source: string): Promise<ImportPosition> {
+    const { host } = this.#producer;
     const key = this.sourceKey(source);
-    const guard = needsGroups ? needsLevel4(keys) : needsLevel3(keys);
-    await host.root.txn({ if: [{ key, exists: false }], do: [{ put: key, value: "" }, guard] });
+    await host.root.txn(
+      { if: [{ key, exists: false }], do: [{ put: key, value: "" }] },
+      atFloorLevel,
+    );
     return await this.refresh({ key });
   }
 

@@ -3,9 +3,8 @@
  * be spread over several key ranges. This module reads at most one page of keys from each range and
  * merges the results.
  */
-import { ifSupported } from "../../connection/features.ts";
 import { parseTimedName, parseWaiting, timedNameKey } from "../../operations/queues/queue-keys.ts";
-import { formatRank, plainRank } from "../../operations/queues/timed-steps.ts";
+import { formatRank } from "../../operations/queues/timed-steps.ts";
 import { checkCount, checkOptions, checkValue } from "../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
 import { decodeKey, type Entry, encodeKey, entryOf } from "../entry.ts";
@@ -31,8 +30,7 @@ import {
   type QueueCalls,
   type QueueKeys,
 } from "./jobs.ts";
-import { readQueueTime } from "./older-levels.ts";
-import { type QueueTime, queuedRanges } from "./queue-time.ts";
+import { type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
 
 /** Options for `Queue.list`. */
 export type JobListOptions = CallOptions & {
@@ -110,21 +108,15 @@ export async function listJobs(
   const isPosition = typeof after === "string" && after.length <= positionLengthMax;
   checkValue(after, isPosition, "`after` must be the `next` value from the previous page", call);
   checkCount(limit, { call, name: "limit" }, limitMax);
-  if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
-    const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
-    // If the cluster is too old to have the job index and no `group` was given, fall through and
-    // read the job keys directly. The fallback still finds all waiting jobs but does not sort
-    // grouped jobs by priority.
-    const jobs = await (group === undefined ? ifSupported(listing) : listing);
-    if (jobs !== null) return jobs;
-  }
+  if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed")))
+    return await listFromIndex(calls, keys, { state, group, limit, after }, limits);
   return await atOneRevision({}, async () => {
     const revision = await presentRevision(
       boat,
       state === "completed" ? keys.id : keys.failed,
       limits,
     );
-    const now = await readQueueTime(calls, keys, limits);
+    const now = await readQueueTime(calls.root, keys, limits);
     const reader = { boat, keys, at: { ...limits, at: revision } };
     const sources = await sourcesOf(reader, { state, now });
     const isReversed = state === "failed" || state === "completed";
@@ -181,7 +173,7 @@ async function listFromIndex(
     for (const item of page.items) entries.push(entryOf({ ...item, value: item.value! }));
     next = page.continueAfter;
   }
-  const now = await readQueueTime(calls, keys, options);
+  const now = await readQueueTime(calls.root, keys, options);
   const jobs = entries.map((entry) => {
     if (state === "failed") return describeJob(keys, failedJob(keys, entry), now);
     const record =
@@ -195,41 +187,22 @@ async function listFromIndex(
 
 async function sourcesOf(
   reader: Reader,
-  { state, now }: { readonly state: JobState; readonly now: QueueTime },
+  { state, now }: { readonly state: Exclude<JobState, "waiting">; readonly now: QueueTime },
 ): Promise<Source[]> {
   const { boat, keys, at } = reader;
-  const jobsIn = (
-    range: Range & { prefix: string },
-    place: StoredJob["place"],
-    section = "",
-  ): Source => ({
+  const jobsIn = (range: Range & { prefix: string }, place: StoredJob["place"]): Source => ({
     ...range,
-    section,
+    section: "",
     read: (entry) => ({
       place,
       entry,
       record: parseJob(entry) ?? malformedJob(entry.key.slice(range.prefix.length), entry),
     }),
   });
-  const { plain, ready, unsorted, groupedReady, groupedUnsorted, delayed } = queuedRanges(
-    keys,
-    now,
-  );
   if (state === "running")
     return [keys.running, keys.groupedRunning].map((prefix) => jobsIn({ prefix }, "running"));
-  if (state === "delayed") return delayed.map((range) => jobsIn(range, "queued"));
-  // If a job with a priority has only just become due, it is listed last. The store moves such a
-  // job to its proper position the next time a worker requests jobs.
-  if (state === "waiting")
-    return [
-      ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
-      jobsIn(ready, "queued"),
-      // Grouped jobs are sorted by group name. Their actual start order cannot be predicted,
-      // because it depends on which running jobs finish first.
-      jobsIn(groupedReady, "queued", "y"),
-      jobsIn(unsorted, "queued", "z"),
-      jobsIn(groupedUnsorted, "queued", "z"),
-    ];
+  if (state === "delayed")
+    return queuedRanges(keys, now).delayed.map((range) => jobsIn(range, "queued"));
   if (state === "failed") return failedSources(reader);
   const read = async (_note: Entry, id: string): Promise<StoredJob | null> => {
     const entry = await boat.get(keys.id + id, at);
@@ -244,7 +217,7 @@ async function sourcesOf(
 }
 
 /**
- * Returns the key ranges to read when listing failed jobs. Workers at feature level 2 do not
+ * Returns the key ranges to read when listing failed jobs. Workers at feature level 2 did not
  * maintain the time index under `failure/`, so jobs that failed on such a worker are listed last.
  */
 async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {

@@ -27,7 +27,7 @@ import type { KeyCalls } from "../key-calls.ts";
 import { atOneRevision } from "../reads.ts";
 import { describeJob, type JobInfo, type StoredJob } from "./job-types.ts";
 import { checkJobId, malformedJob, parseJob, type QueueCalls, type QueueKeys } from "./jobs.ts";
-import { readQueueTime } from "./older-levels.ts";
+import { readQueueTime } from "./queue-time.ts";
 
 const searchedPageKeys = 1000;
 
@@ -64,7 +64,7 @@ export async function readJobInfo(
   return describeJob(
     keys,
     job,
-    job.place === "queued" ? await readQueueTime(calls, keys, options) : null,
+    job.place === "queued" ? await readQueueTime(calls.root, keys, options) : null,
   );
 }
 
@@ -122,7 +122,7 @@ export function completedJob(entry: Entry): StoredJob | null {
 
 /**
  * @internal Returns a placeholder for a completed job whose record was not kept. Workers at feature
- * level 2 keep only the ID of a completed job, and a full store only its group and finish time.
+ * level 2 kept only the ID of a completed job, and a full store only its group and finish time.
  */
 export function bareCompletedJob(id: string, entry: Entry): StoredJob {
   const note = parseEndNote(entry.bytes);
@@ -167,7 +167,7 @@ class Search {
     if (failed) return failedJob(this.#keys, failed);
     const found = this.#among(queued, "queued");
     // A missing `id/ID` key normally means that the job does not exist. However, producers at
-    // feature level 2 omit that key for generated IDs, so keep searching if the ID looks generated.
+    // feature level 2 omitted that key for generated IDs, so keep searching if the ID looks generated.
     if (found !== null || (idEntry === undefined && !randomIdPattern.test(this.#id))) return found;
     const other = (await this.#running(arrival)) ?? (await this.#searchEarlierScale());
     return other ?? (idEntry === undefined ? null : bareCompletedJob(this.#id, idEntry));

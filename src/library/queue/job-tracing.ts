@@ -1,12 +1,11 @@
 /**
  * Publishes a message on a tracing channel whenever a job is added or run. A subscriber can attach
- * a trace context. At feature level 4 and above, that context is stored in the job's or schedule's
- * record.
+ * a trace context. That context is stored in the job's or schedule's record.
  */
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { Channel, type JobMessage, type JobTrace, within } from "../tracing.ts";
 import { type AnyTxnStep, withTracedValue } from "../transaction.ts";
-import { type JobRecord, nameOf, needsLevel4, type QueueKeys } from "./jobs.ts";
+import { type JobRecord, nameOf, type QueueKeys } from "./jobs.ts";
 
 type Attributes = JobMessage["attributes"];
 type Operation = Attributes["messaging.operation.name"];
@@ -83,24 +82,20 @@ export function traceAdd<T>(
  * @internal Adds a trace context to the job or schedule record that `step` writes. A job that is
  * due immediately will continue the trace when it runs. Any other job will only link to the trace.
  */
-export function withTrace(
-  keys: QueueKeys,
-  step: AnyTxnStep,
-  trace: JobTrace | undefined,
-): AnyTxnStep {
+export function withTrace(step: AnyTxnStep, trace: JobTrace | undefined): AnyTxnStep {
   if (trace === undefined || !("value" in step)) return step;
   const json =
     step.value instanceof Uint8Array ? decoder.decode(step.value) : JSON.stringify(step.value);
   const isPrompt = "delayMs" in step && step.delayMs === 0;
   const field = `"trace":${JSON.stringify(readTrace(trace, !isPrompt))}`;
   const value = encodeUtf8(`${json.slice(0, -1)},${field}}`);
-  return withTracedValue(step, { value, guard: needsLevel4(keys) });
+  return withTracedValue(step, value);
 }
 
 /**
  * @internal Builds the tracing message for a job run. The first run continues the producer's trace,
  * while later runs only link to it. A job is considered to have run before if it has ever failed or
- * lost its lease. This check works even if the earlier run was on a worker from release 0.3.0.
+ * lost its lease.
  */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {

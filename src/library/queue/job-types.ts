@@ -18,20 +18,13 @@ export type Job<Data = unknown> = {
   readonly attempt: number;
   /**
    * In a handler, true if the job is on its last attempt, so that throwing fails the job
-   * permanently. In `onError`, true if the job has failed permanently. Workers always set
-   * this property.
+   * permanently. In `onError`, true if the job has failed permanently.
    */
-  readonly isLastAttempt?: boolean;
-  /**
-   * When the job was added, in Unix milliseconds. Absent only if the job's producer supports no
-   * more than feature level 2.
-   */
+  readonly isLastAttempt: boolean;
+  /** When the job was added, in Unix milliseconds. Absent only for a job from release 0.2.0. */
   readonly addedAt?: number;
-  /**
-   * The number of times the job has been snoozed with a SnoozeError. Workers always set this
-   * property.
-   */
-  readonly snoozes?: number;
+  /** The number of times the job has been snoozed with a SnoozeError. */
+  readonly snoozes: number;
   /** The job's group, if it has one. */
   readonly group?: string;
 };

@@ -56,7 +56,7 @@ import type { JobError } from "./job-errors.ts";
 export type JobTime = {
   /** Milliseconds to wait before the job may start, measured on the cluster's clock. Default: 0. */
   readonly delayMs?: number;
-  /** The earliest start time, as a Date or in Unix milliseconds. Requires feature level 3. */
+  /** The earliest start time, as a Date or in Unix milliseconds. */
   readonly runAt?: Date | number;
 };
 
@@ -64,19 +64,16 @@ export type JobTime = {
 export type JobRules = {
   /**
    * An integer priority. Among the jobs that are due, those with lower numbers start first.
-   * Default: 0. Requires feature level 3.
+   * Default: 0.
    */
   readonly priority?: number;
   /**
    * The group that the job belongs to, such as a customer or tenant. Within one priority, groups
    * are served round-robin, and the `runningPerGroup` limit of `setLimits` applies to each group.
-   * At most 256 bytes. Requires feature level 4.
+   * At most 256 bytes.
    */
   readonly group?: string;
-  /**
-   * The maximum number of attempts for this job, overriding the worker's `attempts`. Requires
-   * feature level 3.
-   */
+  /** The maximum number of attempts for this job, overriding the worker's `attempts`. */
   readonly attempts?: number;
   /**
    * Milliseconds to keep the job and its ID after the job completes. Default: 300000 (five
@@ -86,7 +83,7 @@ export type JobRules = {
   readonly keepIdMs?: number;
   /**
    * Milliseconds to keep the job after it has failed. Pass 0 for the shortest time, which is 100 ms.
-   * Default: the worker's `keepFailedMs`. Requires feature level 3.
+   * Default: the worker's `keepFailedMs`.
    */
   readonly keepFailedMs?: number;
 };
@@ -110,7 +107,6 @@ export type JobOptions = JobTime &
      * this key has not been claimed yet, it gets the new data and `name`, and no job is added.
      * Otherwise the new job waits until the earlier one has ended. When the new job starts, it
      * replaces the key's failed job. At most 236 bytes. Cannot be combined with `id` or `group`.
-     * Requires feature level 8.
      */
     readonly coalesce?: string;
     /**
@@ -147,7 +143,7 @@ export const jobOptions: readonly (keyof JobOptions)[] = [
 
 /**
  * @internal The JSON value stored in a job's key. The store reads some of these fields too
- * (operations/queues/job-record.ts). Workers at feature level 2 preserve unknown fields.
+ * (operations/queues/job-record.ts). Workers preserve unknown fields.
  */
 export type JobRecord = {
   readonly id: string;
@@ -187,10 +183,7 @@ export type JobRecord = {
   readonly overlap?: "skip" | "wait" | typeof successorMark | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
-  /**
-   * The producer's trace context. It is stored only at feature level 4 and above. See
-   * job-tracing.ts.
-   */
+  /** The producer's trace context. See job-tracing.ts. */
   readonly trace?: JobTrace | undefined;
   /** The message of the last error. Present only in failed jobs. */
   readonly error?: string | undefined;
@@ -515,7 +508,7 @@ const runAtOf = (time: DueTime): number | undefined => ("runAt" in time ? time.r
 
 /**
  * @internal Spread this object into a step to make it use the store's "real" time, which includes
- * downtime. Below feature level 3, a step that also has a `clock` falls back to cluster time.
+ * downtime.
  */
 export const inRealTime = { time: "real" } as const;
 
@@ -590,40 +583,6 @@ export function enqueueAgain(
 /** @internal */
 export const deleteId = (keys: QueueKeys, { id, keepIdMs }: JobRecord): AnyTxnStep[] =>
   keepIdMs === undefined ? [] : [{ delete: keys.id + id }];
-
-/**
- * @internal Returns a `take` step that changes nothing. A transaction that includes this step fails
- * if the cluster is below feature level 3.
- */
-export const needsLevel3 = ({ waiting, clock, running }: QueueKeys): AnyTxnStep => ({
-  take: waiting,
-  clock,
-  into: running,
-  limit: 0,
-  label: "",
-});
-
-/** @internal Returns a no-op `take` step that makes its transaction fail below feature level 4. */
-export const needsLevel4 = (keys: QueueKeys): AnyTxnStep => ({
-  ...needsLevel3(keys),
-  ranked: keys.ranked,
-  withGroups: true,
-});
-
-/**
- * @internal Returns a no-op `take` step. A transaction that includes this step fails unless the
- * cluster is at feature level 5 or higher.
- */
-export const needsLevel5 = (keys: QueueKeys): AnyTxnStep => ({
-  ...needsLevel4(keys),
-  suspects: { crashes: 1, jobs: 0 },
-});
-
-/** @internal Like `needsLevel5`, but for feature level 6. */
-export const needsLevel6 = (keys: QueueKeys): AnyTxnStep => ({
-  ...needsLevel4(keys),
-  needsLevel6: true,
-});
 
 /**
  * @internal Returns the result of a write, or null if it was rejected because the store is full.

@@ -1,6 +1,6 @@
 /**
  * Makes sure that delayed jobs still run at their `runAt` time after the system clocks are set back
- * or corrected (feature level 4).
+ * or corrected.
  *
  * A job's key holds its due time as measured by the store's real-time clock (store/time/clock.ts).
  * Unlike wall-clock time, the real-time clock never goes backward. After the system clocks are
@@ -13,7 +13,6 @@ import { parseWaiting, timeOfStamp } from "../../operations/queues/queue-keys.ts
 import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";
-import { readTimeWithShifts } from "./older-levels.ts";
 import { queuedRanges } from "./queue-time.ts";
 
 /** Clock shifts up to this many milliseconds are treated as drift and ignored. */
@@ -32,9 +31,9 @@ export async function realignDelayedJobs(
   keys: QueueKeys,
   checkedAt: number,
 ): Promise<number> {
-  const time = await readTimeWithShifts(root);
-  const shiftedMs = time?.shiftedMs;
-  if (time === null || shiftedMs === undefined || isNear(shiftedMs, checkedAt)) return checkedAt;
+  const time = await root.readTime({}, { withShifts: true });
+  const { shiftedMs } = time;
+  if (shiftedMs === undefined || isNear(shiftedMs, checkedAt)) return checkedAt;
   const mark = await root.get(keys.moments);
   if (mark !== null && isNear(shiftedMs, Number(mark.text()))) return Number(mark.text());
   let isLong = false;

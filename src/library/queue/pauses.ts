@@ -1,7 +1,7 @@
 /**
  * Pauses and resumes queues and groups. A pause is a key that the "take" step checks. A pause with
- * an end time is the same key with a TTL, so it ends without any client, survives restarts and
- * restores, and is obeyed by the workers of every release.
+ * an end time is the same key with a TTL, so it ends without any client, and survives restarts and
+ * restores.
  */
 
 import { storeLimits } from "../../operations/limits.ts";
@@ -11,16 +11,10 @@ import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import type { Entry } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
+import { atFloorLevel } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
 import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
-import {
-  attemptLimit,
-  needsLevel3,
-  needsLevel5,
-  needsLevel6,
-  type QueueCalls,
-  type QueueKeys,
-} from "./jobs.ts";
+import { attemptLimit, type QueueCalls, type QueueKeys } from "./jobs.ts";
 
 /** Options for `pause`. */
 export type PauseOptions = GroupSelector &
@@ -68,7 +62,7 @@ export async function pause(
   const call = "pause";
   checkOptions(options, ["group", "forMs", ...callOptions], call);
   const group = checkPausedGroup(options, call);
-  const limits = limitsIn(options);
+  const limits = { ...limitsIn(options), ...atFloorLevel };
   // An undefined `forMs` is rejected, because it would turn a short pause into an endless one.
   if ("forMs" in options) {
     const forMs = checkDelay(options.forMs!, { call, name: "forMs" });
@@ -76,8 +70,7 @@ export async function pause(
     return await extendPause(calls, keys, { group, ttlMs }, limits);
   }
   const steps = [{ put: pauseKeyOf(keys, group), value: "" }, signalStep(keys, { isPaused: true })];
-  const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
-  await calls.root.txn({ do: steps, else: [guard] }, limits);
+  await calls.root.txn({ do: steps }, limits);
 }
 
 /** Makes a pause last for at least `ttlMs` from now. */
@@ -90,8 +83,6 @@ async function extendPause(
   const { root } = calls;
   const key = pauseKeyOf(keys, group);
   const steps = [{ put: key, value: "", ttlMs }, signalStep(keys, { isPaused: true })];
-  // Below feature level 6, nothing would wake the workers when a group's pause ends.
-  const guard = group === undefined ? needsLevel3(keys) : needsLevel6(keys);
   const mayRepeat = attemptLimit(calls, limits);
   let [entry, { unixMs }] = await Promise.all([root.get(key, limits), root.readTime(limits)]);
   // The end is fixed now. If many handlers ask for the same pause at once, the first write then
@@ -99,7 +90,7 @@ async function extendPause(
   const endsAt = unixMs + ttlMs;
   for (let attempts = 0; entry === null || (entry.expiresAt ?? endsAt) < endsAt; ) {
     const isUnchanged = { key, revision: entry?.revision ?? 0 };
-    if ((await root.txn({ if: [isUnchanged], do: steps, else: [guard] }, limits)).succeeded) return;
+    if ((await root.txn({ if: [isUnchanged], do: steps }, limits)).succeeded) return;
     const earlierEnd = entry?.expiresAt ?? 0;
     entry = await root.get(key, limits);
     // Losing to a call that has extended the pause is progress, so it does not count as an attempt.
@@ -121,7 +112,6 @@ export async function resume(
   // Workers watch the queue's pause key, but not the pause keys of its groups. Resuming a group
   // therefore has to wake the workers explicitly.
   const wake = group === undefined ? [] : [{ put: keys.wake, value: "" }];
-  const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
   const steps = [{ delete: pauseKeyOf(keys, group) }, ...wake];
-  await root.txn({ do: steps, else: [guard] }, limitsIn(options));
+  await root.txn({ do: steps }, limitsIn(options));
 }

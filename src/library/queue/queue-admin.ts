@@ -3,15 +3,11 @@
  * `Queue` and the `client queue` command.
  */
 
-import { ifSupported } from "../../connection/features.ts";
 import {
   keyAfterQueue,
   parseQueueKey,
-  parseTurn,
   prefixOfRank,
   queuesPrefix,
-  readyPrefix,
-  turnPrefix,
 } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
@@ -29,7 +25,6 @@ import { atOneRevision } from "../reads.ts";
 import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
 import { dueOfQueued } from "./job-types.ts";
 import { countCompleted, presentRevision, type QueueCalls, type QueueKeys } from "./jobs.ts";
-import { readQueueTime } from "./older-levels.ts";
 import { readPause } from "./pauses.ts";
 import { readGroup } from "./queue-groups.ts";
 import {
@@ -39,7 +34,7 @@ import {
   findBlocker,
   type QueueLimits,
 } from "./queue-limits.ts";
-import { msUntil, type QueueTime, queuedRanges } from "./queue-time.ts";
+import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
 
 /** The number of jobs in each state, counted at a single point in time. */
 export type QueueCounts = {
@@ -117,21 +112,13 @@ export async function countJobs(
     const { waiting, delayed, running, failed } = await readGroup(boat, keys, group, options);
     return { waiting, delayed, running, failed };
   }
-  // The counts do not depend on wall-clock time, so a dummy clock is enough.
-  const calls = { root: boat, unixMs: () => 0 };
-  return (await atOneRevision({}, () => readCounts(calls, keys, keys.failed, options))).counts;
+  return (await atOneRevision({}, () => readCounts(boat, keys, keys.failed, options))).counts;
 }
 
 /** The result leaves out the expired jobs under `prefix`. */
-async function readCounts(
-  calls: QueueCalls,
-  keys: QueueKeys,
-  prefix: string,
-  options: CallOptions,
-) {
-  const boat = calls.root;
+async function readCounts(boat: KeyCalls, keys: QueueKeys, prefix: string, options: CallOptions) {
   const at = await presentRevision(boat, prefix, options);
-  const now = await readQueueTime(calls, keys, options);
+  const now = await readQueueTime(boat, keys, options);
   const count = async (...ranges: Range[]): Promise<number> => {
     const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
     return counts.reduce((sum, one) => sum + one);
@@ -174,20 +161,22 @@ export async function explainQueue(
 ): Promise<ExplainedQueue> {
   checkOptions(options, callOptions, "summary");
   return await atOneRevision({}, async () => {
-    const { counts, at, now } = await readCounts(calls, keys, keys.all, options);
     const { root } = calls;
+    const { counts, at, now } = await readCounts(root, keys, keys.all, options);
     const read = { ...options, at };
     const query = { topic: "groups", prefix: encodeKey(keys.all), limit: 1 } as const;
-    const groups = counts.waiting === 0 ? null : await ifSupported(root.queryQueue(query, options));
+    const groups = counts.waiting === 0 ? null : await root.queryQueue(query, options);
     const [completed, pause, stored, oldestWaitingMs] = await Promise.all([
       countCompleted(root, keys, read),
       readPause(root, keys, undefined, read),
       root.get(keys.limits, read),
-      counts.waiting === 0 ? 0 : oldestWaiting(root, { keys, now, groups }, read),
+      groups === null ? 0 : oldestWaiting(root, { keys, now, groups }, read),
     ]);
     const limits = decodeLimits(stored?.bytes);
-    const queue = { ...counts, ...pause, keys, limits, now, groups };
-    const cause = await findBlocker(root, queue, read);
+    const cause =
+      groups === null
+        ? undefined
+        : await findBlocker(root, { ...counts, ...pause, keys, limits, now, groups }, read);
     return {
       ...counts,
       completed,
@@ -208,37 +197,23 @@ export const readTotals = async (root: KeyCalls, keys: QueueKeys): Promise<Queue
 export const readCrashes = async (root: KeyCalls, keys: QueueKeys): Promise<number> =>
   decodeCrashes((await root.get(keys.crashes))?.bytes);
 
-/**
- * The number of groups that are sampled to estimate `oldestWaitingMs`. Sampling is only needed on
- * nodes that do not support feature level 5. Two samples of this size are taken: one from the
- * groups that can start a job, and one from the groups that are at their running limit.
- */
-const sampledGroupsMax = 8;
-
 async function oldestWaiting(
   root: KeyCalls,
   {
     keys,
     now,
     groups,
-  }: { readonly keys: QueueKeys; readonly now: QueueTime; readonly groups: GroupsReply | null },
+  }: { readonly keys: QueueKeys; readonly now: QueueTime; readonly groups: GroupsReply },
   at: ReadOptions,
 ): Promise<number> {
   const edge = async (range: Range, reverse = false): Promise<string | undefined> =>
     (await root.list(range, { ...at, limit: 1, keysOnly: true, reverse }))[0]?.key;
-  const firstsOfGroups = async (prefix: string): Promise<(string | undefined)[]> => {
-    const turns = await root.list({ prefix }, { ...at, limit: sampledGroupsMax, keysOnly: true });
-    const groups = turns.flatMap(({ key }) => parseTurn(key.slice(keys.turns.length))?.group ?? []);
-    return await Promise.all(groups.map((group) => edge({ prefix: readyPrefix(keys, group) })));
-  };
   const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
   const firsts = await Promise.all([
     ...[...plain, ready, unsorted, groupedUnsorted].map((range) => edge(range)),
     edge(ready, true).then((key) => key && edge({ prefix: prefixOfRank(keys, key) })),
-    groups === null ? firstsOfGroups(turnPrefix(keys, "open")) : [],
-    groups === null ? firstsOfGroups(turnPrefix(keys, "full")) : [],
   ]);
-  // Skip due times of 0, which workers at feature level 2 assign when they requeue a job.
-  const dues = firsts.flat().flatMap((key) => (key && dueOfQueued(keys, key)) || []);
-  return Math.max(groups?.oldestWaitingMs ?? 0, ...dues.map((due) => -msUntil(due, now)));
+  // Skip due times of 0, which workers at feature level 2 assigned when they requeued a job.
+  const dues = firsts.flatMap((key) => (key && dueOfQueued(keys, key)) || []);
+  return Math.max(groups.oldestWaitingMs, ...dues.map((due) => -msUntil(due, now)));
 }

@@ -4,11 +4,10 @@ import { formatBytes } from "../../base/byte-size.ts";
 import { type Advice, formatAdvice } from "../../base/command-line.ts";
 import { withFlags } from "../../base/data-flag.ts";
 import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
-import { ifSupported } from "../../connection/features.ts";
 import { storeLimits } from "../../operations/limits.ts";
 import { parseGroup, queuesPrefix } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
-import { type GroupCounts, totalBytes } from "../../operations/queues/queue-operations.ts";
+import { totalBytes } from "../../operations/queues/queue-operations.ts";
 import { explainUsage } from "../../operations/queues/queue-usage.ts";
 import { checkCount, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
@@ -31,11 +30,8 @@ export type GroupInfo = {
   readonly isPaused: boolean;
   /** When the group's pause ends, in Unix milliseconds. Present only for a pause with `forMs`. */
   readonly pausedUntil?: number;
-  /**
-   * The size of the group's jobs in all states, as the `bytesPerGroup` limit counts it. Missing if
-   * the node runs an earlier release.
-   */
-  readonly bytes?: number;
+  /** The size of the group's jobs in all states, as the `bytesPerGroup` limit counts it. */
+  readonly bytes: number;
 };
 
 /** Options for `groups`. */
@@ -70,21 +66,15 @@ async function withEndOfPause(
     : info;
 }
 
-/** Reads groups with their sizes, or without them if the node runs an earlier release. */
+/** Reads groups with their sizes. */
 async function queryGroups(
   root: KeyCalls,
   query: Omit<Query<"groups">, "topic">,
   options: CallOptions,
   topic: "sized-groups" | "largest-groups" = "sized-groups",
 ): Promise<GroupInfo[]> {
-  const withName = (counts: GroupCounts): GroupInfo => ({
-    ...counts,
-    group: parseGroup(decodeKey(counts.group)),
-  });
-  const sized = await ifSupported(root.queryQueue({ ...query, topic }, options));
-  if (sized === null)
-    return (await root.queryQueue({ ...query, topic: "groups" }, options)).items.map(withName);
-  return sized.items.map(withName);
+  const { items } = await root.queryQueue({ ...query, topic }, options);
+  return items.map((counts) => ({ ...counts, group: parseGroup(decodeKey(counts.group)) }));
 }
 
 /** @internal Returns the counts for one group. They are all zero if the group has no jobs. */
@@ -97,7 +87,7 @@ export async function readGroup(
   const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
   const [info] = await queryGroups(root, query, options);
   if (info !== undefined) return await withEndOfPause(root, keys, info, options);
-  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, group };
+  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, bytes: 0, group };
 }
 
 /** @internal */
@@ -108,11 +98,11 @@ export type QueueSpace = ReturnType<typeof explainUsage> & {
 
 /**
  * @internal Returns the space usage of the largest queue under the key prefix `prefix`. Returns
- * null if there is no such queue or the node's release is too old.
+ * null if there is no such queue.
  */
 export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<QueueSpace | null> {
   const query = { topic: "usage", prefix: encodeKey(prefix), limit: 1 } as const;
-  const usage = (await ifSupported(root.queryQueue(query, {})))?.items[0];
+  const usage = (await root.queryQueue(query, {})).items[0];
   if (usage === undefined) return null;
   const queue = decodeKey(usage.queue);
   const keys = keysOfQueue(queue);

@@ -3,12 +3,7 @@
  * themselves are enforced by the store (store/queues/take-jobs.ts).
  */
 
-import {
-  rateKey,
-  timeOfStamp,
-  turnPrefix,
-  windowOfKey,
-} from "../../operations/queues/queue-keys.ts";
+import { rateKey, timeOfStamp, windowOfKey } from "../../operations/queues/queue-keys.ts";
 import {
   decodeLimits,
   groupSizeMax,
@@ -31,9 +26,9 @@ import { type CallOptions, callOptions, limitsIn, type ReadOptions } from "../ca
 import { encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
-import type { AnyTxnStep } from "../transaction.ts";
+import { type AnyTxnStep, atFloorLevel } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
-import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import type { QueueCalls, QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
@@ -114,7 +109,7 @@ export async function setLimits(
   checkOptions(options, ["merge", ...callOptions], call);
   const { merge = true, ...rest } = options;
   if (!checkFlag(merge, { call, name: "merge" })) {
-    await calls.root.txn(writeOf(keys, value), rest);
+    await calls.root.txn({ do: writeSteps(keys, value) }, { ...rest, ...atFloorLevel });
     return;
   }
   const given = Object.entries(limits).filter(([, limit]) => limit !== undefined);
@@ -143,22 +138,20 @@ export async function mergeLimits(
     const merged = checkLimits({ ...decodeLimits(entry?.bytes), ...changes });
     // Values are compared, so that instances that start with the same call do not keep conflicting.
     const isUnchanged = entry === null ? { key, exists: false } : { key, value: entry.bytes };
-    const { succeeded } = await root.txn({ if: [isUnchanged], ...writeOf(keys, merged) }, options);
-    if (succeeded) return merged;
+    const change = { if: [isUnchanged], do: writeSteps(keys, merged) };
+    if ((await root.txn(change, { ...options, ...atFloorLevel })).succeeded) return merged;
   }
   throw argumentError("other clients keep changing the limits; try again", "setLimits", "conflict");
 }
 
-/** Returns the transaction that replaces a queue's limits. */
-function writeOf(keys: QueueKeys, value: QueueLimits): Record<"do" | "else", AnyTxnStep[]> {
+/** Returns the steps that replace a queue's limits. */
+function writeSteps(keys: QueueKeys, value: QueueLimits): AnyTxnStep[] {
   const change =
     Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
   // When a rate limit is set, make workers requeue their prefetched jobs. Those jobs were not
   // counted against the limit, so the queue could exceed the limit if the workers started them.
   const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
-  const olderGuard = value.waitingPerGroup === undefined ? needsLevel4 : needsLevel5;
-  const guard = value.bytesPerGroup === undefined ? olderGuard(keys) : needsLevel6(keys);
-  return { do: [change, { put: keys.wake, value: "" }, ...signal], else: [guard] };
+  return [change, { put: keys.wake, value: "" }, ...signal];
 }
 
 /** @internal */
@@ -171,7 +164,7 @@ export async function readLimits(
   return decodeLimits((await root.get(keys.limits, options))?.bytes);
 }
 
-/** Describes a queue, using the data that `summary` has already read. */
+/** Describes a queue that has waiting jobs, using the data that `summary` has already read. */
 type QueueState = {
   readonly keys: QueueKeys;
   readonly limits: QueueLimits;
@@ -179,16 +172,13 @@ type QueueState = {
   readonly waiting: number;
   readonly running: number;
   readonly now: QueueTime;
-  /**
-   * The node's report on the queue's groups. Null if the node runs an earlier release. Those
-   * releases do not provide this report, and keep their index of groups in store keys instead.
-   */
-  readonly groups: GroupsReply | null;
+  /** The node's report on the queue's groups. */
+  readonly groups: GroupsReply;
 };
 
 /**
- * @internal Returns the reason why the waiting jobs are blocked, or undefined if no job is waiting
- * or one can start. Every report to a user takes its answer from this function, which needs no write
+ * @internal Returns the reason why the waiting jobs are blocked, or undefined if one can
+ * start. Every report to a user takes its answer from this function, which needs no write
  * access. The `blockedBy` in the reply to a "take" only tells that worker when to ask again.
  */
 export async function findBlocker(
@@ -196,8 +186,7 @@ export async function findBlocker(
   queue: QueueState,
   at: ReadOptions,
 ): Promise<BlockCause | undefined> {
-  const { keys, limits, isPaused, waiting, running, now, groups } = queue;
-  if (waiting === 0) return undefined;
+  const { keys, limits, isPaused, running, now, groups } = queue;
   if (isPaused) return "queue-pause";
   const hasKey = async (...ranges: Range[]): Promise<boolean> => {
     const first = { ...at, limit: 1, keysOnly: true };
@@ -205,17 +194,14 @@ export async function findBlocker(
     return pages.some((page) => page.length > 0);
   };
   const leased = (prefix: string): Range => ({ prefix, from: prefix + formatDue(now.cluster + 1) });
-  const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
+  const { plain, ready, unsorted } = queuedRanges(keys, now);
   const [fullWindows, hasLease, hasFreeJob, clock] = await Promise.all([
     listFullWindows(root, queue, at),
     hasKey(leased(keys.running), leased(keys.groupedRunning)),
-    groups === null
-      ? hasKey(...plain, ready, unsorted, groupedUnsorted, { prefix: turnPrefix(keys, "open") })
-      : groups.open > 0 || hasKey(...plain, ready, unsorted),
+    groups.open > 0 || hasKey(...plain, ready, unsorted),
     root.get(keys.clock, at),
   ]);
-  if (!hasFreeJob && groups !== null && groups.paused > 0 && groups.full === 0)
-    return "group-pause";
+  if (!hasFreeJob && groups.paused > 0 && groups.full === 0) return "group-pause";
   if (fullWindows.length > 0)
     return fullWindows.includes(rateKey(keys)) ? "queue-rate" : "worker-rate";
   // Every job start writes the clock key, so that key holds the time of the last start.
@@ -234,11 +220,10 @@ export async function findBlocker(
  */
 async function explainHeldGroups(
   root: KeyCalls,
-  { keys, limits: { runningPerGroup }, waiting, running, groups }: QueueState,
+  { keys, limits: { runningPerGroup }, waiting, running }: QueueState,
   options: CallOptions,
 ): Promise<BlockCause> {
   if (runningPerGroup === undefined || running < runningPerGroup) return "earlier-job";
-  if (groups === null) return "group-running-or-earlier-job";
   const query = { topic: "groups", prefix: encodeKey(keys.all), limit: listedGroupsMax } as const;
   const { items } = await root.queryQueue(query, options);
   if (items.reduce((sum, group) => sum + group.waiting, 0) >= waiting) return "group-running";

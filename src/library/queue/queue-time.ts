@@ -1,10 +1,12 @@
 /**
- * Determines which of a queue's keys are due. From feature level 3, the due times in one queue can
+ * Determines which of a queue's keys are due. The due times in one queue can
  * use two different clocks (store/schedule.ts). Cluster time pauses while there is no leader,
  * whereas the store's real-time clock also counts downtime.
  */
 import { realTimeMin } from "../../operations/clock-operations.ts";
 import { formatDue, rankedLater, rankedReady } from "../../operations/queues/timed-steps.ts";
+import type { CallOptions } from "../calls.ts";
+import type { KeyCalls } from "../key-calls.ts";
 import type { QueueKeys } from "./jobs.ts";
 
 /**
@@ -12,6 +14,23 @@ import type { QueueKeys } from "./jobs.ts";
  * on the store's real-time clock, and as wall-clock time.
  */
 export type QueueTime = Readonly<Record<"cluster" | "realTime" | "unixMs", number>>;
+
+/**
+ * @internal Reads the current time on each of the queue's clocks. Call this function after reading
+ * the job keys. If the time were read first, a job added between the two reads could look delayed
+ * despite having no delay.
+ */
+export async function readQueueTime(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<QueueTime> {
+  const [cluster, time] = await Promise.all([
+    root.readClock(keys.clock, options),
+    root.readTime(options),
+  ]);
+  return { cluster, ...time };
+}
 
 /**
  * @internal Returns the milliseconds until a due time, which may be in cluster time or on the

@@ -64,10 +64,7 @@ import { Worker } from "./worker/worker.ts";
 /** Options for `retry` and `discard`. */
 export type FailedSelection = BulkOptions;
 
-/**
- * A job queue, returned by `boat.queue(name)`. Job data and results are stored as JSON. Requires
- * feature level 2.
- */
+/** A job queue, returned by `boat.queue(name)`. Job data and results are stored as JSON. */
 export class Queue<Data = unknown, Result = unknown> {
   /** The queue name, including the namespace prefix. */
   readonly name: string;
@@ -177,20 +174,17 @@ export class Queue<Data = unknown, Result = unknown> {
   /**
    * Cancels a waiting, delayed or running job, and returns whether there was such a job. If the job
    * is running, its `signal` is aborted and its writes through `tx` are discarded. The ID can be
-   * reused afterwards. Requires feature level 3.
+   * reused afterwards.
    */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Cancels all jobs that match the selector and returns the number of jobs canceled. The call
-   * works in batches and is not atomic. Jobs added during the call are not affected. Requires
-   * feature level 5.
+   * works in batches and is not atomic. Jobs added during the call are not affected.
    */
-  // `Unused` is always `never` in a call. The compiler erases type parameters when it compares a
-  // function with overloads, so a mock that implements only the form with an ID still compiles.
-  cancel<Unused extends never = never>(
-    selector: JobSelector<"waiting" | "delayed" | "running"> | Unused,
+  cancel(
+    selector: JobSelector<"waiting" | "delayed" | "running">,
     options?: BulkOptions,
-  ): Promise<number | Unused>;
+  ): Promise<number>;
   // Repeated, because `Parameters`, `ReturnType` and generic wrappers use the last overload.
   /** Cancels one job, and returns whether there was such a job. */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
@@ -212,7 +206,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * jobs deleted. The call works in batches, and aborts the `signal` of any running job.
    *
    * Workers and producers can keep running: a job added after the last batch creates the queue
-   * again. Requires feature level 5.
+   * again.
    */
   remove(options: BulkOptions = {}): Promise<number> {
     return removeQueue(this.#oneStore, this.#keys, options);
@@ -220,7 +214,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Changes a job's earliest start time. Returns false if the job does not exist or its handler has
-   * already started. Requires feature level 3.
+   * already started.
    */
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
     const host = this.#host;
@@ -230,8 +224,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Pauses the queue, or one `group`, so that workers start no more of its jobs until `resume` is
-   * called or `forMs` has passed. Running jobs continue, and new jobs can still be added. Requires
-   * feature level 3, level 5 with `group`, or level 6 with both `group` and `forMs`.
+   * called or `forMs` has passed. Running jobs continue, and new jobs can still be added.
    */
   pause(options: PauseOptions = {}): Promise<void> {
     return pause(this.#host, this.#keys, options);
@@ -250,8 +243,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * removes a limit. With `merge: false`, the given limits replace all others.
    *
    * Jobs that are held back by a limit stay in the "waiting" state. Lowering a limit does not
-   * interrupt running jobs. Requires feature level 4, level 5 with `waitingPerGroup`, or level 6
-   * with `bytesPerGroup`.
+   * interrupt running jobs.
    */
   setLimits(limits: LimitChanges, options: SetLimitsOptions = {}): Promise<void> {
     return setLimits(this.#host, this.#keys, limits, options).then(() =>
@@ -270,7 +262,7 @@ export class Queue<Data = unknown, Result = unknown> {
    *
    * Workers add one job for each scheduled run. If several runs were missed while no worker was
    * running, a single job is added for all the missed runs. By default, at most one job waits, and
-   * it starts after the previous one has finished. Requires feature level 3.
+   * it starts after the previous one has finished.
    */
   repeat(
     name: string,
@@ -301,7 +293,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Returns the groups that are paused or have jobs, largest backlog first. Completed jobs count
-   * only if `bytesPerGroup` is set. Requires feature level 5.
+   * only if `bytesPerGroup` is set.
    */
   groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
     return listGroups(this.#host.root, this.#keys, options);

@@ -12,7 +12,6 @@
  */
 
 import { describeValue } from "../../base/describe-value.ts";
-import { ifSupported } from "../../connection/features.ts";
 import { groupOf } from "../../operations/queues/job-record.ts";
 import {
   groupOfSchedule,
@@ -30,7 +29,12 @@ import type { KeyCalls } from "../key-calls.ts";
 import type { Host } from "../recipes/host.ts";
 import { notReserved, type Reservable, reserve } from "../recipes/reservations.ts";
 import type { JobTrace } from "../tracing.ts";
-import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../transaction.ts";
+import {
+  type AnyTxnResult,
+  type AnyTxnStep,
+  atFloorLevel,
+  type TxnCondition,
+} from "../transaction.ts";
 import { bullmqJobOptions } from "./bullmq-options.ts";
 import { signalStep } from "./job-changes.ts";
 import { findJob } from "./job-lookup.ts";
@@ -46,8 +50,6 @@ import {
   type JobRecord,
   type JobRules,
   nameOf,
-  needsLevel3,
-  needsLevel4,
   type Producer,
   type QueueCalls,
   type QueueKeys,
@@ -82,8 +84,7 @@ export type RepeatOptions = ScheduleTiming &
     /**
      * How to handle overlapping runs. Default: "wait". With a `group`, or a schedule name above 246
      * bytes, "wait" adds no job while the previous one is waiting or delayed, but the next job can
-     * start while the previous one runs, and "skip" is not available. "wait" and "skip" require
-     * feature level 4.
+     * start while the previous one runs, and "skip" is not available.
      */
     readonly overlap?: Overlap;
   };
@@ -224,16 +225,9 @@ export async function setSchedule(
 ): Promise<{ changed: boolean; nextAt: number | null }> {
   const { host, keys } = producer;
   const definition = checkSchedule(producer, schedule, options);
-  return await traceAdd({ keys, operation: "create", name: options.name }, async (trace) => {
-    const write = (one: Definition) =>
-      writeWithRetries(host, keys, { ...one, trace }, limitsIn(options));
-    if (options.overlap !== undefined) return await write(definition);
-    // Below feature level 4, the store cannot keep runs apart, so the default is "allow".
-    return (
-      (await ifSupported(write(definition))) ??
-      (await write(checkSchedule(producer, schedule, { ...options, overlap: "allow" })))
-    );
-  });
+  return await traceAdd({ keys, operation: "create", name: options.name }, (trace) =>
+    writeWithRetries(host, keys, { ...definition, trace }, limitsIn(options)),
+  );
 }
 
 type NewSchedule = Pick<ScheduleRecord, "data" | "nextAt" | "lastAt"> & {
@@ -353,15 +347,15 @@ async function writeSchedule(
   const change = {
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
-      ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
+      ...steps.with(-1, withTrace(steps.at(-1)!, trace)),
       // Release the reservation in the same commit that signals the workers, so that they do not
       // wake up to find the schedule still reserved.
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
     ],
-    else: [groupOf(rules) === undefined ? needsLevel3(keys) : needsLevel4(keys)],
   };
-  return (await root.txn(change, limits)).succeeded ? { changed: true, nextAt } : null;
+  const { succeeded } = await root.txn(change, { ...limits, ...atFloorLevel });
+  return succeeded ? { changed: true, nextAt } : null;
 }
 
 /** @internal Returns a queue's schedules, sorted by name. */

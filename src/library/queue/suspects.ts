@@ -3,7 +3,6 @@
  * and `client queue show`.
  */
 import { pluralize } from "../../base/plural.ts";
-import { ifSupported } from "../../connection/features.ts";
 import { decodeKey, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 
@@ -23,14 +22,10 @@ export const noSuspects: Suspects = { jobs: [], total: 0 };
 
 const listedJobsMax = 5;
 
-/**
- * @internal Lists the suspects in the queues under a key prefix. Returns no jobs if the node's
- * release is too old to know them.
- */
+/** @internal Lists the suspects in the queues under a key prefix. */
 export async function listSuspects(root: KeyCalls, prefix: string): Promise<Suspects> {
   const query = { topic: "suspects", prefix: encodeKey(prefix), limit: listedJobsMax } as const;
-  const reply = await ifSupported(root.queryQueue(query, {}));
-  if (reply === null) return noSuspects;
+  const reply = await root.queryQueue(query, {});
   const jobs = reply.items.map((item) => ({
     ...item,
     queue: decodeKey(item.queue),

@@ -20,7 +20,6 @@ import {
   type JobOptions,
   jobOptions,
   keysOfQueue,
-  needsLevel3,
   newJob,
   outcomeOfAdd,
   type QueueKeys,
@@ -105,7 +104,7 @@ export class TxJobs {
     this.#transaction.reserve([step], call);
     const part: Part = { kind: "add", keys, id, steps: [step], job, onDuplicate };
     void traceAdd({ keys, operation: "create", id, name: options.name }, async (trace) => {
-      if (trace !== undefined) part.steps = [withTrace(keys, step, trace)];
+      if (trace !== undefined) part.steps = [withTrace(step, trace)];
     });
     this.#parts.push(part);
     this.#added.set(keys.id + id, [...(this.#added.get(keys.id + id) ?? []), part]);
@@ -191,12 +190,12 @@ export class TxJobs {
   steps(): AnyTxnStep[] {
     if (this.#parts.length === 0) return [];
     const cancels = this.#parts.filter((part) => part.kind === "cancel" && part.steps.length > 0);
-    const first = [...new Map(cancels.map(({ keys }) => [keys.name, keys])).values()].flatMap(
+    const first = [...new Map(cancels.map(({ keys }) => [keys.name, keys])).values()].map(
       (keys) => {
         const running = cancels.filter(
           (part) => part.kind === "cancel" && part.isRunning && part.keys.name === keys.name,
         );
-        return [needsLevel3(keys), signalStep(keys, { cancelled: running.map(({ id }) => id) })];
+        return signalStep(keys, { cancelled: running.map(({ id }) => id) });
       },
     );
     return [...first, ...this.#parts.flatMap(({ steps }) => steps)].map(markAbsolute);

@@ -5,7 +5,6 @@
  * committed now. That time comes from the store's clock, because the caller may pass it to `put`.
  * If it came from a local clock that is behind, the key could expire at once.
  */
-import { ifSupported } from "../../connection/features.ts";
 import type { CallOptions } from "../calls.ts";
 import { checkOwnExpiry, type PutOptions } from "../writes.ts";
 import type { Host } from "./host.ts";
@@ -19,8 +18,8 @@ export class ExpiryTimes {
   readonly #options: () => CallOptions;
   /** The times reported so far, so that two reads of the same write are equal. */
   readonly #reported = new WeakMap<OwnExpiry, number>();
-  /** Resolves to the store's time minus `clock.now()`, or to null below feature level 3. */
-  #offsetMs: Promise<number | null> | undefined;
+  /** Resolves to the store's time minus `clock.now()`. */
+  #offsetMs: Promise<number> | undefined;
 
   constructor(host: Host, options: () => CallOptions) {
     this.#host = host;
@@ -36,14 +35,13 @@ export class ExpiryTimes {
       throw error;
     });
     const offsetMs = await this.#offsetMs;
-    if (offsetMs === null) return undefined;
     if (!this.#reported.has(write))
       this.#reported.set(write, Math.round(this.#host.clock.now() + offsetMs) + ttlMs);
     return this.#reported.get(write);
   }
 
-  async #readOffsetMs(): Promise<number | null> {
-    const time = await ifSupported(this.#host.root.readTime(this.#options()));
-    return time === null ? null : time.unixMs - this.#host.clock.now();
+  async #readOffsetMs(): Promise<number> {
+    const time = await this.#host.root.readTime(this.#options());
+    return time.unixMs - this.#host.clock.now();
   }
 }

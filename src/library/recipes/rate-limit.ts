@@ -10,7 +10,6 @@ import { checkedKey } from "../entry.ts";
 import { checkNameType } from "../holdings.ts";
 import { type Admission, checkRate, type Rate } from "../transaction.ts";
 import type { Host } from "./host.ts";
-import { countAtAnyLevel, shorterWindows } from "./older-levels.ts";
 
 /** Options for `rateLimit`. */
 export type RateLimitOptions = Rate & CallOptions;
@@ -31,9 +30,11 @@ const rateLimitOptions: readonly (keyof RateLimitOptions)[] = [
   ...callOptions,
 ];
 
-type Sent = { readonly results: readonly unknown[] };
-
-const resultOf = ({ results }: Sent): RateLimitResult => results[0] as RateLimitResult;
+/**
+ * The separator in `KEY/:window/DURATION`. Old stores kept each window other than the longest in
+ * such a key, which lasts until its window is empty.
+ */
+const shorterWindows = "/:window/";
 
 function keyOf(host: Host, name: string, call: string): string {
   const start = `rate-limit/${host.prefix}`;
@@ -43,22 +44,18 @@ function keyOf(host: Host, name: string, call: string): string {
   return start + name;
 }
 
-/**
- * Validates the arguments. Returns the rate limit's key, and a function that sends a transaction
- * with an "admit" step for that key.
- */
-function prepare(
+/** Validates the arguments, and sends a transaction with one "admit" step. */
+async function admit(
   host: Host,
-  { name, call }: Record<"name" | "call", string>,
+  { name, call, mode }: { readonly name: string; readonly call: string; readonly mode: AdmitMode },
   options: RateLimitOptions,
-) {
+): Promise<RateLimitResult> {
   const key = keyOf(host, name, call);
   checkOptions(options, rateLimitOptions, call);
   const { limit, windowMs, cost } = checkRate(options, call);
-  const limits = limitsIn(options);
-  const send = ({ admit = key, mode }: { admit?: string; mode?: AdmitMode }): Promise<Sent> =>
-    host.root.txn({ do: [{ admit, limit, windowMs, cost, ...(mode && { mode }) }] }, limits);
-  return { key, send };
+  const step = { admit: key, limit, windowMs, cost, mode };
+  const { results } = await host.root.txn({ do: [step] }, limitsIn(options));
+  return results[0] as RateLimitResult;
 }
 
 /** @internal */
@@ -67,17 +64,10 @@ export async function rateLimit(
   name: string,
   options: RateLimitOptions,
 ): Promise<RateLimitResult> {
-  const isLook = options?.cost === 0;
-  const { key, send } = prepare(
-    host,
-    { name, call: "rateLimit" },
-    isLook ? { ...options, cost: 1 } : options,
-  );
-  if (isLook) return resultOf(await send({ mode: "look" }));
-  const { windowMs } = options;
-  const sent = await countAtAnyLevel(host, { key, windowMs }, send);
-  const { allowed, remaining, retryAfterMs, resetMs = windowMs } = resultOf(sent);
-  return { allowed, remaining, retryAfterMs, resetMs };
+  const call = "rateLimit";
+  if (options?.cost === 0)
+    return await admit(host, { name, call, mode: "look" }, { ...options, cost: 1 });
+  return await admit(host, { name, call, mode: "count" }, options);
 }
 
 /** @internal */
@@ -86,8 +76,7 @@ export async function refundRateLimit(
   name: string,
   options: RateLimitOptions,
 ): Promise<RateLimitResult> {
-  const { send } = prepare(host, { name, call: "refundRateLimit" }, options);
-  return resultOf(await send({ mode: "refund" }));
+  return await admit(host, { name, call: "refundRateLimit", mode: "refund" }, options);
 }
 
 /** @internal */

@@ -173,7 +173,7 @@ export async function reserve(
   for (;;) {
     const options = patience.options();
     const result = await host.root.txn(all, options).catch((error: unknown) => {
-      // Reserving can fail, for example if the store is full or at feature level 1. The caller then
+      // Reserving can fail, for example if the store is full. The caller then
       // continues without a reservation. If the failure was due to an unreachable cluster, the
       // caller's next read reports the problem.
       if (error instanceof BoatError) return null;

@@ -238,7 +238,7 @@ export class Tx {
   /**
    * Cancels a job when the transaction commits, like `queue.cancel`. Returns true if the job can be
    * canceled, meaning that it is waiting, delayed or running. If this result changes before the
-   * commit, the transaction has a conflict and runs again. Requires feature level 3.
+   * commit, the transaction has a conflict and runs again.
    */
   cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
     // This method is deliberately not async. If it were, a failed job lookup in a call that is not

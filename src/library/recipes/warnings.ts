@@ -14,7 +14,6 @@ export type WarningCode =
   | "mirror-failing"
   | "nested-lock"
   | "other-store"
-  | "rate-windows"
   | "result-failing"
   | "session-store"
   | "socket-io-error"

@@ -19,13 +19,13 @@ export type QueueLimits = {
   readonly runningPerGroup?: number;
   /**
    * Maximum number of waiting and delayed jobs in each `group`. Once a group reaches this limit,
-   * adding a job to it fails with the error code "group-full". Requires feature level 5.
+   * adding a job to it fails with the error code "group-full".
    */
   readonly waitingPerGroup?: number;
   /**
    * Maximum size in bytes of each `group`'s jobs in all states, including failed and completed
    * jobs. Adding a job that would exceed it fails with the error code "group-full". A running job
-   * can always finish. Requires feature level 6.
+   * can always finish.
    */
   readonly bytesPerGroup?: number;
   /**

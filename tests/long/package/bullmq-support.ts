@@ -117,15 +117,6 @@ const mover = `import { Queue } from "bullmq";
   console.log(JSON.stringify(result));
   await Promise.all([bull.close(), boat.dispose()]);`;
 
-/** Kills the script of release 0.5.0 when it is about to send a Redis command for the given time. */
-const killer = `import { Redis } from "ioredis";
-  let [command, count] = process.env.KILL_AT?.split(" ") ?? [];
-  const { sendCommand } = Redis.prototype;
-  Redis.prototype.sendCommand = function (sent, ...others) {
-    if (sent.name === command && --count === 0) process.kill(process.pid, "SIGKILL");
-    return sendCommand.call(this, sent, ...others);
-  };`;
-
 export function useServers() {
   const folder = temporaryFolder();
   let valkey: Bun.Subprocess;
@@ -148,7 +139,7 @@ export function useServers() {
         TZ: process.env["TZ"],
         KILL_AT: killAt,
       };
-      const words = ["node", "--import", "../killer.mjs", "move.mjs", name];
+      const words = ["node", "move.mjs", name];
       const child = Bun.spawn(words, { cwd, env, stderr: "pipe" });
       const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
       await child.exited;
@@ -174,7 +165,6 @@ export function useServers() {
     Object.assign(target, { nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile });
     servers.boat = await connect(target);
     servers.redis = new Redis(connection);
-    writeFileSync(join(folder, "killer.mjs"), killer);
     link("", "rusty-boat", "dist/library");
     link("", "ioredis", "node_modules/ioredis");
     link("5", "bullmq", "node_modules/bullmq-5");

@@ -6,7 +6,7 @@
 import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import fc from "fast-check";
-import { buildRelease, readReleasedFile } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { moveQueue } from "../../../src/adapters/bullmq.ts";
 import { connect, SnoozeError } from "../../../src/index.ts";
 import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
@@ -589,52 +589,6 @@ describe.skipIf(isSkipped).each(versions)(
         );
         expect(customers.sort()).toEqual(["invoice 2", "invoice 3", "keyed undefined", "ran 1"]);
       });
-
-    // The script has a schedule on hold, has claimed a batch, or has committed a schedule's job.
-    const killPoints = { 5: ["eval 1", "watch 3"], 6: ["multi 3"] };
-    test.skipIf(lacksHistory).each(killPoints[version])(
-      "a move that the script of 0.5.0 began is finished, after a kill at %s",
-      async (killAt) => {
-        const { bull, queue, move, failUntil } = newQueues();
-        await bull.add("a", 0, { jobId: "broken" });
-        await failUntil(async () => (await bull.getFailedCount()) === 1);
-        await bull.addBulk(
-          [{}, { priority: 2 }, { delay: hourMs }].map((opts, data) => ({ name: "a", data, opts })),
-        );
-        await bull.upsertJobScheduler(
-          "s",
-          { pattern: yearly, tz: "UTC" },
-          { name: "b", data: { n: 1 } },
-        );
-        const [{ next }] = await bull.getJobSchedulers();
-        const [, source] = /```js\n(.*?)```/s.exec(
-          readReleasedFile("f4ce60a5", "docs/guides/bullmq.md"),
-        );
-        await s.runOnNode(version, bull.name, { killAt, source });
-
-        expect((await errorOf(move())).message).toContain("Pass `wrapData: true`");
-        expect((await move({ wrapData: true })).left).toEqual([]);
-        await s.boat.delete({ prefix: "bullmq-move/" });
-        expect((await errorOf(move())).message).toContain("Pass `wrapData: true`");
-        const [waiting, delayed, failed] = await Promise.all(
-          ["waiting", "delayed", "failed"].map(async (state) =>
-            (await queue.list({ state })).map(({ data }) => data),
-          ),
-        );
-        const wrapped = [0, 1, 2, 0].map((data) => ({ name: "a", data }));
-        expect([...waiting, delayed[0], ...failed]).toEqual(wrapped);
-        // The next run is either a job that the script has moved, or still up to the schedule.
-        const [schedule] = await queue.schedules();
-        expect(schedule.data).toEqual({ name: "b", data: { n: 1 } });
-        const hasJob = (await queue.get(`s@${new Date(next).toISOString()}`)) !== null;
-        expect([delayed.length, hasJob || schedule.nextAt === next]).toEqual([
-          hasJob ? 2 : 1,
-          true,
-        ]);
-        const keys = await s.redis.keys(bull.toKey("move:*"));
-        expect(keys.filter((key) => !key.endsWith(":digests"))).toEqual([bull.toKey("move:state")]);
-      },
-    );
 
     if (version === 6) {
       test.skipIf(lacksHistory).each(["ea85b51c", "f4ce60a5"])(

@@ -7,22 +7,13 @@ import { buildRelease, lastRelease, type ReleaseName } from "../../../scripts/sh
 import { type Accepted, findAccepted } from "./accepted.ts";
 import { cronProbes } from "./cron.ts";
 import { exampleProbes, readExamples } from "./examples.ts";
-import { methodProbes } from "./methods.ts";
 import { optionProbes } from "./options.ts";
 import { type Build, compareOutcomes, formatDifference, isRefusal, type Probes } from "./probe.ts";
 import { programProbes } from "./programs.ts";
 import { compareWithSuite } from "./suite.ts";
 import { typeProbes } from "./types.ts";
 
-export const kinds = [
-  "examples",
-  "types",
-  "methods",
-  "programs",
-  "options",
-  "cron",
-  "suite",
-] as const;
+export const kinds = ["examples", "types", "programs", "options", "cron", "suite"] as const;
 export type Kind = (typeof kinds)[number];
 
 export type Comparison = {
@@ -57,7 +48,6 @@ function probesFor(
   return {
     examples: exampleProbes(examples),
     types: typeProbes(tree, examples),
-    methods: methodProbes(join(tree, "dist", "library")),
     programs: programProbes(seeds),
     options: optionProbes(old),
     cron: cronProbes(seeds),

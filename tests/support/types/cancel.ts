@@ -22,4 +22,3 @@ await queue.cancel({ state: "failed" });
 export const wrong: Promise<string> = queue.cancel({ all: true });
 
 export const purge: (selector: JobSelector<"waiting">) => Promise<number> = queue.cancel;
-export const mock: Pick<Queue, "cancel"> = { cancel: async (id: string) => id === "order/7" };

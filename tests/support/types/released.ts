@@ -1,6 +1,5 @@
 /**
- * Valid programs that compile against release 0.3.0 and must keep compiling. `npm run check`
- * compiles this file.
+ * Valid programs that must keep compiling. `npm run check` compiles this file.
  */
 import {
   type Boat,
@@ -33,7 +32,7 @@ await exports.work(async () => {
 // unit test would do.
 const handler: JobHandler<{ year: number }> = async (job) => ({ rows: job.data.year });
 await exports.work(handler);
-handler({ id: "a", data: { year: 2030 }, attempt: 1 }, context);
+handler({ id: "a", data: { year: 2030 }, attempt: 1, isLastAttempt: false, snoozes: 0 }, context);
 await exports.work(handler as Parameters<typeof exports.work>[0]);
 
 await boat.queue<number, { state: "sent" | "bounced" }>("q").work(async () => ({ state: "sent" }));

@@ -137,7 +137,7 @@ describe("the store for express-rate-limit", () => {
     expect(resetTime.getTime()).toBeWithin(ms - 90, ms + 1);
   });
 
-  test.each([2, 8])("it works at feature level %d", async (level) => {
+  test.each([8])("it works at feature level %d", async (level) => {
     await t.restart(atLevel(level));
     const store = storeOf();
     await store.increment("a");

@@ -1,7 +1,7 @@
 /**
  * Tests the spans created for jobs and calls, using the OpenTelemetry SDK and a simulated cluster.
  */
-import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
+import { afterEach, beforeEach, expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import {
   context,
@@ -18,8 +18,6 @@ import {
   TracerProvider,
 } from "@opentelemetry/sdk-trace";
 import { instrument } from "../../../src/adapters/opentelemetry.ts";
-import { featureLevel } from "../../../src/base/ids.ts";
-import { Nodes } from "../../../src/client/nodes.ts";
 import { PermanentError, SnoozeError } from "../../../src/index.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { earlierRelease, useWarnings } from "../library/jobs/support.ts";
@@ -283,20 +281,6 @@ test.each([0, 1])(
   },
 );
 
-test("below feature level 4, jobs are added without trace context, and only the first request is rejected", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
-  const queue = t.boat.queue("q");
-  using rejections = spyOn(Nodes.prototype, "onLevelTooLow");
-  for (const data of [0, 1]) {
-    expect(await requestsOf(() => queue.add(data))).toEqual(["txn"]);
-    expect(rejections).toHaveBeenCalledTimes(1);
-  }
-  await t.other.transact((tx) => tx.add(queue, 2));
-  expect(await storedTraces()).toEqual([undefined, undefined, undefined]);
-  await work();
-  expect(runs()).toEqual(times(3, () => ["process q"]));
-});
-
 test("trace context never pushes a job or a transaction over its size limit [slow]", async () => {
   const queue = t.boat.queue("q");
   await t.boat.transact((tx) => {
@@ -304,7 +288,7 @@ test("trace context never pushes a job or a transaction over its size limit [slo
     tx.add(queue, 0);
   });
   await queue.add("x".repeat(999_930));
-  expect(await storedTraces()).toEqual([undefined, { traceparent: expect.any(String) }]);
+  expect(await storedTraces()).toEqual(times(2, () => ({ traceparent: expect.any(String) })));
 });
 
 test("a transaction that adds a traced job is retried after a conflict and adds the job only once", async () => {

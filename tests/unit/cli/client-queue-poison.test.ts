@@ -1,7 +1,6 @@
 /** Tests how `client queue` and the metrics show suspect jobs, crashes and timed pauses. */
 import { expect, test } from "bun:test";
 import { sampled } from "../../support/harness/sweep.ts";
-import { atLevel } from "../library/jobs/support.ts";
 import { gate, times, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
 
@@ -76,14 +75,10 @@ test("the store remembers a limited number of suspects, and ignores records that
   expect(JSON.parse((await run("show q --json")).stdout).suspects.total).toBe(500);
 });
 
-test.each([
-  [6, "4"],
-  [5, "0"],
-])("at level %d, two dead workers with two jobs each count as %s crashes", async (level, count) => {
-  await t.restart(atLevel(level));
+test("two dead workers with two jobs each count as 4 crashes", async () => {
   await t.boat.queue("q").addMany([{ data: 0 }, { data: 0, group: "g" }]);
   for (const how of ["close", "close", "dispose"]) await endProcess(how, 2);
-  expect(await crashesOf()).toBe(count);
+  expect(await crashesOf()).toBe("4");
   expect((await (await queueCommands(t))("show q")).exit).toBe(0);
 });
 

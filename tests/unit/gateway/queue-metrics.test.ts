@@ -74,11 +74,9 @@ test("a queue's metrics report its limits, which limit is blocking it, and its s
     'rusty_boat_queue_limit_rate_jobs{queue="q"} 9',
     'rusty_boat_queue_limit_rate_window_seconds{queue="q"} 0.5',
     `rusty_boat_queue_skipped_runs_total{queue="q",schedule="single"} ${skipped}`,
-    `rusty_boat_queue_skipped_moments{queue="q",schedule="single"} ${skipped}`,
   ]);
   expect((await metrics().format()).match(/^# TYPE .*skipped.*/gm)).toEqual([
     "# TYPE rusty_boat_queue_skipped_runs_total counter",
-    "# TYPE rusty_boat_queue_skipped_moments gauge",
   ]);
 });
 

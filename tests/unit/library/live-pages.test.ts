@@ -1,17 +1,10 @@
 /** Tests `pages` with `live` while keys are added and deleted during the scan. */
 import { expect, test } from "bun:test";
-import { atLevel } from "./jobs/support.ts";
 import { times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-test.each([
-  [1, false],
-  [1, true],
-  [7, false],
-  [7, true],
-])("at level %d with `reverse: %p`, every lasting key appears once", async (level, reverse) => {
-  await t.restart(atLevel(level));
+test.each([false, true])("with `reverse: %p`, every lasting key appears once", async (reverse) => {
   const keys = times(1100, (at) => `${1000 + at}`);
   await Promise.all([...keys, "1050-", "2050-"].map((key) => t.boat.put(key, "")));
   const seen: string[] = [];

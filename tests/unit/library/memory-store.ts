@@ -33,8 +33,8 @@ export function createMemoryStore({ level = latestLevel, now = () => 0, epoch = 
     return apply({ kind: "request", session, sequence: 1, acknowledged: 0, operation });
   }
 
-  async function send(operation) {
-    const reply = execute(operation);
+  async function send(operation, _options?, how?) {
+    const reply = how?.levelMin > level ? null : execute(operation);
     if (reply === null) throw new BoatError("too low", { code: "level-too-low", applied: "no" });
     return { reply };
   }

@@ -2,10 +2,9 @@
  * Tests rate limits with multiple windows, zero-cost checks, refunds and resets on a simulated
  * cluster.
  */
-import { expect, spyOn, test } from "bun:test";
-import { featureLevel } from "../../../src/base/ids.ts";
+import { expect, test } from "bun:test";
 import { admit, windowsMax } from "../../../src/operations/rate-window.ts";
-import { errorOf, useBench } from "./recipe-support.ts";
+import { useBench } from "./recipe-support.ts";
 
 const t = useBench();
 const burst = { limit: 2, windowMs: 200 };
@@ -57,28 +56,17 @@ test("cost 0 consumes nothing, a refund undoes the newest calls, and `resetMs` i
   expect(await t.boat.count()).toBe(0);
 });
 
-test("at feature level 2, a process keeps its windows separate, and warns once", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(2)) });
-  const warnings = spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  let allowed = 0;
-  for (let round = 0; round < 8; round++) {
-    if ((await t.boat.rateLimit("login", hourly)).allowed) allowed += 1;
-    expect((await t.boat.rateLimit("login", burst)).resetMs).toBe(200);
-    if (round < 7) await t.cluster.advance(300);
-  }
-  const texts = warnings.mock.calls.map(([text]) => String(text));
-  warnings.mockRestore();
-  expect([allowed, texts]).toEqual([5, [expect.stringContaining("windows of 3600000 and 200 ms")]]);
-  expect((await errorOf(t.boat.refundRateLimit("login", hourly))).code).toBe("level-too-low");
-  await t.boat.resetRateLimit("login");
-  expect(await t.boat.count()).toBe(0);
-});
-
 const textAfter = (text: string, { windowMs, level }): string => {
   const stored = { value: new TextEncoder().encode(text), elapsedMs: 10 };
   const { value } = admit({ kind: "admit", key: "k", limit: 9, windowMs, cost: 1 }, stored, level);
   return new TextDecoder().decode(value!);
 };
+
+test("a reset also deletes the keys in which an old store kept the shorter windows", async () => {
+  for (const key of ["login", "login/:window/200"]) await t.boat.put(`rate-limit/${key}`, "0:1");
+  await t.boat.resetRateLimit("login");
+  expect(await t.boat.count()).toBe(0);
+});
 
 test("the stored value omits window lengths below level 3, and its admissions still count after the upgrade", () => {
   expect(textAfter("500:1 0:2", { windowMs: 200, level: 2 })).toBe("10:2 0:1");

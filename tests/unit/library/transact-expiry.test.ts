@@ -1,6 +1,5 @@
 /** Tests the `expiresAt` that a transaction sees for keys that it has written. */
 import { expect, test } from "bun:test";
-import { featureLevel } from "../../../src/base/ids.ts";
 import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
@@ -78,13 +77,4 @@ test("a job's handler can repeat the read of a buffered TTL after an outage", as
     { attempts: 1, ttlMs: 60_000, onError: () => {} },
   );
   expect(await queue.result(id, { timeoutMs: 60_000 })).toBeWithin(hourMs - 1000, hourMs + 1);
-});
-
-test("below feature level 3, a buffered TTL has no expiry time, like a stored one", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(2)) });
-  const entry = await t.boat.transact((tx) => {
-    tx.put("key", "", { ttlMs: hourMs });
-    return tx.get("key");
-  });
-  expect(entry).not.toHaveProperty("expiresAt");
 });

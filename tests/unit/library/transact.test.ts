@@ -1,7 +1,6 @@
 /** Tests `transact` on a simulated cluster. */
 import { expect, test } from "bun:test";
 import type { Tx } from "../../../src/index.ts";
-import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
@@ -10,23 +9,6 @@ async function increment(tx: Tx, key = "n"): Promise<number> {
   const next = ((await tx.get(key))?.json<number>() ?? 0) + 1;
   tx.put(key, next);
   return next;
-}
-
-/**
- * Returns how many times a transaction runs if `change` happens between its first reads and its
- * commit.
- */
-async function runsWith(
-  read: (tx: Tx) => Promise<unknown>,
-  change: () => Promise<unknown>,
-): Promise<number> {
-  let runs = 0;
-  await t.boat.transact(async (tx) => {
-    await read(tx);
-    if (++runs === 1) await change();
-    tx.put("out", "");
-  });
-  return runs;
 }
 
 test("conflicting transactions on one client take turns, so no commit fails and each runs at most twice", async () => {
@@ -220,30 +202,4 @@ test("a callback that hangs while holding a latch does not block other transacti
   const third = t.boat.transact(increment);
   await t.cluster.advance("11s");
   expect([await first, await third]).toEqual([1, 2]);
-});
-
-test("at feature level 1, transactions and mirrors work, and newer features fail with level-too-low", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(firstLevel) });
-  await t.boat.txn({ do: times(200, (at) => ({ put: `k/${at}`, value: "" })) });
-  expect(
-    await runsWith(
-      (tx) => tx.list({ prefix: "k/19" }),
-      () => t.other.delete("k/190"),
-    ),
-  ).toBe(2);
-  expect((await t.boat.namespace("k/").mirror()).size).toBe(199);
-  const queue = t.boat.queue("q");
-  expect(await queue.counts()).toEqual({ waiting: 0, delayed: 0, running: 0, failed: 0 });
-  const calls = [
-    () =>
-      runsWith(
-        (tx) => tx.list({ prefix: "k/" }),
-        async () => undefined,
-      ),
-    () => queue.add(1),
-    () => queue.work(() => undefined),
-    () => t.boat.rateLimit("r", { limit: 1, windowMs: 1000 }),
-  ];
-  for (const call of calls)
-    expect(await errorOf(call)).toMatchObject({ code: "level-too-low", applied: "no" });
 });

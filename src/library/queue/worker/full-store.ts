@@ -1,7 +1,6 @@
 /**
  * Retries the commits of jobs whose writes were rejected because the store is full. These jobs keep
- * their leases and commit once there is space, without running their handlers again. Below feature
- * level 7, a job may have to wait in the same way to be requeued or failed.
+ * their leases and commit once there is space, without running their handlers again.
  */
 import { type Host, sleep } from "../../recipes/host.ts";
 import { Retries } from "../../recipes/retries.ts";

@@ -3,7 +3,6 @@
  * `onError`, errors that need attention are emitted as process warnings.
  */
 
-import { withFlags } from "../../../base/data-flag.ts";
 import { pluralize } from "../../../base/plural.ts";
 import { BoatError } from "../../errors.ts";
 import { type Host, notify } from "../../recipes/host.ts";
@@ -91,14 +90,6 @@ export class Reports {
       ? "runs alone, once the worker's other jobs have finished"
       : "runs in isolation from other suspect jobs";
     this.onSetback(error, job, consequence);
-  }
-
-  onEndRefused(error: BoatError, job: TakenJob): void {
-    error.message += withFlags(
-      ". From feature level 7 on, a full store still requeues and fails jobs; to raise the level, run `rusty-boat cluster upgrade`",
-      this.#host.clusterFlags?.() ?? [],
-    );
-    this.onSetback(error, job, "and other jobs stay with their worker until the store has space");
   }
 
   onHoldingUp(job: TakenJob, { jobs, ms }: { readonly jobs: number; readonly ms: number }): void {

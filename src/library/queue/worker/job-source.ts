@@ -1,10 +1,10 @@
 /**
  * Sends the `take` step with which a worker claims jobs. In that step, the store enforces the
- * queue's limits and the worker's own `limit`. Fallbacks for older clusters are in older-levels.ts.
+ * queue's limits and the worker's own `limit`.
  */
 import { labelBytesMax } from "../../../operations/queues/timed-steps.ts";
 import type { Host } from "../../recipes/host.ts";
-import type { Scheduled, TxnTimedStep } from "../../transaction.ts";
+import type { Scheduled } from "../../transaction.ts";
 import { type QueueKeys, unlessFull } from "../jobs.ts";
 import { untilAnswered } from "./completions.ts";
 import type { JobLimit } from "./work-options.ts";
@@ -29,45 +29,37 @@ export type JobRequest = {
 export type JobReply = Scheduled & { readonly revision: number };
 
 /**
- * Labels without content that make a running job's key exactly as long as its waiting key: the
- * first for a job with a priority, the second for a job with a group. Below feature level 7, a full
- * store refuses to requeue a job if that makes its key longer.
+ * @internal Claims jobs, and labels their running keys with the start time and the worker's name.
+ * The store enforces all limits, so every returned job may start.
  */
-const paddings = ["~".repeat(8), "~"];
-
-type TakeFields = Partial<Extract<TxnTimedStep, { readonly take: string }>>;
-
-/**
- * @internal Claims jobs. The store enforces all limits, so every returned job may start. Fails
- * below feature level 5.
- */
-export const takeJobs = (request: JobRequest): Promise<JobReply> =>
-  sendLabelledTake(request, { withGroups: true, rate: request.rate, suspects: request.suspects });
-
-/**
- * @internal Claims jobs and labels their running keys with the start time and the worker's name.
- */
-export async function sendLabelledTake(request: JobRequest, fields: TakeFields): Promise<JobReply> {
-  const { host, keys } = request;
+export async function takeJobs(request: JobRequest): Promise<JobReply> {
+  const { host } = request;
   const holder = host.holder.replace(/[^ -~]/g, "?");
   const label = `${Math.floor(host.unixMs()).toString(36)}~${holder}`.slice(0, labelBytesMax);
-  const ranked = { ...fields, ranked: keys.ranked };
   // If the store is full, retry with a `take` step that needs no extra space. This smaller step
   // neither adds the start time and worker name to the job keys nor creates the queue's clock key.
-  const sendSmall = (padding: string) =>
-    sendTake(request, { ...ranked, label: padding, time: "cluster" });
-  let reply = await unlessFull(sendTake(request, { ...ranked, label }));
-  for (const padding of paddings) reply ??= await unlessFull(sendSmall(padding));
-  return reply ?? (await sendSmall(""));
+  return (
+    (await unlessFull(sendTake(request, { label }))) ??
+    (await sendTake(request, { label: "", time: "cluster" }))
+  );
 }
 
-/** @internal */
-export async function sendTake(
-  { host, keys, count, ttlMs }: JobRequest,
-  fields: TakeFields,
+async function sendTake(
+  { host, keys, count, ttlMs, rate, suspects }: JobRequest,
+  fields: { readonly label: string; readonly time?: "cluster" },
 ): Promise<JobReply> {
-  const { waiting, clock, running } = keys;
-  const step = { take: waiting, clock, into: running, delayMs: ttlMs, limit: count, ...fields };
+  const step = {
+    take: keys.waiting,
+    clock: keys.clock,
+    into: keys.running,
+    ranked: keys.ranked,
+    delayMs: ttlMs,
+    limit: count,
+    withGroups: true,
+    rate,
+    suspects,
+    ...fields,
+  } as const;
   const { results, revision } = await host.root.txn({ do: [step] }, untilAnswered);
   return { ...(results[0] as Scheduled), revision };
 }

@@ -20,7 +20,6 @@ import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
 import { encodeBare, encodeCompleted, encodeEnd, keepSteps } from "./kept-jobs.ts";
-import { announcesResults } from "./older-levels.ts";
 import type { Rates } from "./rates.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { Settings } from "./work-options.ts";
@@ -271,8 +270,7 @@ export class JobRun {
     const alone = (change: Change) => sendChange(host.boat, change);
     const complete = async (value: Uint8Array | null, send = alone) => {
       const after = isAddedAgain ? [] : keepSteps(keys, record, value);
-      if (!isKept && value !== null && announcesResults(host))
-        after.push(resultStep(keys, record.id, value));
+      if (!isKept && value !== null) after.push(resultStep(keys, record.id, value));
       const outcome = await taken.complete(conditions, [...before, ...steps, ...after], {
         send,
         isWhole,

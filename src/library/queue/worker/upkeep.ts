@@ -21,7 +21,6 @@ import { countCompleted, idsOfNote, type QueueKeys, unlessFull } from "../jobs.t
 import { realignDelayedJobs } from "../moments.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
-import { keepingLabels } from "./older-levels.ts";
 import { TakenJob } from "./taken-job.ts";
 
 const takenKeysMax = 250;
@@ -176,23 +175,22 @@ export class Upkeep {
     const host = this.#host;
     const { running, groupedRunning, done, recent, clock } = this.#keys;
     const { ttlMs: delayMs } = this.#options;
-    const take = (label?: string, time?: "cluster") => {
+    // An empty label tells the store to keep the labels of the running jobs.
+    const take = (time?: "cluster") => {
       const steps = [running, groupedRunning, done, recent].map((into) => ({
         take: into,
         clock,
         into,
         delayMs,
         limit: takenKeysMax,
-        label,
+        label: "",
         time,
       }));
       return host.root.txn({ do: steps }, untilAnswered);
     };
     // With `time`, the steps do not create the queue's clock key, which a full store may refuse.
-    // Feature level 2 supports neither `time` nor labels.
-    const takeEvenIfFull = async (label?: string) =>
-      label === undefined ? take() : ((await unlessFull(take(label))) ?? take(label, "cluster"));
-    return (await keepingLabels(host, takeEvenIfFull)).results as Scheduled[];
+    const { results } = (await unlessFull(take())) ?? (await take("cluster"));
+    return results as Scheduled[];
   }
 
   async #returnJob(entry: Entry): Promise<void> {

@@ -38,7 +38,7 @@ export class WaitingTimes {
   async of({ original, record }: TakenJob): Promise<number> {
     const now = this.#host.unixMs();
     const due = timeOfStamp(positionOfRunning(this.#keys, original.key).stamp);
-    // Below feature level 3, or in a full store, the due time in the job's key is not on the
+    // For an old job, or in a full store, the due time in the job's key is not on the
     // store's real-time clock. Such a due time cannot be converted to wall-clock time, so fall back
     // to the time when the job was added.
     const offsetMs = due >= realTimeMin ? await this.#offsetAt(now) : null;

@@ -27,8 +27,6 @@ const waitingForSpaceMax = 1000;
 type Taken<Job> = {
   readonly kind: "taken";
   readonly jobs: readonly Job[];
-  /** The number of jobs at the start of `jobs` that are allowed to start. */
-  readonly admittedCount: number;
   /**
    * True if the queue still has jobs that can start, either now or as soon as this worker's
    * completions are committed.
@@ -61,8 +59,8 @@ export type WorkerEvent<Job> =
   | { readonly kind: "stop" };
 
 /**
- * @internal An action for worker.ts to perform. After finishing a "run", "return" or "postpone"
- * action, worker.ts must report an "ended" event.
+ * @internal An action for worker.ts to perform. After finishing a "run" or "return" action,
+ * worker.ts must report an "ended" event.
  */
 export type WorkerEffect<Job> =
   /** Start renewing the lease of a job that must run alone. A "run" or "return" action follows. */
@@ -70,8 +68,6 @@ export type WorkerEffect<Job> =
   /** Start renewing the job's lease, unless a "hold" action has done so, and run its handler. */
   | { readonly kind: "run"; readonly job: Job }
   | { readonly kind: "return"; readonly job: Job }
-  /** Requeue the job with a short delay. */
-  | { readonly kind: "postpone"; readonly job: Job }
   /**
    * Tells the worker to request jobs again. The store may have withheld jobs that are suspected of
    * crashing workers, and the worker now has capacity for such a job.
@@ -205,28 +201,15 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   // from idle workers.
   if (!taken.hasBacklog) state.prefetch.count = 0;
   else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
-  const earlierCount = state.line.length;
-  let admittedCount = 0;
-  for (const [at, job] of taken.jobs.entries()) {
+  for (const job of taken.jobs) {
     setJobState(state, job, { kind: "prefetched", arrivedAt: now });
-    if (job.isSuspect && state.suspect !== null) {
-      // This job is suspected of crashing workers. The worker already holds another suspect job, so
-      // postpone the new job. This case only occurs below feature level 5, because from level 5 on
-      // the store never hands a worker a second suspect job.
-      setJobState(state, job, { kind: "returning" });
-      current.effects.push({ kind: "postpone", job });
-      continue;
-    }
     if (job.isSuspect) state.suspect = job;
     if (job.runsAlone) state.isolated = job;
-    if (at < taken.admittedCount) admittedCount += 1;
   }
   if (take.isOutdated) {
     returnPrefetched(current);
     return;
   }
-  if (taken.admittedCount < taken.jobs.length)
-    returnPrefetched(current, earlierCount + admittedCount);
   for (const seen of take.signals) obey(current, seen);
   startJobs(current);
   // Requeue the prefetched jobs in two cases:

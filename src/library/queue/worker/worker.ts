@@ -16,7 +16,8 @@ import { Alarm } from "../../recipes/alarm.ts";
 import { type CutJob, lastStepMs, type StopLimits } from "../../recipes/disposal.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../../recipes/host.ts";
 import { Retries } from "../../recipes/retries.ts";
-import { isFullError, type QueueKeys, type Signal } from "../jobs.ts";
+import { atFloorLevel } from "../../transaction.ts";
+import type { QueueKeys, Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
 import { limitFailedJobs } from "./failed-limit.ts";
@@ -24,8 +25,8 @@ import { FullStore } from "./full-store.ts";
 import { IdleCheck } from "./idle-check.ts";
 import { Isolation } from "./isolation.ts";
 import { Reports } from "./job-reports.ts";
+import { takeJobs } from "./job-source.ts";
 import { LongLeases } from "./long-leases.ts";
-import { takeAtAnyLevel } from "./older-levels.ts";
 import { whenPlaced } from "./places.ts";
 import { prefetchedMsMax } from "./prefetch.ts";
 import { Rates } from "./rates.ts";
@@ -39,7 +40,6 @@ import {
   createWorkerState,
   type JobFacts,
   type JobState,
-  stateOf,
   type WorkerState,
 } from "./worker-state.ts";
 import {
@@ -58,11 +58,6 @@ const stopMsDefault = 10_000;
  * The threshold is therefore 2, unless `maxCrashes` is 2 or less.
  */
 const suspectCrashesOf = ({ maxCrashes }: Settings): number => (maxCrashes > 2 ? 2 : 1);
-/**
- * How long to postpone a job that is suspected of crashing workers when this worker already holds
- * another suspect job.
- */
-const postponedMs = 1000;
 /**
  * If a worker claims at least this many jobs at once and the queue still has a backlog, the worker
  * sends the next request for jobs before running any handlers. Sending the request early costs an
@@ -100,11 +95,8 @@ export class Worker {
   readonly #scheduler: Scheduler;
   readonly #idleCheck: IdleCheck;
   readonly #isolation: Isolation<HeldJob>;
-  /** Separate from the runner's `fullStore`, where a large commit could hold up these small ones. */
-  readonly #refusedEnds: FullStore;
   readonly #takeRetries: Retries;
   readonly #longLeases = new LongLeases();
-  #hasBacklog = false;
   #cancelPrefetchTimer = (): void => undefined;
   #taking: Promise<void> = Promise.resolve();
   #lastStart: Promise<void> = Promise.resolve();
@@ -146,7 +138,6 @@ export class Worker {
       dispatch: (event) => this.#dispatch(event),
       onHoldingUp: (job, delay) => reports.onHoldingUp(job.taken, delay),
     });
-    this.#refusedEnds = new FullStore(host, signal);
     this.#takeRetries = new Retries(host.clock);
   }
 
@@ -180,7 +171,7 @@ export class Worker {
     const probe = () =>
       host.root.txn(
         { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
-        timeoutMs === undefined ? limits : { ...limits, timeoutMs },
+        { ...limits, ...(timeoutMs === undefined ? {} : { timeoutMs }), ...atFloorLevel },
       );
     // Retry the probe if the store was replaced. After a restore, an idle client's first write
     // always fails, because the client's session no longer exists.
@@ -353,9 +344,6 @@ export class Worker {
       case "return":
         void this.#endAfter(effect.job, effect.job.taken.giveBack());
         break;
-      case "postpone":
-        void this.#endAfter(effect.job, effect.job.taken.retryAfter(postponedMs));
-        break;
       case "ask-again":
         this.#due.wake();
         break;
@@ -399,29 +387,13 @@ export class Worker {
 
   async #endAfter(job: HeldJob, work: Promise<void>): Promise<void> {
     try {
-      await work.catch((error: unknown) => this.#waitForSpace(job, error));
+      await work;
       if (job.hasRate && !job.taken.hasStarted) await job.runner.rates.refund(job.requestedAt);
     } catch (error) {
       job.runner.reports.onError(error);
     }
     job.taken.drop();
     this.#dispatch({ kind: "ended", job });
-  }
-
-  /**
-   * Keeps a job until a full store has space to requeue or fail it. If the worker dropped the job,
-   * its lease would expire and count as a crash. Rethrows any other error.
-   */
-  async #waitForSpace(job: HeldJob, error: unknown): Promise<void> {
-    const { taken } = job;
-    if (!isFullError(error) || taken.repeatRefusedEnd === null) throw error;
-    if (this.#state.phase !== "working") throw error;
-    if (!taken.isHeld) void taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
-    if (this.#refusedEnds.count === 0) job.runner.reports.onEndRefused(error, taken);
-    const retried = this.#refusedEnds.retry(taken.repeatRefusedEnd);
-    if (stateOf(this.#state, job).kind !== "waiting-for-space")
-      this.#dispatch({ kind: "handled", job, waitsForSpace: true });
-    await retried;
   }
 
   /**
@@ -474,30 +446,20 @@ export class Worker {
     const crashes = suspectCrashesOf(this.#settings);
     const suspects = { crashes, jobs: this.#state.suspect === null ? 1 : 0 };
     const requestedAt = host.clock.now();
-    // Below feature level 4, the request for the rate limit can fail after the jobs were claimed.
-    let backoffMs: number | undefined;
-    const onError = (error: unknown): void => {
-      runner.reports.onError(error);
-      backoffMs = this.#backOff(error);
-    };
-    const reply = await takeAtAnyLevel(
-      { host, keys: this.#keys, count, ttlMs, rate, suspects },
-      { hasBacklog: this.#hasBacklog, onError },
-    );
-    if (backoffMs === undefined) this.#takeRetries.onSuccess();
-    const { entries, admittedCount } = reply;
+    const reply = await takeJobs({ host, keys: this.#keys, count, ttlMs, rate, suspects });
+    this.#takeRetries.onSuccess();
+    const { entries } = reply;
     const hasRate = reply.rateRoom !== undefined;
     // The reply may say that the limit on running jobs has been reached, even though this worker
     // has finished some jobs since it sent the request. In that case, request jobs again
     // immediately. Waiting for the store to announce the free slots would cost an extra round trip.
     // It would also require a watch, which would receive an event for every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
-    const nextMs = freesSlots ? 0 : (backoffMs ?? reply.nextMs);
-    this.#hasBacklog = nextMs === 0;
-    const requestMs = backoffMs === undefined ? host.clock.now() - requestedAt : 0;
-    this.#due.onTaken({ ...reply, nextMs }, requestMs);
+    const nextMs = freesSlots ? 0 : reply.nextMs;
+    const hasBacklog = nextMs === 0;
+    this.#due.onTaken({ ...reply, nextMs }, host.clock.now() - requestedAt);
     this.#idleCheck.onTaken(reply);
-    if (this.#hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
+    if (hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
     this.#upkeep.onTake();
     const mayIsolate = !this.#isolation.hasWaitingHandler();
     const jobs = entries.map((entry): HeldJob => {
@@ -509,8 +471,7 @@ export class Worker {
       return { ...facts, taken, runner, requestedAt, hasRate };
     });
     const unsentCount = runner.completions.waitingCount;
-    const hasBacklog = this.#hasBacklog;
-    return { kind: "taken", jobs, admittedCount, hasBacklog, hasRate, unsentCount };
+    return { kind: "taken", jobs, hasBacklog, hasRate, unsentCount };
   }
 
   /**
@@ -529,16 +490,12 @@ export class Worker {
     this.#lastStart = this.#lastStart.then(() => sent);
   }
 
-  /** Returns the delay before the next request for jobs. The end of an outage cuts it short. */
-  #backOff(error: unknown): number {
-    const delayMs = this.#takeRetries.onFailure();
-    void this.#host.whenReconnected(error, delayMs)?.then(() => this.#due.wake());
-    return delayMs;
-  }
-
+  /** Delays the next request for jobs. The end of an outage cuts the delay short. */
   #onTakeFailed(error: unknown): WorkerEvent<HeldJob> {
     this.#runner.reports.onError(error);
-    this.#due.dueAt = this.#host.clock.now() + this.#backOff(error);
+    const delayMs = this.#takeRetries.onFailure();
+    void this.#host.whenReconnected(error, delayMs)?.then(() => this.#due.wake());
+    this.#due.dueAt = this.#host.clock.now() + delayMs;
     return { kind: "take-failed" };
   }
 

@@ -206,10 +206,7 @@ test.each([
     [{ list: {} }, "list, limit"],
     [{ increment: "k" }, "increment, by, ttlMs, expiresAt"],
     [{ admit: "k" }, "admit, limit, windowMs, cost, mode"],
-    [
-      take,
-      "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects, needsLevel6",
-    ],
+    [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects"],
     [
       schedule,
       "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group, coalesce",

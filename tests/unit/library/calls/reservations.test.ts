@@ -165,22 +165,13 @@ describe("a transaction's reads", () => {
     expect(sets.map((set) => readsOf(set).fitsTransaction)).toEqual([true, false, true, false]);
   });
 
-  test("check each key of a range if every feature level allows it, and otherwise check the key count", () => {
-    const lastOf = (set) => readsOf(set).conditions().at(-1);
-    const counted = (count) => ({ prefix: "p", from: "", count });
-    const keys = conditionsMax - 2;
-    expect(lastOf({ keys, listed: ["p1"] })).toEqual({ key: "p1", exists: true });
-    expect(lastOf({ keys: keys + 1, listed: ["p1"] })).toEqual(counted(1));
-    expect(lastOf({ listed: ["p1", "p\ufffd"] })).toEqual(counted(2));
-  });
-
   test("cover a truncated list only up to its last key", () => {
     const reads = new ReadSet();
     reads.addRange({ from: "a", to: "z" }, listOf(["a", "b"], true));
     expect(reads.conditions()).toEqual([
       { key: "b", revision: 2 },
       { prefix: "", from: "a", to: "b", maxRevision: 5 },
-      { key: "a", exists: true },
+      { prefix: "", from: "a", to: "b", count: 1 },
     ]);
   });
 

@@ -1,7 +1,7 @@
 /** Tests the `failedWith` option of `add`, which imports a job that failed in another system. */
 import { expect, test } from "bun:test";
 import { errorOf, useBench } from "../recipe-support.ts";
-import { atLevel, collect, none } from "./support.ts";
+import { collect, none } from "./support.ts";
 
 const t = useBench();
 const failedWith = { message: "it broke", stack: "at there" };
@@ -65,12 +65,4 @@ test("a full quota rejects the job, and the error names the queue that fills it"
     message: expect.stringContaining('Queue "q" uses'),
   });
   expect(await queue.counts()).toEqual({ ...none, failed: 2 });
-});
-
-test("a job with a group is rejected at a feature level at which it could not be retried", async () => {
-  await t.restart(atLevel(3));
-  const queue = t.boat.queue("q");
-  const { code } = await errorOf(queue.add(1, { group: "g" }));
-  expect(await errorOf(queue.add(1, { group: "g", failedWith }))).toMatchObject({ code });
-  expect((await queue.add(1, { failedWith })).added).toBe(true);
 });

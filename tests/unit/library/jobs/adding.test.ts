@@ -217,36 +217,32 @@ test("the handler and `onError` get `isLastAttempt`, based on the job's or the w
 
 const near = (ms: number) => expect.closeTo(ms, -2);
 
-test.each([4, 2])(
-  "at feature level %d, `onCompleted` gets the wait time and the run time",
-  async (level) => {
-    await t.restart({ prepare: (server) => server.changeRelease(featureLevel(level)) });
-    const queue = t.boat.queue("q");
-    const done = gate();
-    const reports: unknown[] = [];
-    const { id } = await queue.add("a");
-    await t.cluster.advance(700);
-    const onCompleted = (...report): void => void reports.push(report);
-    await queue.work(() => done.opened.then(() => "sent"), { onCompleted });
-    await t.cluster.advance(300);
-    expect(reports).toEqual([]);
-    done.open();
-    await t.cluster.advance(100);
-    expect(reports).toEqual([
-      [
-        {
-          id,
-          data: "a",
-          attempt: 1,
-          isLastAttempt: false,
-          snoozes: 0,
-          addedAt: expect.any(Number),
-        },
-        { result: "sent", waitedMs: near(700), ranMs: near(300) },
-      ],
-    ]);
-  },
-);
+test("`onCompleted` gets the wait time and the run time", async () => {
+  const queue = t.boat.queue("q");
+  const done = gate();
+  const reports: unknown[] = [];
+  const { id } = await queue.add("a");
+  await t.cluster.advance(700);
+  const onCompleted = (...report): void => void reports.push(report);
+  await queue.work(() => done.opened.then(() => "sent"), { onCompleted });
+  await t.cluster.advance(300);
+  expect(reports).toEqual([]);
+  done.open();
+  await t.cluster.advance(100);
+  expect(reports).toEqual([
+    [
+      {
+        id,
+        data: "a",
+        attempt: 1,
+        isLastAttempt: false,
+        snoozes: 0,
+        addedAt: expect.any(Number),
+      },
+      { result: "sent", waitedMs: near(700), ranMs: near(300) },
+    ],
+  ]);
+});
 
 test("`onCompleted` fires only for committed jobs, and `waitedMs` excludes delays and backoff", async () => {
   const queue = t.boat.queue("q");

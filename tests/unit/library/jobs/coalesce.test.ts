@@ -308,14 +308,3 @@ test("bad options get a clear error, and write nothing", async () => {
     expect((await errorOf(call)).message).toContain("coalesce");
   expect(await t.boat.count({ prefix: "" })).toBe(0);
 });
-
-test.each([2, 7])(
-  "at feature level %d, `coalesce` fails with the advice to upgrade",
-  async (level) => {
-    await t.restart(atLevel(level));
-    const error = await errorOf(t.boat.queue("q").add(1, { coalesce }));
-    expect(error).toMatchObject({ code: "level-too-low", applied: "no" });
-    expect(error.message).toMatch(/level 8.*upgrade/s);
-    expect(await t.boat.count({ prefix: "" })).toBe(0);
-  },
-);

@@ -2,7 +2,6 @@
 import { expect, spyOn, test } from "bun:test";
 import { Boat } from "../../../../src/library/boat.ts";
 import { errorOf, requestsOf, times, useBench } from "../recipe-support.ts";
-import { atLevel } from "./support.ts";
 
 const t = useBench();
 const fail = () => Promise.reject(new Error("broken"));
@@ -43,8 +42,7 @@ test.each(["caebd", "CAEBD", "cAeBd", "CaEbD"])(
   },
 );
 
-test.each([2, 7])("at level %d, two workers keep exactly the count of a burst", async (level) => {
-  await t.restart(atLevel(level));
+test("two workers keep exactly the count of a burst", async () => {
   await t.boat.queue("q").addMany(times(300, (data) => ({ data })));
   await Promise.all([work(20), work(20, { boat: t.other })]);
   await t.cluster.advance("3s");

@@ -55,7 +55,7 @@ describe("in a store whose jobs have used up their reserve", () => {
     return queue;
   }
 
-  describe.each([6, 7])("at feature level %d", (level) => {
+  describe.each([8, 10])("at feature level %d", (level) => {
     test.each(sampled([[{}], [{ group: "g" }], [{ priority: 1 }]], 3))(
       "a job with %j that throws or snoozes is requeued",
       async (job) => {
@@ -104,7 +104,7 @@ describe("in a store whose jobs have used up their reserve", () => {
   test("`keepFailedCount` keeps the jobs that failed last [slow]", async () => {
     const ids = ["c", "e", "a", "d", "b"];
     const queue = await startFull(
-      7,
+      8,
       ids.map((id, at) => ({ id, attempts: 1, delayMs: 60_000 - at * 1000 })),
     );
     await queue.work(throws, { ...options, keepFailedCount: 2 });
@@ -116,7 +116,7 @@ describe("in a store whose jobs have used up their reserve", () => {
   });
 
   test("jobs fail with their finish time, and snoozes are counted", async () => {
-    const queue = await startFull(7, longIds);
+    const queue = await startFull(8, longIds);
     const snoozes = [];
     await queue.work(({ id, snoozes: count }) => {
       if (id[0] !== "0" || snoozes.push(count) === 3) return throws();
@@ -125,20 +125,6 @@ describe("in a store whose jobs have used up their reserve", () => {
     await t.cluster.advance("1s");
     expect([await queue.counts(), snoozes]).toEqual([{ ...none, failed: 3 }, [0, 1, 2]]);
     expect((await t.boat.get(`queue/q/:failed/${longIds[0].id}`)).json().failedAt).toBeNumber();
-  });
-
-  test("at level 6, a worker keeps the jobs that it cannot fail, and names the remedy", async () => {
-    const queue = await startFull(6, longIds);
-    const messages = [];
-    const onError = ({ code, message }, job) =>
-      job && code === "store-full" && messages.push(message);
-    await queue.work(throws, { ...options, onError });
-    await t.cluster.advance("10s");
-    expect([await queue.counts(), await crashes()]).toEqual([{ ...none, running: 3 }, null]);
-    expect(messages).toEqual([expect.stringContaining("run `rusty-boat cluster upgrade`")]);
-    await t.boat.delete({ prefix: "queue/7000-" });
-    await t.cluster.advance("5s");
-    expect(await queue.counts()).toEqual({ ...none, failed: 3 });
   });
 });
 

@@ -2,7 +2,6 @@
 import { expect, test } from "bun:test";
 import { PermanentError } from "../../../../src/index.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";
-import { atLevel } from "./support.ts";
 
 const t = useBench();
 const data = "x".repeat(10_000);
@@ -147,15 +146,6 @@ test("groups with only completed jobs are listed only if the limit is set", asyn
 test.each([0, 1.5, "1", false, 2 ** 44 + 1])("the limit %p is rejected", async (value) => {
   const error = await errorOf(t.boat.queue("q").setLimits({ bytesPerGroup: value }));
   expect([error.code, error.message.includes("bytesPerGroup")]).toEqual(["invalid-argument", true]);
-});
-
-test("below level 6, the limit cannot be set, and a node of that release reports no sizes", async () => {
-  await t.restart(atLevel(5));
-  const queue = t.boat.queue("q");
-  await queue.add(0, { group: "a" });
-  expect((await errorOf(queue.setLimits({ bytesPerGroup }))).code).toBe("level-too-low");
-  const [info] = await queue.groups();
-  expect([await queue.limits(), info.waiting, info.bytes]).toEqual([{}, 1, undefined]);
 });
 
 test.each([

@@ -191,14 +191,6 @@ test("at feature level 3, limits, groups and `overlap` are rejected and nothing 
   expect([await queue.limits(), await t.boat.queues()]).toEqual([{}, []]);
 });
 
-test("at feature level 3, a schedule without `overlap` lets its runs overlap", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
-  const queue = t.boat.queue("q");
-  for (const changed of [true, false])
-    expect(await queue.repeat("s", 0, { everyMs: 1000 })).toMatchObject({ changed });
-  expect((await queue.schedules())[0].overlap).toBeUndefined();
-});
-
 /**
  * Runs two workers on a schedule that fires every second. Returns the scheduled second of each
  * attempt, the number of skipped runs, and the warning codes.

@@ -258,24 +258,21 @@ test("a full store accepts the retry", async () => {
   expect([await q.retry({ all: true }), await ordersOf(q)]).toEqual([18, ["012"]]);
 });
 
-test.each([2, 4, 8])(
-  "at feature level %d, other jobs need no reads of their own",
-  async (level) => {
-    await t.restart(atLevel(level));
-    const q = t.boat.queue("q");
-    await q.addMany(times(3, (data) => ({ data })));
-    const worker = await fail(q);
-    await t.cluster.advance("1s");
-    await worker.stop();
-    const progress = [];
-    const retry = () => q.retry({ all: true }, { onProgress: (jobs) => progress.push(jobs) });
-    expect(await requestsOf(retry)).not.toContain("get");
-    expect(progress).toEqual([3]);
-    expect(await q.counts()).toEqual({ ...none, waiting: 3 });
-  },
-);
+test.each([8])("at feature level %d, other jobs need no reads of their own", async (level) => {
+  await t.restart(atLevel(level));
+  const q = t.boat.queue("q");
+  await q.addMany(times(3, (data) => ({ data })));
+  const worker = await fail(q);
+  await t.cluster.advance("1s");
+  await worker.stop();
+  const progress = [];
+  const retry = () => q.retry({ all: true }, { onProgress: (jobs) => progress.push(jobs) });
+  expect(await requestsOf(retry)).not.toContain("get");
+  expect(progress).toEqual([3]);
+  expect(await q.counts()).toEqual({ ...none, waiting: 3 });
+});
 
-test.each([4, 7, 10])(
+test.each([8, 10])(
   "imported jobs are retried once and in order at feature level %d",
   async (level) => {
     await outage();

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { sampled } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, times, useBench } from "../recipe-support.ts";
-import { atLevel, useWarnings } from "./support.ts";
+import { useWarnings } from "./support.ts";
 
 const t = useBench();
 useWarnings();
@@ -17,7 +17,7 @@ async function crash(options = {}) {
   dying.close();
 }
 
-describe.each([4, 5])("at feature level %d", (level) => {
+describe("with several suspects", () => {
   test.each(
     sampled(
       [
@@ -27,7 +27,6 @@ describe.each([4, 5])("at feature level %d", (level) => {
       2,
     ),
   )("a worker runs one suspect job at a time, alongside new jobs: %s", async (_, groupOf) => {
-    await t.restart(atLevel(level));
     const queue = t.boat.queue("q");
     await queue.addMany(times(4, (at) => ({ data: "suspect", id: `${at}`, ...groupOf(at) })));
     await crash();
@@ -121,8 +120,7 @@ describe("a job's last run", () => {
     return queue;
   }
 
-  test.each([4, 5])("has the worker to itself, at feature level %d", async (level) => {
-    await t.restart(atLevel(level));
+  test("has the worker to itself", async () => {
     const queue = await addLastBehindLong();
     const { log } = await logRuns();
     await t.cluster.advance(600);

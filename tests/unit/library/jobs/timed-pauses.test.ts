@@ -1,30 +1,13 @@
 /** Tests timed pauses at lower feature levels, and the writes that their expiry causes. */
 import { expect, test } from "bun:test";
-import { errorOf, requestsOf, times, useBench } from "../recipe-support.ts";
-import { atLevel, collect } from "./support.ts";
+import { requestsOf, times, useBench } from "../recipe-support.ts";
+import { atLevel } from "./support.ts";
 
 const t = useBench();
 
-test.each([3, 5])(
-  "at level %d, a queue can be paused for a time, but a group cannot",
-  async (level) => {
-    await t.restart(atLevel(level));
-    const queue = t.boat.queue("q");
-    expect((await errorOf(queue.pause({ group: "g", forMs: 1000 }))).code).toBe("level-too-low");
-    await queue.pause({ forMs: 1000 });
-    await queue.add("x");
-    const seen = await collect(queue);
-    await t.cluster.advance(800);
-    expect(seen).toEqual([]);
-    await t.cluster.advance(400);
-    expect(seen).toEqual(["x"]);
-  },
-);
-
 test.each([
-  [5, "has jobs", true, 0],
-  [6, "has jobs", true, 1],
-  [6, "is empty", false, 0],
+  [8, "has jobs", true, 1],
+  [8, "is empty", false, 0],
 ])(
   "at level %d, the expired pause of a group that %s wakes workers: %p",
   async (level, _, hasJobs, writes) => {

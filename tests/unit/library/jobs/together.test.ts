@@ -3,10 +3,9 @@
  * level 2.
  */
 import { expect, spyOn, test } from "bun:test";
-import { featureLevel } from "../../../../src/base/ids.ts";
 import { KeyTable } from "../../../../src/store/keys/key-table.ts";
-import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
-import { collect, none, useWarnings } from "./support.ts";
+import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
+import { collect, useWarnings } from "./support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
@@ -104,33 +103,6 @@ test("a named key can use every queue feature in its namespace", async () => {
     (await queue.summary()).completed,
     warnings,
   ]).toEqual([2, 2, []]);
-});
-
-test("at feature level 2, plain jobs work and level 3 features fail with level-too-low", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(2)) });
-  const queue = t.boat.queue("q");
-  const { id } = await queue.add(1, { delayMs: 300 });
-  await t.other.transact((tx) => tx.add(queue, 2));
-  expect([await queue.counts(), (await queue.get(id))?.state]).toEqual([
-    { ...none, waiting: 1, delayed: 1 },
-    "delayed",
-  ]);
-  const errors = await Promise.all(
-    [
-      queue.add(0, { priority: 1 }),
-      queue.add(0, { attempts: 1 }),
-      queue.add(0, { runAt: new Date() }),
-      queue.cancel(id),
-      t.boat.transact((tx) => tx.cancel(queue, id)),
-      queue.reschedule(id, { delayMs: 0 }),
-      queue.pause(),
-      queue.repeat("a", 0, { everyMs: 1000 }),
-    ].map(errorOf),
-  );
-  expect(errors.map(({ code }) => code)).toEqual(errors.map(() => "level-too-low"));
-  const seen = await collect(queue);
-  await queue.result(id);
-  expect([seen, warnings]).toEqual([[2, 1], []]);
 });
 
 test("in a full store, jobs can be read, rescheduled and cancelled, and a worker with a `limit` drains the queue", async () => {

@@ -1,6 +1,5 @@
 /** Tests workers on a queue that has limits and groups. */
 import { expect, test } from "bun:test";
-import { featureLevel } from "../../../../src/base/ids.ts";
 import { sampled } from "../../../support/harness/sweep.ts";
 import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 import { collect, none, useWarnings } from "./support.ts";
@@ -140,17 +139,6 @@ test("a job is not claimed while its worker's `limit` is used up", async () => {
   await collect(queue, { concurrency: 2, limit: { jobs: 1, windowMs: 30_000 } });
   await t.cluster.advance(200);
   expect((await stored()).map(({ revision }) => revision)).toEqual([before[1]!.revision]);
-});
-
-test("at feature level 3, `limit` is enforced and workers wait for the next window without polling", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
-  const queue = t.boat.queue("q");
-  await t.boat.transact((tx) => times(8, (at) => tx.add(queue, at)));
-  const seen = await collect(queue, { concurrency: 3, limit: { jobs: 5, windowMs: 2000 } });
-  await t.cluster.advance(300);
-  expect([await takesOf(() => t.cluster.advance(1500)), seen]).toEqual([0, [0, 1, 2, 3, 4]]);
-  await t.cluster.advance(500);
-  expect([seen.slice(5), await queue.counts(), warnings]).toEqual([[5, 6, 7], none, []]);
 });
 
 test("a worker runs schedules with every `overlap` setting", async () => {

@@ -51,7 +51,7 @@ class Driver {
       if (kind === "cancel") this.cancelled.add(job);
       if (kind === "hold") expect([this.undecided[0], job.runsAlone]).toEqual([job, true]);
       if (kind === "run") this.#onRun(job);
-      if (kind === "return" || kind === "postpone") this.#onReturn(job);
+      if (kind === "return") this.#onReturn(job);
     }
     expect(this.running.size).toBeLessThanOrEqual(this.settings.concurrency);
     const active = [...this.running, ...this.committing];
@@ -98,15 +98,25 @@ class Driver {
     expect(count + this.running.size + this.undecided.length).toBeLessThanOrEqual(
       concurrency + prefetch,
     );
-    this.request = { count, revision: ++this.revision, mustReturn: false, cancelled: [] };
+    const suspectsMax = this.state.suspect === null ? 1 : 0;
+    this.request = {
+      count,
+      suspectsMax,
+      revision: ++this.revision,
+      mustReturn: false,
+      cancelled: [],
+    };
     this.send({ kind: "take-sent" });
   }
 
   reply(expiries: number[], hasBacklog = true): Job[] {
     if (this.request === null) return [];
     const { count, revision, mustReturn, cancelled } = this.request;
+    // The store withholds the suspects that the worker has not asked for.
+    let { suspectsMax } = this.request;
+    const offered = expiries.filter((one) => one < 2 || suspectsMax-- > 0);
     this.request = null;
-    const jobs = expiries.slice(0, count).map((one) => ({
+    const jobs = offered.slice(0, count).map((one) => ({
       id: `${this.jobCount++}`,
       revision,
       expiries: one,
@@ -116,7 +126,7 @@ class Driver {
     }));
     this.undecided.push(...jobs);
     if (mustReturn) for (const job of jobs) this.barred.add(job);
-    this.send({ kind: "taken", jobs, admittedCount: jobs.length, hasBacklog, unsentCount: 0 });
+    this.send({ kind: "taken", jobs, hasBacklog, unsentCount: 0 });
     for (const job of jobs)
       if (!this.returning.has(job))
         expect(this.cancelled.has(job)).toBe(cancelled.includes(job.id));
@@ -275,11 +285,11 @@ test("a pause releases prefetched jobs, unless they were claimed after the pause
   expect(driver.returning.size).toBe(1);
 });
 
-test("one suspect job runs alongside other jobs, and a second suspect is released", () => {
+test("one suspect job runs alongside other jobs", () => {
   const driver = new Driver({ concurrency: 4, prefetch: 0 });
   driver.ask();
-  const [first, suspect, second, last] = driver.reply([0, 2, 2, 0]);
-  expect([[...driver.running], [...driver.returning]]).toEqual([[first, suspect, last], [second]]);
+  const [first, suspect, last] = driver.reply([0, 2, 0]);
+  expect([[...driver.running], [...driver.returning]]).toEqual([[first, suspect, last], []]);
 });
 
 test("a worker stops claiming jobs while 1,000 of its jobs are waiting for space", () => {
@@ -289,11 +299,7 @@ test("a worker stops claiming jobs while 1,000 of its jobs are waiting for space
   for (; jobsToTake(state) > 0 && count < 2000; count++) {
     const job = { id: `${count}`, revision: 1, expiries: 0, arrivedAt: 0 };
     step(state, { kind: "take-sent" }, 0);
-    step(
-      state,
-      { kind: "taken", jobs: [job], admittedCount: 1, hasBacklog: true, unsentCount: 0 },
-      0,
-    );
+    step(state, { kind: "taken", jobs: [job], hasBacklog: true, unsentCount: 0 }, 0);
     step(state, { kind: "handled", job, waitsForSpace: true }, 0);
   }
   expect(count).toBe(1000);

@@ -122,14 +122,6 @@ test("`pause` signals the workers and prevents jobs from being claimed until `re
   expect((await takeOne()).entries).toHaveLength(1);
 });
 
-test.each(["pause", "resume", "cancel"])("`%s` requires feature level 3", async (call) => {
-  s.useStore({ level: 2 });
-  await queue().add(1, { id: "a" });
-  await expect(call === "cancel" ? queue().cancel("a") : queue()[call]()).rejects.toMatchObject({
-    code: "level-too-low",
-  });
-});
-
 test("`cancel` returns false for a job that completes during the call, and ignores other running jobs", async () => {
   s.store(pointer, running);
   const result = observe(queue().cancel("a"));

@@ -25,21 +25,25 @@ beforeEach(() => {
   });
 });
 
-test.each(Object.entries({ ...open, failed: [..."abvu"], completed: [..."hgfedc"] }))(
-  "%s jobs are listed in the correct order for any page size",
-  async (state, ids) => {
-    s.store(...everything);
-    await queue().list({ state, timeoutMs: 7 });
-    expectOneRevision(s);
-    for (const limit of [1, 2, 3, 100]) {
-      const pages = [];
-      do pages.push(await queue().list({ state, limit, after: pages.at(-1)?.next }));
-      while (pages.at(-1).next !== undefined && pages.length < 20);
-      expect(pages.flat().map((one) => [one.id, one.state])).toEqual(ids.map((id) => [id, state]));
-      expect(pages[0]).toHaveLength(Math.min(limit, ids.length));
-    }
-  },
-);
+test.each(
+  Object.entries({
+    delayed: open.delayed,
+    running: open.running,
+    failed: [..."abvu"],
+    completed: [..."hgfedc"],
+  }),
+)("%s jobs are listed in the correct order for any page size", async (state, ids) => {
+  s.store(...everything);
+  await queue().list({ state, timeoutMs: 7 });
+  expectOneRevision(s);
+  for (const limit of [1, 2, 3, 100]) {
+    const pages = [];
+    do pages.push(await queue().list({ state, limit, after: pages.at(-1)?.next }));
+    while (pages.at(-1).next !== undefined && pages.length < 20);
+    expect(pages.flat().map((one) => [one.id, one.state])).toEqual(ids.map((id) => [id, state]));
+    expect(pages[0]).toHaveLength(Math.min(limit, ids.length));
+  }
+});
 
 test("a page is still filled if a recorded job is missing, and a timestamped failed job is listed only once", async () => {
   s.store(
@@ -66,7 +70,9 @@ test.each([
   ["delayed", queued(cluster + 1), { times: { runAt: epoch + 1 } }],
   ["running", runningKey(), { times: { startedAt: 36 }, worker: "w" }],
 ])("the times of a %s job are derived from its key %s", async (state, key, shown) => {
-  s.store(entry(key, { ...job, end: { finishedAt: 1 } }));
+  const stored = entry(key, { ...job, end: { finishedAt: 1 } });
+  s.store(stored);
+  s.replies.queryQueue = () => ({ items: [{ key, value: stored.bytes }], continueAfter: null });
   expect(await queue().list({ state })).toStrictEqual([
     { id: "a", state, data: 1, priority: 0, attempts: 0, errors: [], ...shown },
   ]);

@@ -69,8 +69,8 @@ test.each([
 ])(
   "a job that is not due immediately links to its trace instead of continuing it (case %#)",
   (step, expected) => {
-    const traced = withTrace(keys, step, trace);
-    expect(readable(traced[Object.getOwnPropertySymbols(traced)[0]]?.value)).toEqual(
+    const traced = withTrace(step, trace);
+    expect(readable(traced[Object.getOwnPropertySymbols(traced)[0]])).toEqual(
       expected && { ...job, trace: expected },
     );
   },

@@ -3,16 +3,7 @@
 import { expect, test } from "bun:test";
 import { realignDelayedJobs } from "../../../../src/library/queue/moments.ts";
 import { Queue } from "../../../../src/library/queue/queue.ts";
-import {
-  committed,
-  entry,
-  epoch,
-  failure,
-  keys,
-  page,
-  stamp,
-  useScriptedHost,
-} from "./scripted-host.ts";
+import { committed, entry, epoch, keys, page, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 
@@ -20,7 +11,6 @@ const realTime = 2 ** 41;
 const time = (shiftedMs?: number) => ({ realTime, unixMs: epoch, shiftedMs });
 
 test.each([
-  ["the level is too low", failure("level-too-low"), null, 2000, 0],
   ["the node reports no shift", time(), null, 2000, 0],
   ["the clocks drift", time(3000), null, 2000, 0],
   ["the clocks are changed", time(3001), null, 3001, 4],

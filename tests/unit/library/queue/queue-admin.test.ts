@@ -20,9 +20,17 @@ test("`setLimits` stores only finite limits, and wakes the workers each time", a
   }
 });
 
-test("`setLimits` requires feature level 4", async () => {
-  s.useStore({ level: 3 });
-  await expect(queue().setLimits({ running: 1 })).rejects.toMatchObject({ code: "level-too-low" });
+test.each([
+  ["setLimits", () => queue().setLimits({ running: 1 })],
+  ["setLimits without merge", () => queue().setLimits({ running: 1 }, { merge: false })],
+  ["pause", () => queue().pause()],
+  ["a timed pause", () => queue().pause({ group: "g", forMs: 1000 })],
+  ["repeat", () => queue().repeat("s", 0, { everyMs: 1000 })],
+  ["an import", () => queue().startImport().start("source")],
+])("below the floor level, %s fails instead of being stored without effect", async (_, call) => {
+  const store = s.useStore({ level: 7 });
+  await expect(call()).rejects.toMatchObject({ code: "level-too-low" });
+  expect(await store.names("")).toEqual([]);
 });
 
 test("`failed` returns the jobs after a given ID, up to the limit", async () => {

@@ -1,10 +1,6 @@
 /** Test fixture: the keys of a queue that has jobs in every state. */
 import { expect } from "bun:test";
-import {
-  formatTurn,
-  timedNameKey,
-  waitingKey,
-} from "../../../../src/operations/queues/queue-keys.ts";
+import { timedNameKey, waitingKey } from "../../../../src/operations/queues/queue-keys.ts";
 import { entry, job, keys, runningKey, stamp } from "./scripted-host.ts";
 
 export const [cluster, realTime] = [5000, 2 ** 40 + 100];
@@ -13,8 +9,6 @@ export function queued(due: number, priority?: number, part = "ready", group?: s
   const rank = priority === undefined ? undefined : 2 ** 31 + priority;
   return waitingKey(keys, { stamp: stamp(due), rank, group }, part);
 }
-export const turn = (state: string) =>
-  keys.turns + formatTurn({ state, order: 1, turn: 1, group: "g" });
 export const groupedRunning = (leaseEnd: number) =>
   runningKey(leaseEnd).replace(keys.running, keys.groupedRunning);
 

@@ -75,16 +75,14 @@ async function run(
 }
 
 test.each([
-  [{}, true, "put result", ""],
-  [{}, false, "", ""],
-  [{ keepIdMs: 0 }, true, "delete id, put result", "delete id"],
+  [{}, "put result", ""],
+  [{ keepIdMs: 0 }, "delete id, put result", "delete id"],
   // The last attempt replaces the record with a note of the job's finish time.
-  [{ keepIdMs: 9 }, true, "put id, schedule done", "put id, schedule done"],
-  [recent, true, "put id, schedule recent", "delete id"],
+  [{ keepIdMs: 9 }, "put id, schedule done", "put id, schedule done"],
+  [recent, "put id, schedule recent", "delete id"],
 ])(
-  "in a full store, the completion of %j is retried twice with less data (level 3: %p)",
-  async (fields, hasLevel, steps, smallest) => {
-    if (!hasLevel) s.host.supports = () => false;
+  "in a full store, the completion of %j is retried twice with less data",
+  async (fields, steps, smallest) => {
     const { handled, keptBytes, taken } = await run(() => 7, { fields, onError: s.onError });
     for (const reply of [full, full, committed()]) await s.answer("txn", reply);
     expect(writes()).toEqual([steps, steps, smallest]);

@@ -53,30 +53,22 @@ const triggersIn = async (store, prefix = keys.trigger) =>
 const wasSignalled = async (store) => (await store.calls.get(keys.signal)) !== null;
 
 test.each([
-  [{}, keys.trigger, 3],
-  [{ group: "g" }, keys.groupedTrigger, 4],
-])(
-  "a new schedule with %j gets a trigger, wakes the workers, and requires the right feature level",
-  async (options, prefix, level) => {
-    const older = s.useStore({ level: level - 1 });
-    s.replies.readTime = () => ({ unixMs: epoch });
-    await expect(repeat(options)).rejects.toMatchObject({ code: "level-too-low" });
-    expect(await older.names("")).toEqual([]);
-
-    const store = s.useStore({ level });
-    await store.put(reserved);
-    expect(await repeat({ ...options, timeoutMs: 7 })).toEqual({
-      changed: true,
-      nextAt: epoch + 1000,
-    });
-    expect(await store.values(key)).toEqual([
-      { ...schedule, rules: { ...rules, ...options }, nextAt: epoch + 1000 },
-    ]);
-    expect(await triggersIn(store, prefix)).toEqual([tick(1000, prefix)]);
-    expect([await wasSignalled(store), await store.names(reserved)]).toEqual([true, []]);
-    expect(s.sent("txn").at(-1)[1].timeoutMs).toBe(7);
-  },
-);
+  [{}, keys.trigger],
+  [{ group: "g" }, keys.groupedTrigger],
+])("a new schedule with %j gets a trigger, and wakes the workers", async (options, prefix) => {
+  const store = s.useStore();
+  await store.put(reserved);
+  expect(await repeat({ ...options, timeoutMs: 7 })).toEqual({
+    changed: true,
+    nextAt: epoch + 1000,
+  });
+  expect(await store.values(key)).toEqual([
+    { ...schedule, rules: { ...rules, ...options }, nextAt: epoch + 1000 },
+  ]);
+  expect(await triggersIn(store, prefix)).toEqual([tick(1000, prefix)]);
+  expect([await wasSignalled(store), await store.names(reserved)]).toEqual([true, []]);
+  expect(s.sent("txn").at(-1)[1].timeoutMs).toBe(7);
+});
 
 test("`repeat` keeps the next run of a schedule that another client creates during the call", async () => {
   const store = s.useStore();

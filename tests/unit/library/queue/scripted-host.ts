@@ -6,6 +6,7 @@
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
+import { floorLevel } from "../../../../src/machine/feature-level.ts";
 import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { formatDue } from "../../../../src/operations/queues/timed-steps.ts";
@@ -104,10 +105,7 @@ function createScript() {
    * Reply functions, keyed by call name. If no function supplies a reply, the request stays pending
    * until the test calls `answer`.
    */
-  const replies = {
-    queryQueue: () => failure("level-too-low"),
-    sweepQueue: () => failure("level-too-low"),
-  };
+  const replies = { queryQueue: () => ({ items: [] }) };
   const root = { watch: (options) => createWatch(options, watches) };
   for (const call of [
     "txn",
@@ -145,8 +143,6 @@ function createScript() {
     onStoreReplaced: addTo(replacedListeners),
     whenReconnected: () => undefined,
     onTimeSkipped: addTo(skipListeners),
-    supports: (feature) =>
-      ["time-of-day", "ranked-jobs", "queue-limits", "job-selectors"].includes(feature),
     writablePrefixes: async () => [],
     window: idleWindow(),
     latches: new Latches(),
@@ -185,15 +181,9 @@ function createScript() {
       return readable(request.given);
     },
     /** Makes a real store answer all further requests, and returns that store. */
-    useStore({ level = 5 } = {}) {
+    useStore({ level = floorLevel } = {}) {
       const store = createMemoryStore({ level, now: () => now, epoch });
       Object.assign(replies, store.calls);
-      const features = {
-        "time-of-day": 3,
-        "ranked-jobs": 3,
-        "queue-limits": 4,
-        "job-selectors": 5,
-      };
       // Lists outside the queue are rejected, because a named key may only have rights to its
       // queue's keys.
       replies.list = (range, options) =>
@@ -203,7 +193,6 @@ function createScript() {
       // Generated IDs must be distinct.
       let drawn = 0;
       host.random.below = (bound: number) => drawn++ % bound;
-      host.supports = (feature) => level >= features[feature];
       return store;
     },
     /**

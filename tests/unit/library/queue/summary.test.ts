@@ -9,14 +9,15 @@ import {
   groupedRunning,
   queued,
   realTime,
-  turn,
 } from "./queue-contents.ts";
 import { entry, epoch, keys, runningKey, stamp, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 const queue = () => new Queue(s.host, "q", undefined);
+const groups = { open: 0, full: 0, paused: 0, oldestWaitingMs: 0, items: [] };
 beforeEach(() => {
   Object.assign(s.replies, {
+    queryQueue: () => groups,
     readClock: () => cluster,
     readTime: () => ({ realTime, unixMs: epoch }),
   });
@@ -54,11 +55,6 @@ test.each([
   ["a job with the last priority", [queued(realTime, 1), queued(old, 2), queued(realTime, 2)]],
   ["a job that is not sorted yet", [queued(old, 1, "later")]],
   ["a job that is not sorted into its group yet", [queued(old, 1, "later", "g")]],
-  [
-    "a job in a group with a free slot",
-    [queued(old, 1, "ready", "g"), turn("open"), `${keys.turns}open/x`],
-  ],
-  ["a job in a full group", [queued(old, 1, "ready", "g"), turn("full")]],
 ])("`summary` finds the oldest waiting job by reading only a few keys: %s", async (_, names) => {
   s.store(...[...names, keys.clock].map((key) => entry(key)));
   expect((await queue().summary({ timeoutMs: 7 })).oldestWaitingMs).toBe(50);
@@ -71,19 +67,26 @@ test.each([
     ]);
 });
 
+test("`summary` takes the oldest job of the groups from the node", async () => {
+  s.store(entry(queued(old, 1, "ready", "g")));
+  s.replies.queryQueue = () => ({ ...groups, oldestWaitingMs: 50 });
+  expect((await queue().summary()).oldestWaitingMs).toBe(50);
+});
+
 const [free, held] = [queued(realTime), queued(realTime, 0, "ready", "g")];
 test.each([
-  ["no-worker", null, [free]],
-  ["no-worker", 1000, [free]],
-  [undefined, 999, [free]],
-  ["no-worker", 1000, [held, runningKey(cluster)]],
-  [undefined, 1000, [free, runningKey(cluster + 1)]],
-  [undefined, 1000, [held, turn("open"), groupedRunning(cluster + 1)]],
-  ["running", 1000, [held, turn("full")]],
-  ["running", 0, [free, runningKey(1), runningKey(2)]],
+  ["no-worker", null, [free], {}],
+  ["no-worker", 1000, [free], {}],
+  [undefined, 999, [free], {}],
+  ["no-worker", 1000, [held, runningKey(cluster)], {}],
+  [undefined, 1000, [free, runningKey(cluster + 1)], {}],
+  [undefined, 1000, [held, groupedRunning(cluster + 1)], { open: 1 }],
+  ["running", 1000, [held], { full: 1 }],
+  ["running", 0, [free, runningKey(1), runningKey(2)], {}],
 ])(
   "a queue with two slots reports blockedBy %p, %p ms after its last job started (case %#)",
-  async (blockedBy, idleMs, names) => {
+  async (blockedBy, idleMs, names, counts) => {
+    s.replies.queryQueue = () => ({ ...groups, ...counts });
     const clock = idleMs === null ? [] : [entry(keys.clock, stamp(cluster - idleMs))];
     s.store(...names.map((key) => entry(key)), ...clock, entry(keys.limits, { running: 2 }));
     expect((await queue().summary()).blockedBy).toBe(blockedBy);

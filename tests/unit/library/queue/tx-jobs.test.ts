@@ -15,8 +15,8 @@ const queue = () => new Queue(s.host, "q", undefined);
  * Starts with job "a" in the state `place`. The transaction adds "a" twice and "b" once, and then
  * cancels "a".
  */
-async function addAndCancel(place: string, level = 4) {
-  const store = s.useStore({ level });
+async function addAndCancel(place: string) {
+  const store = s.useStore();
   await store.put("k", record);
   await store.put(idKey);
   const found = { place, entry: await store.calls.get("k"), record };
@@ -67,11 +67,6 @@ test.each([
     expect((await commit()).succeeded).toBe(succeeded);
   },
 );
-
-test("`tx.cancel` requires feature level 3", async () => {
-  const { commit } = await addAndCancel("queued", 2);
-  await expect(commit()).rejects.toMatchObject({ code: "level-too-low" });
-});
 
 test("an error from `tx.cancel` fails the transaction, even if the call is not awaited", async () => {
   const jobs = new TxJobs(s.host, { find: () => Promise.reject(failure("forbidden")) });

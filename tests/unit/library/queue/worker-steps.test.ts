@@ -37,7 +37,6 @@ function take(state, expiries: number[], fields = {}) {
   const taken = {
     kind: "taken",
     jobs,
-    admittedCount: jobs.length,
     hasBacklog: true,
     unsentCount: 0,
     ...fields,
@@ -59,7 +58,6 @@ test.each([
 });
 
 test.each([
-  [["running", "prefetched"], [0, 0], { admittedCount: 1 }, ["return b"]],
   [[], [0, 2, 0], {}, ["run a", "return c"]],
   [[], [2, 0], {}, ["run a", "return b"]],
   [[], [0, 0], { hasRate: true }, ["run a", "return b"]],

@@ -101,8 +101,8 @@ test.each([
   },
 );
 
-test("a worker fails to start on a store without queues, instead of waiting forever", async () => {
-  s.useStore({ level: 1 });
+test("a worker fails to start below the floor level", async () => {
+  s.useStore({ level: 7 });
   await expect(Worker.start(s.host, keys, () => 1, {})).rejects.toMatchObject({
     code: "level-too-low",
   });
@@ -186,18 +186,6 @@ test("a worker calls its host's `wait` only if it has a free slot for a delayed 
   await s.advance(50);
   await give("");
   expect(wait).toHaveBeenCalledTimes(0);
-});
-
-test("a worker tries the newest form of take at startup and whenever there is no backlog", async () => {
-  s.host.supports = () => false;
-  await start();
-  for (const nextMs of [0, 1]) await give("", nextMs);
-  await s.advance(1);
-  expect(
-    changes()
-      .filter(isTake)
-      .map((change) => change.do[0].withGroups),
-  ).toEqual([true, undefined, true]);
 });
 
 test("when the store is replaced, a running job is aborted and sends nothing, and later jobs get a new pin", async () => {
