@@ -18,6 +18,14 @@ export function toPlain(value: unknown): unknown {
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
   if ("toJSON" in value && typeof value.toJSON === "function") return toPlain(value.toJSON());
   if (Array.isArray(value)) return value.map(toPlain);
-  const fields = Object.entries(value).map(([name, field]) => [name, toPlain(field)] as const);
-  return Object.fromEntries(fields.filter(([, field]) => field !== undefined));
+  const plain: Record<string, unknown> = {};
+  for (const name of Object.keys(value)) {
+    const field = toPlain((value as Record<string, unknown>)[name]);
+    if (field === undefined) continue;
+    // An assignment to `__proto__` would set the prototype.
+    if (name === "__proto__")
+      Object.defineProperty(plain, name, { value: field, enumerable: true });
+    else plain[name] = field;
+  }
+  return plain;
 }
