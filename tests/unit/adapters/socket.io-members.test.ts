@@ -166,6 +166,29 @@ test.each(["3s", "7s", "20s"])("no request omits a server after an outage of %s"
   }
 });
 
+test("a server whose named key is revoked reports it, and is left out", async () => {
+  const secret = await t.boat.createKey("chat", { write: ["socket.io#"] });
+  const [a, b] = [await start(t.boat, "a"), await start(await t.cluster.connect({ secret }), "b")];
+  expect(await a.ids()).toEqual(["a", "b"]);
+  await t.boat.revokeKey("chat");
+  await t.cluster.advance("20s");
+  expect([await a.ids(), b.errors.length > 0]).toEqual([["a"], true]);
+  await errorOf(b.ids());
+});
+
+test("a new server accepts its first socket once it has a key, or after a second", async () => {
+  const accepts = () => {
+    const { sockets } = new Server({ adapter: createAdapter(t.other, { onError() {} }) });
+    onTestFinished(() => void sockets.adapter.close());
+    return new Promise((resolve) => sockets.run({}, () => resolve(t.cluster.now)));
+  };
+  await accepts();
+  expect(await keys()).toHaveLength(1);
+  t.cluster.kill(1);
+  const startedAt = t.cluster.now;
+  expect((await accepts()) - startedAt).toBeWithin(1000, 1500);
+});
+
 test("a message is dropped if a part is missing, or comes after a minute", () => {
   let now = 0;
   const joiner = new PartJoiner({ now: () => now });
