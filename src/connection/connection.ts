@@ -55,8 +55,6 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
   readonly onStoreReplaced: Client["onStoreReplaced"] = (listener) =>
     this.client.onStoreReplaced?.(listener) ?? (() => undefined);
 
-  readonly canShareRenewals = (): boolean => this.supports("shared-renewals");
-
   /**
    * Sends a request and resolves to its outcome. By default the request is linearizable and is not
    * a retry.

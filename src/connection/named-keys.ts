@@ -19,7 +19,6 @@ import type { ListedUser } from "../operations/user-commands.ts";
 import { formatSecret } from "../platform/secret-text.ts";
 import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
 import { deriveChildKey, isChildSize, seedBytes } from "../protocol/named-keys.ts";
-import { askForPrincipals, orNoNamedKeys } from "./older-levels.ts";
 
 export type SendAccess = (
   operation: Extract<Operation, { kind: "access" | "access-read" }>,
@@ -43,16 +42,13 @@ function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: reado
 export const readSelf = async (send: SendAccess): Promise<Self> =>
   expect(await send({ kind: "access-read", query: { kind: "self" } }), "self");
 
-/** Like `readSelf`, but returns null if the node's release does not support named keys. */
-export const readSelfIfKnown = (send: SendAccess): Promise<Self | null> =>
-  orNoNamedKeys(readSelf(send));
-
 /** Reads one page of principals whose names sort after `after`. Requires the operator role. */
 export async function readPrincipalsPage(
   send: (operation: Extract<Operation, { kind: "access-read" }>) => Promise<Reply>,
   after: string,
 ): Promise<Extract<AccessAnswer, { kind: "principals" }>> {
-  return expect(await askForPrincipals(send, after), "principals");
+  const query = { kind: "principals", after, withQuotas: true } as const;
+  return expect(await send({ kind: "access-read", query }), "principals");
 }
 
 /**

@@ -4,9 +4,9 @@ import { covers, type Intervals, intersect, prefixInterval } from "../operations
 import {
   LargestPrefixes,
   type PrefixSize,
+  type SizesOperation,
   type SizesReply,
 } from "../operations/sizes/sizes-read.ts";
-import { type SizesSource, sizesReader } from "./older-levels.ts";
 
 export type PrefixSizes = {
   /** The largest prefixes, in descending order of size. */
@@ -33,13 +33,12 @@ type Request = {
  * page, and the store can change between pages. The result is therefore not a consistent snapshot.
  */
 export async function readPrefixSizes(
-  source: SizesSource,
+  readSizes: (operation: SizesOperation) => Promise<SizesReply>,
   { prefix, count, readable, onProgress }: Request,
 ): Promise<PrefixSizes> {
   const whole = prefixInterval(prefix);
   const parts = readable === null || covers(readable, whole) ? [] : intersect(readable, [whole]);
   const sizes = new LargestPrefixes(prefix, count);
-  const readSizes = sizesReader(source);
   for (const { from, to } of parts.length > 0 ? parts : [whole]) {
     // If the interval has no upper bound, its `to` sorts after "\xff". Requests use an empty `to`
     // for this case, so convert it.

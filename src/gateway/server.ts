@@ -45,6 +45,7 @@ import { formatMetrics, metricsContentType } from "../diagnostics/metrics.ts";
 import { requestError } from "../library/errors.ts";
 import { keyCallsOf } from "../library/key-calls.ts";
 import { QueueMetrics } from "../library/monitoring/queue-metrics.ts";
+import { floorLevel } from "../machine/feature-level.ts";
 import { type Operation, storeLimits } from "../operations/command.ts";
 import { isReadOperation } from "../operations/declarations.ts";
 import { operationSchema, replySchema } from "../operations/encoding.ts";
@@ -514,7 +515,9 @@ export class Gateway {
     const timeoutMs = Math.min(Number(timeout), httpLimits.requestMs);
     const { cluster } = await this.#connection;
     const consistency = query.has("stale") ? "stale" : "linearizable";
-    const outcome = await cluster.send({ operation, consistency }, timeoutMs);
+    // A cluster below the floor level would store a queue's pause or limits without acting on them.
+    const levelMin = operation.kind === "txn" ? floorLevel : undefined;
+    const outcome = await cluster.send({ operation, consistency, levelMin }, timeoutMs);
     if (outcome.kind === "committed") {
       // The timestamps of keys are only included on request, because clients written for an earlier
       // release cannot decode them.

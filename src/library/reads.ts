@@ -2,8 +2,13 @@
 
 import { idLimits } from "../base/ids.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
-import { countPages, readPagesInOrder } from "../connection/older-levels.ts";
-import { joinPages, type Page, readHistory } from "../connection/pages.ts";
+import {
+  countPages,
+  joinPages,
+  type Page,
+  readHistory,
+  readPagesInOrder,
+} from "../connection/pages.ts";
 import type { TimeOperation, TimeReply } from "../operations/clock-operations.ts";
 import {
   getOperation,
@@ -161,11 +166,8 @@ function prepareList(
 export async function count(calls: Requests, range: Range, options: ReadOptions): Promise<number> {
   const keys: KeyRange = encodeRange(range, "count");
   const revision = checkRead(options, readOptions, "count");
-  const source = (pin: StorePin) => ({
-    count: reader(calls, options, "counted", pin),
-    list: reader(calls, options, "listed", pin),
-  });
-  return (await atOneRevision(options, () => countPages(source({}), keys, revision))).keys;
+  const countAll = () => countPages(reader(calls, options, "counted", {}), keys, revision);
+  return (await atOneRevision(options, countAll)).keys;
 }
 
 /** @internal */

@@ -153,38 +153,28 @@ test("a node counts watches and recently used channels, and reports their top us
   expect(used().channels).toBe(1);
 });
 
-test.each([true, false])(
-  "sizes are reported by prefix (the node can measure them: %p)",
-  async (canMeasure) => {
-    // Nodes that cannot measure sizes have the size formula of the levels below 6.
-    const bench = new SessionStore(featureLevel(5));
-    bench.write(batch(1500, (at) => put(`user/${1000 + at}/name`, at === 70 ? 500 : 0)));
-    for (const key of ["a", "user/0", "user/z", "user/1070/mail", "user0"])
-      bench.write(put(key, 100));
-    const source = {
-      list: async (operation) => readStore(bench.store, operation),
-      sizes: async (operation) => {
-        if (canMeasure) return readStore(bench.store, operation);
-        throw { code: "level-too-low" };
-      },
-    };
-    const own = { prefix: "user/", keys: 2, bytes: 2 * 272 };
-    const largest = { prefix: "user/1070/", keys: 2, bytes: 2 * 188 + 600 };
-    expect(await readPrefixSizes(source, { prefix: "user/", count: 2, readable: null })).toEqual({
-      items: [largest, own],
-      total: { prefix: "user/", keys: 1503, bytes: 1501 * 188 + 600 + own.bytes },
-      isPartial: false,
-    });
-    const readable = rightsOf(prefixGrants({ read: ["user/1070/", "a"], write: [] })).read;
-    expect(await readPrefixSizes(source, { prefix: "", count: 5, readable })).toMatchObject({
-      items: [
-        { ...largest, prefix: "user/" },
-        { prefix: "", keys: 1, bytes: 262 },
-      ],
-      isPartial: true,
-    });
-  },
-);
+test("sizes are reported by prefix", async () => {
+  const bench = new SessionStore(featureLevel(5));
+  bench.write(batch(1500, (at) => put(`user/${1000 + at}/name`, at === 70 ? 500 : 0)));
+  for (const key of ["a", "user/0", "user/z", "user/1070/mail", "user0"])
+    bench.write(put(key, 100));
+  const source = async (operation) => readStore(bench.store, operation);
+  const own = { prefix: "user/", keys: 2, bytes: 2 * 272 };
+  const largest = { prefix: "user/1070/", keys: 2, bytes: 2 * 188 + 600 };
+  expect(await readPrefixSizes(source, { prefix: "user/", count: 2, readable: null })).toEqual({
+    items: [largest, own],
+    total: { prefix: "user/", keys: 1503, bytes: 1501 * 188 + 600 + own.bytes },
+    isPartial: false,
+  });
+  const readable = rightsOf(prefixGrants({ read: ["user/1070/", "a"], write: [] })).read;
+  expect(await readPrefixSizes(source, { prefix: "", count: 5, readable })).toMatchObject({
+    items: [
+      { ...largest, prefix: "user/" },
+      { prefix: "", keys: 1, bytes: 262 },
+    ],
+    isPartial: true,
+  });
+});
 
 test.each([
   [

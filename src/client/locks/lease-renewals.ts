@@ -1,6 +1,6 @@
 /**
- * Sends lease renewals. If the cluster supports batched renewals, the renewals that are waiting at
- * the same time share one request and one log entry.
+ * Sends lease renewals. The renewals that are waiting at the same time share one request and one
+ * log entry.
  */
 import { type Millis, millis } from "../../base/ids.ts";
 import { type LeaseId, type Operation, storeLimits } from "../../operations/command.ts";
@@ -20,7 +20,6 @@ type Renewal = {
 };
 
 export type RenewalHost = {
-  readonly canShareRenewals: () => boolean;
   /** See `Client.onStoreReplaced`. */
   readonly onStoreReplaced?: (listener: () => void) => () => void;
   readonly submit: (request: Request, onResult: (result: RequestResult) => void) => void;
@@ -55,7 +54,6 @@ export class LeaseRenewals {
   #send(batch: readonly Renewal[]): void {
     const leases = [...new Set(batch.map(({ lease }) => lease))];
     const isShared = leases.length > 1;
-    if (isShared && !this.#host.canShareRenewals()) return this.#sendEach(batch);
     const operation: Operation = isShared
       ? { kind: "leases-keep-alive", leases }
       : { kind: "lease-keep-alive", lease: leases[0]! };
@@ -70,8 +68,6 @@ export class LeaseRenewals {
         // A single lease that the caller may not renew causes the whole request to be denied. Split
         // the batch to isolate that lease.
         if (isShared && denialIn(result)?.kind === "lease") this.#sendHalves(batch);
-        else if (isShared && result.kind === "rejected" && !this.#host.canShareRenewals())
-          this.#send(batch);
         else {
           const results = resultsOf(leases, result);
           for (const { lease, onResult } of batch) onResult(results.get(lease) ?? "unknown-lease");
@@ -84,12 +80,6 @@ export class LeaseRenewals {
   #sendHalves(batch: readonly Renewal[]): void {
     this.#send(batch.slice(0, batch.length >> 1));
     this.#send(batch.slice(batch.length >> 1));
-  }
-
-  #sendEach(batch: readonly Renewal[]): void {
-    const byLease = new Map<LeaseId, Renewal[]>(batch.map(({ lease }) => [lease, []]));
-    for (const renewal of batch) byLease.get(renewal.lease)!.push(renewal);
-    for (const renewals of byLease.values()) this.#send(renewals);
   }
 }
 

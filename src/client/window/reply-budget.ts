@@ -14,11 +14,11 @@ import { requestOf } from "../link.ts";
 import { isPassable, keysOf, writesBefore } from "./marker.ts";
 
 export type BudgetHost = {
-  /** The leader's space for the replies to all its clients, or null if it has not reported that. */
+  /** The leader's space for the replies to all its clients, or null if it has not reported that yet. */
   readonly replyBytesMax: number | null;
 };
 
-/** An earlier release does not report its space, and has no reserve. */
+/** The space that the client relies on until the leader's status has arrived. */
 const assumedReplyBytesMax = 1 << 20;
 
 /** A reply of this size needs no space in the budget, so it does not wait for large ones. */

@@ -179,10 +179,7 @@ export class EtcdStore {
   readonly lockReads = new SharedReads();
   readonly connection: Connection;
   readonly renewals = new LeaseRenewals(
-    {
-      canShareRenewals: () => this.connection.canShareRenewals(),
-      submit: (request, onResult) => void this.#send(request).then(onResult),
-    },
+    { submit: (request, onResult) => void this.#send(request).then(onResult) },
     renewalsInFlightMax,
   );
 

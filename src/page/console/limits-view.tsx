@@ -89,13 +89,11 @@ const shownMax = 8;
 const followedKeysMax = 10_000;
 
 const measure = (read: Read, prefix: string): Promise<PrefixSizes> =>
-  readPrefixSizes(
-    {
-      sizes: async (operation) => expectReply(await read(operation), "sizes-listed"),
-      list: async (operation) => expectReply(await read(operation), "listed"),
-    },
-    { prefix, count: shownMax, readable: rightsOf(liveCluster().self.grants).read },
-  );
+  readPrefixSizes(async (operation) => expectReply(await read(operation), "sizes-listed"), {
+    prefix,
+    count: shownMax,
+    readable: rightsOf(liveCluster().self.grants).read,
+  });
 
 export function Sizes() {
   const [prefix, setPrefix] = useState("");

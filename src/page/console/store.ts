@@ -3,7 +3,6 @@
  * never overwrite a change that the user has not seen.
  */
 import { noRevision, type Revision } from "../../base/ids.ts";
-import { putKeepingLease } from "../../connection/older-levels.ts";
 import {
   type KeyExpiry,
   type LeaseId,
@@ -50,10 +49,11 @@ export async function replaceValue(
   const { revision = noRevision, lease = noLease } = seen ?? {};
   const condition =
     seen === null ? ({ kind: "absent" } as const) : ({ kind: "revision", revision } as const);
-  const expiry = lease === noLease ? null : ({ kind: "lease", lease } as const);
-  const reply = await (changed === undefined
-    ? putKeepingLease(send, putOperation(key, value, { condition, expiry }))
-    : send(putOperation(key, value, { condition, expiry: changed })));
+  const reply = await send(
+    changed === undefined && lease !== noLease
+      ? { kind: "update", key, value, condition, expiry: { kind: "keep" } }
+      : putOperation(key, value, { condition, expiry: changed ?? null }),
+  );
   if (["condition-failed", "absent", "lease-unknown"].includes(reply.kind)) return null;
   return expectReply(reply, "written").revision;
 }

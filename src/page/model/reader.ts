@@ -2,7 +2,6 @@
  * Helpers that the views use to read from the store and check that each reply has the expected
  * kind.
  */
-import { countInOneRequest } from "../../connection/older-levels.ts";
 import { replyError } from "../../library/errors.ts";
 import {
   type KeyRange,
@@ -38,5 +37,9 @@ export const listPage = async (
  * Counts the keys in a range. The nodes can compute the count without scanning the keys. Returns
  * null if the count would take more than one request.
  */
-export const countKeys = (read: Read, range: Partial<KeyRange>): Promise<number | null> =>
-  countInOneRequest(async (operation) => expectReply(await read(operation), "counted"), range);
+export async function countKeys(read: Read, range: Partial<KeyRange>): Promise<number | null> {
+  const { prefix, from, to, after, revision } = { ...listAllKeys, ...range };
+  const operation = { kind: "count", prefix, from, to, after, revision } as const;
+  const page = expectReply(await read(operation), "counted");
+  return page.continueAfter === null ? page.keys : null;
+}

@@ -35,10 +35,8 @@ export class PlayedCluster {
   /** The requests that have not been answered yet, oldest first. */
   readonly pending: Pending[] = [];
   readonly watches = new Set<WatchOptions & QueueWatchListener>();
-  canShareRenewals = true;
   readonly services = createLockServices({
     clock: this.clock,
-    canShareRenewals: () => this.canShareRenewals,
     submit: (request, onResult) => this.pending.push({ ...request, onResult }),
     watch: (options, listener) => {
       const watch = { ...options, ...listener };

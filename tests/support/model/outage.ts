@@ -6,7 +6,7 @@
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { Boat, Job, JobContext, Queue, Worker } from "../../../src/index.ts";
 import { unlessFull } from "../../../src/library/queue/jobs.ts";
-import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { floorLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import { quotaBytesOf } from "../../../src/machine/quota.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
@@ -34,7 +34,7 @@ export function drawOutage(seed: number) {
   return {
     seed,
     nodes: one(1, 1, 1, 3),
-    level: one<number>(latestLevel, latestLevel, latestLevel, latestLevel, 6),
+    level: one<number>(latestLevel, latestLevel, latestLevel, latestLevel, floorLevel),
     jobs: one(100, 300),
     groups: one("none", "few", "each", "each", "mixed"),
     priorities: one([0], [0], [1], [-1, 0, 1]),
@@ -66,7 +66,7 @@ export type Outage = ReturnType<typeof drawOutage>;
 /** Runs an outage. If the plan has a released worker, that worker runs `released`. */
 export function runOutage(plan: Outage, released = ownBuild): Failure | null {
   // Only the store can keep a released worker from losing its jobs.
-  const firstBuild = plan.hasReleasedWorker && plan.level >= 7 ? released : ownBuild;
+  const firstBuild = plan.hasReleasedWorker ? released : ownBuild;
   const { emitWarning } = process;
   try {
     process.emitWarning = () => undefined;
@@ -113,8 +113,7 @@ class OutageRun {
     const [first] = plan.workers.map((_, at) => start(at));
     testbed.advance(this.#random.below(1000));
     if (plan.fault === "failover") testbed.failOver(0);
-    // At lower levels, a worker that stops has to give up the jobs that it was keeping.
-    if (plan.fault === "restart" && plan.level >= 7) {
+    if (plan.fault === "restart") {
       testbed.await(first!.stop({ timeoutMs: 1 }));
       start(0);
     }
@@ -125,8 +124,6 @@ class OutageRun {
       const crashes = testbed.await(this.#operator.get(`queue/${name}/:crashes`))?.text();
       demand(crashes === undefined, "results", `${crashes} crashes are counted without a death`);
     }
-    // At lower levels, a worker may have to keep a job until the store has space.
-    if (plan.level < 7) return;
     const counts = testbed.await(this.#queue.counts());
     demand(counts.running === 0, "results", `${counts.running} jobs run without a handler`);
     const isDone = counts.waiting + counts.delayed === 0 && this.#runs.size >= plan.jobs;

@@ -9,12 +9,10 @@ import {
   type LockListener,
 } from "../../../src/client/locks/lock-holder.ts";
 import type { ClusterAccess } from "../../../src/client/locks/queue-follower.ts";
-import { firstLevel } from "../../../src/machine/feature-level.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
 
 export const accessOf = (client: SimClient, clock: Clock): ClusterAccess => ({
   clock,
-  canShareRenewals: () => client.levelMax > firstLevel,
   submit({ operation, consistency, retryOf, deadline }, onResult) {
     const timeoutMs = Math.max(1, Math.floor(deadline - clock.now()));
     client.submit(operation, { consistency, retryOf, timeoutMs, onResult });

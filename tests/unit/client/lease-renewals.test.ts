@@ -4,7 +4,7 @@ import { LeaseRenewals } from "../../../src/client/locks/lease-renewals.ts";
 
 test("each response frees a slot for the next renewal request", () => {
   const open = [];
-  const host = { canShareRenewals: () => true, submit: (_, onResult) => open.push(onResult) };
+  const host = { submit: (_, onResult) => open.push(onResult) };
   const renewals = new LeaseRenewals(host, 1);
   const renewed = [];
   const renew = (lease: number) => {

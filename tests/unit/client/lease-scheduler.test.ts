@@ -3,7 +3,6 @@
  * its lease.
  */
 import { describe, expect, test } from "bun:test";
-import { featureLevel } from "../../../src/base/ids.ts";
 import { LeaseRenewer } from "../../../src/client/locks/lease-renewer.ts";
 import {
   committed,
@@ -107,21 +106,6 @@ describe("a client's leases", () => {
     harness.add(1);
     harness.add(2, 2400);
     expect(harness.at(400).pending).toMatchObject([{ deadline: 1200 }]);
-  });
-
-  test("fall back to individual renewals immediately if the feature level is too low, and are batched again after an upgrade", () => {
-    const reason = { kind: "level-too-low", level: featureLevel(2) };
-    const harness = new Harness();
-    const renewers = [harness.add(1), harness.add(2)];
-    harness.at(400).canShareRenewals = false;
-    harness.respond("leases-keep-alive", { ...rejected, reason });
-    for (let at = 400; at < 2000; at += 400) {
-      expect(harness.at(at).pendingKinds).toEqual(["lease-keep-alive", "lease-keep-alive"]);
-      harness.respond("lease-keep-alive", renewed).respond("lease-keep-alive", renewed);
-      expect(renewers).toMatchObject([{ validUntil: at + 800 }, { validUntil: at + 800 }]);
-    }
-    harness.canShareRenewals = true;
-    expect(harness.at(2000).pendingKinds).toEqual(["leases-keep-alive"]);
   });
 });
 

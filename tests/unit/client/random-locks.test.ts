@@ -57,7 +57,6 @@ class LockRun {
     this.#processes = Array.from({ length: 1 + this.random.below(8) }, () =>
       createLockServices({
         clock: this.#clock,
-        canShareRenewals: () => true,
         submit: (request, onResult) => this.#submit(request, onResult),
         watch: (options, listener) => {
           const watch = { ...options, ...listener, next: options.from };

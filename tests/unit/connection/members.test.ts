@@ -5,8 +5,6 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { classifyResult } from "../../../src/client/failure.ts";
 import { ClusterStart } from "../../../src/connection/cluster-start.ts";
-import { Connection } from "../../../src/connection/connection.ts";
-import { featureLevels } from "../../../src/connection/features.ts";
 import { Members } from "../../../src/connection/members.ts";
 import { NodeClient, runAdminRequest } from "../../../src/connection/node-client.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
@@ -78,13 +76,6 @@ describe("the cluster's members", () => {
     responses[1].resolve({ kind: "node-response" });
     expect(await refreshed).toEqual(nodes);
   });
-});
-
-test("a feature is supported at its own level but not below it", () => {
-  for (const [feature, level] of Object.entries(featureLevels)) {
-    const supportsAt = (levelMax) => new Connection({ levelMax }).supports(feature);
-    expect([supportsAt(level - 1), supportsAt(level)]).toEqual([false, true]);
-  }
 });
 
 describe("a membership change", () => {

@@ -1,77 +1,25 @@
 /** Tests calls that need multiple requests, against fake nodes that are backed by lists of keys. */
 import { describe, expect, test } from "bun:test";
 import { readPrincipals, readUsers } from "../../../src/connection/named-keys.ts";
-import {
-  countInOneRequest,
-  countPages,
-  putKeepingLease,
-  readPagesInOrder,
-} from "../../../src/connection/older-levels.ts";
-import { deleteInParts, readHistory } from "../../../src/connection/pages.ts";
+import { countPages, deleteInParts, readHistory } from "../../../src/connection/pages.ts";
 import { readPrefixSizes } from "../../../src/connection/prefix-sizes.ts";
 import { PreviousValues } from "../../../src/connection/previous-values.ts";
 import { listAllKeys, storeLimits } from "../../../src/operations/command.ts";
 import { prefixInterval } from "../../../src/operations/rights.ts";
-import { itemBytes } from "../../../src/operations/sizes/size-rules.ts";
 
-const tooOld = () => Promise.reject({ code: "level-too-low" });
-
-/** Returns a fake node at feature level 1 and revision 9. Each key's value is the key itself. */
-function oldNode(keys: string[], pageKeys = 1000) {
-  const requests = [];
+/** Returns a fake node at revision 9. Each key's value is the key itself. */
+function fakeNode(keys: string[], pageKeys = 1000) {
   const isIn = ({ prefix, from, to }, key) =>
     key.startsWith(prefix) && key >= from && (to === "" || key < to);
   async function list(operation) {
-    if (operation.isReversed) return tooOld();
-    requests.push(operation);
     const found = keys.filter((key) => isIn(operation, key) && key > operation.after);
     const page = found.slice(0, Math.min(operation.limit, pageKeys));
     const items = page.map((key) => ({ key, value: operation.includeValues ? key : null }));
     const continueAfter = page.length < found.length ? page.at(-1) : null;
     return { kind: "listed", items, continueAfter, revision: 9 };
   }
-  return { list, requests, isIn };
+  return { list, isIn };
 }
-
-describe("a reverse list on nodes that can only list forward", () => {
-  async function read(keys: string, first: object, options: object = {}) {
-    const node = oldNode([...keys]);
-    const operation = { ...listAllKeys, limit: 2, includeValues: true, ...first };
-    const pages = await Array.fromAsync(
-      readPagesInOrder(node.list, operation, { isReversed: true, ...options }),
-    );
-    const texts = pages.map(
-      ({ items, hasMore }) =>
-        items.map(({ key, value }) => value?.toUpperCase() ?? key).join("") + (hasMore ? "+" : ""),
-    );
-    const withValues = node.requests.filter(({ includeValues }) => includeValues);
-    return { texts, withValues, revisions: node.requests.map(({ revision }) => revision) };
-  }
-
-  test.each([
-    ["abcde", {}, {}, ["ED+", "CB+", "A"]],
-    ["abcde", { includeValues: false }, {}, ["ed+", "cb+", "a"]],
-    ["abcde", {}, { keysMax: 3 }, ["ED+", "C+"]],
-    ["abcde", { to: "e" }, {}, ["DC+", "BA"]],
-    ["", {}, {}, [""]],
-  ])(
-    "of the keys %j, with the request %j and the options %j, returns the pages %j",
-    async (keys, first, options, expected) => {
-      expect((await read(keys, first, options)).texts).toEqual(expected);
-    },
-  );
-
-  test("reads only the values that it returns, at the same revision as the keys", async () => {
-    const { withValues } = await read("abcde", {}, { keysMax: 3 });
-    expect(withValues.map(({ from, to, revision }) => [from, to, revision])).toEqual([
-      ["d", "", 9],
-      ["c", "d", 9],
-    ]);
-    expect((await read("", {})).revisions).toEqual([0]);
-    expect((await read("abc", { includeValues: false })).revisions).toEqual([0, 9]);
-    expect((await read("abc", {}, { isLatest: true })).revisions).toEqual([0, 0, 0, 0]);
-  });
-});
 
 test.each([
   [100, [5, 4, 3, 2, 1], ["0 100", "4 98", "2 96"]],
@@ -92,29 +40,12 @@ test.each([
   },
 );
 
-test("a single-request count returns null if it is incomplete or unsupported", async () => {
-  const counted = (continueAfter) => async () => ({ keys: 3, continueAfter });
-  expect(await countInOneRequest(counted(null), {})).toBe(3);
-  expect(await countInOneRequest(counted("c"), {})).toBeNull();
-  expect(await countInOneRequest(tooOld, {})).toBeNull();
-});
-
-test("a put that keeps its TTL is sent as an update, unless the key has no TTL or the nodes are too old", async () => {
-  const put = { kind: "put", key: "k", value: "v", condition: "c", expiry: { kind: "lease" } };
-  const update = { ...put, kind: "update", expiry: { kind: "keep" } };
-  const echo = async (operation) => operation;
-  const old = (operation) => (operation.kind === "update" ? tooOld() : echo(operation));
-  expect(await putKeepingLease(echo, put)).toEqual(update);
-  expect(await putKeepingLease(old, put)).toBe(put);
-  expect((await putKeepingLease(echo, { ...put, expiry: null })).kind).toBe("put");
-});
-
 test.each([
   [1, ["a", "b", "c"]],
   [2, ["a", "bc"]],
 ])("with a page size of %d, a large range is deleted in the parts %j", async (pageKeys, parts) => {
   const keys = ["a", "b", "c"];
-  const node = oldNode(keys, pageKeys);
+  const node = fakeNode(keys, pageKeys);
   async function remove(range) {
     const part = keys.filter((key) => node.isIn(range, key));
     if (part.length > pageKeys || (range.to === "" && range.from === "")) return null;
@@ -124,42 +55,22 @@ test.each([
   expect(await Array.fromAsync(deleted)).toEqual(parts);
 });
 
-describe("sizes by prefix on nodes that do not support the sizes operation", () => {
-  async function measure(prefix: string, readable: string[] | null) {
-    const { list } = oldNode(["a/1", "a/2", "b/1", "c/1", "c/2", "c/3"], 2);
-    let attempts = 0;
-    const sizes = () => {
-      attempts += 1;
-      return tooOld();
-    };
-    const progress = [];
-    const result = await readPrefixSizes(
-      { list, sizes },
-      {
-        prefix,
-        count: 5,
-        readable: readable?.map(prefixInterval) ?? null,
-        onProgress: ({ keys }) => progress.push(keys),
-      },
-    );
-    return { ...result, attempts, progress };
-  }
-  const size = (prefix, keys) => ({ prefix, keys, bytes: keys * itemBytes(3, 3) });
-
-  test("are computed from the values after one rejected attempt, with progress reported after each page", async () => {
-    expect(await measure("", null)).toEqual({
-      items: [size("c/", 3), size("a/", 2), size("b/", 1)],
-      total: size("", 6),
-      isPartial: false,
-      attempts: 1,
-      progress: [2, 4, 6],
+test("sizes by prefix cover only what a named key may read, and report progress", async () => {
+  const sizes = async ({ from }) => ({
+    items: [{ prefix: from, keys: 1, bytes: 5 }],
+    continueAfter: null,
+  });
+  const progress = [];
+  const measure = (prefix: string, readable: string[]) =>
+    readPrefixSizes(sizes, {
+      prefix,
+      count: 5,
+      readable: readable.map(prefixInterval),
+      onProgress: ({ keys }) => progress.push(keys),
     });
-  });
-
-  test("cover only what a named key may read, and indicate whether the result is partial", async () => {
-    expect(await measure("", ["a/", "b/"])).toMatchObject({ total: size("", 3), isPartial: true });
-    expect(await measure("c/", ["c/"])).toMatchObject({ total: size("c/", 3), isPartial: false });
-  });
+  expect(await measure("", ["a/", "b/"])).toMatchObject({ total: { keys: 2 }, isPartial: true });
+  expect(await measure("c/", ["c/"])).toMatchObject({ total: { keys: 1 }, isPartial: false });
+  expect(progress).toEqual([1, 2, 1]);
 });
 
 describe("the previous value of a changed key", () => {
@@ -238,29 +149,32 @@ test.each([
     let attempts = 0;
     const remove = async ({ to }) => (attempts++ === 0 ? null : to[0]);
     const parts = deleteInParts(
-      { remove, list: oldNode(keys).list },
+      { remove, list: fakeNode(keys).list },
       { prefix: "", from: "", to: "" },
     );
     expect((await parts.next()).value).toBe(end);
   },
 );
 
-test("a count that reaches an old node continues as a list at the same revision", async () => {
-  const { list, requests } = oldNode([..."abcde"], 2);
-  const count = async ({ after }) =>
-    after === "" ? { keys: 2, revision: 9, continueAfter: "b" } : tooOld();
-  expect(await countPages({ count, list }, listAllKeys, 0)).toEqual({ keys: 5, revision: 9 });
-  expect(requests).toMatchObject(["b", "d"].map((after) => ({ kind: "list", after, revision: 9 })));
+test("a count continues at the revision of its first page", async () => {
+  const requests = [];
+  const count = async (operation) => ({
+    keys: 2,
+    revision: 9,
+    continueAfter: requests.push(operation) === 1 ? "b" : null,
+  });
+  expect(await countPages(count, listAllKeys, 0)).toEqual({ keys: 4, revision: 9 });
+  expect(requests[1]).toMatchObject({ after: "b", revision: 9 });
 });
 
-test("nodes that support the sizes operation are queried page by page", async () => {
+test("sizes are read page by page", async () => {
   const requests = [];
   const sizes = async (operation) => ({
     items: [],
     continueAfter: requests.push(operation) === 1 ? "a" : null,
   });
-  await readPrefixSizes({ sizes }, { prefix: "", count: 1, readable: null });
-  await readPrefixSizes({ sizes }, { prefix: "\xfe", count: 1, readable: null });
+  await readPrefixSizes(sizes, { prefix: "", count: 1, readable: null });
+  await readPrefixSizes(sizes, { prefix: "\xfe", count: 1, readable: null });
   expect(requests).toMatchObject([
     { kind: "sizes", to: "", after: "" },
     { after: "a" },

@@ -1,8 +1,5 @@
 /** Read-only transactions, `ttl` and large values among one client's unawaited writes. */
-import { describe, expect, spyOn, test } from "bun:test";
-import { clientTiming } from "../../../src/client/timing.ts";
-import { shortStatus } from "../../../src/protocol/status.ts";
-import { StoreExpiry } from "../../../src/store/leases/store-expiry.ts";
+import { describe, expect, test } from "bun:test";
 import { durationOf } from "../../support/harness/linked-cluster.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
 import {
@@ -194,40 +191,6 @@ describe("behind a write with a past expiry", () => {
     expect(await durationOf(cluster, Promise.all(reads))).toBeLessThan(150);
     expect(await Promise.all(reads)).toEqual(times(100, () => [null]));
   });
-
-  test("below level 9, a transaction's gets miss the key even if a leader of 0.10.0 takes over", async () => {
-    using world = await start({ prepare: (server) => server.id === 1 && server.changeRelease(8) });
-    const { boat, leader } = world;
-    expect(leader.id).not.toBe(1);
-    await boat.put("k", "1");
-    using _ = spyOn(StoreExpiry.prototype, "commandAfter").mockReturnValue(null);
-    const calls = [boat.expire("k", past), textsOf(readAll(boat, ["k"])), boat.put("k", "2")];
-    expect((await Promise.all(calls))[1]).toEqual([null]);
-  });
-});
-
-test("a client fetches less at a time once its leader has been rolled back to 0.10.0", async () => {
-  using world = await start();
-  const { cluster, boat } = world;
-  await boat.put("k", new Uint8Array(100_000));
-  async function timeReadsBetweenWrites() {
-    // The client asks for the leader's status with its next request.
-    await cluster.advance(clientTiming.membersMs);
-    await boat.get("k");
-    await cluster.advance(100);
-    const calls = times(20, () => [boat.expire("k", { ttlMs: 600_000 }), boat.get("k")]);
-    return durationOf(cluster, Promise.all(calls.flat()));
-  }
-  const beforeMs = await timeReadsBetweenWrites();
-  const { format } = shortStatus;
-  using stub = spyOn(shortStatus, "format");
-  // Like the full status, this one omits the space for replies, but comes from the same release.
-  stub.mockImplementation((fields) => format({ ...fields, replyBytesMax: undefined }));
-  expect(await timeReadsBetweenWrites()).toBeLessThan(2 * beforeMs);
-  stub.mockImplementation((fields) =>
-    format({ ...fields, replyBytesMax: undefined, supportedLevel: 8 }),
-  );
-  expect(await timeReadsBetweenWrites()).toBeGreaterThan(2 * beforeMs);
 });
 
 describe("a write that waits for a read", () => {

@@ -5,8 +5,7 @@
 import { expect, test } from "bun:test";
 import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
-import { countPages, readPagesInOrder } from "../../../src/connection/older-levels.ts";
-import { joinPages } from "../../../src/connection/pages.ts";
+import { countPages, joinPages, readPagesInOrder } from "../../../src/connection/pages.ts";
 import {
   type ListOperation,
   listAllKeys,
@@ -21,7 +20,7 @@ import { createStore, readStore } from "../../../src/store/store.ts";
  * the requests sent. The prefix has ten keys at revision 2 and seven at revision 3, which also adds
  * keys outside it. Each request scans at most four keys.
  */
-function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
+function count(at: number) {
   const store = createStore({ countKeysMax: 4 });
   for (const key of ["a", ...[..."0123456789"].map((digit) => `k${digit}`), "z"])
     putValue(store, key, new Uint8Array(), { revision: revision(2), lease: 0 });
@@ -30,15 +29,10 @@ function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
     putValue(store, key, new Uint8Array(), { revision: revision(3), lease: 0 });
   const sent: string[] = [];
   const read = async (operation: ReadOperation) => {
-    if (sent.push(operation.kind) > refusedFrom && operation.kind === "count")
-      throw { code: "level-too-low" };
+    sent.push(operation.kind);
     return readStore(store, operation) as never;
   };
-  const source = {
-    count: read,
-    list: read,
-  };
-  return countPages(source, { prefix: "k", from: "", to: "" }, revision(at)).then(({ keys }) => [
+  return countPages(read, { prefix: "k", from: "", to: "" }, revision(at)).then(({ keys }) => [
     keys,
     ...sent,
   ]);
@@ -83,36 +77,27 @@ test("a lease's keys are listed in sorted order across pages", () => {
   expect(page("c")).toMatchObject({ keys: ["d"], hasMore: false });
 });
 
-test("a count falls back to listing keys if a node does not support counts", async () => {
-  expect(await count(2, 0)).toEqual([10, "count", "list"]);
-  expect(await count(2, 1)).toEqual([10, "count", "count", "list"]);
+test("a reverse list at an earlier revision returns that revision's keys", async () => {
+  const store = createStore();
+  const keys = Array.from({ length: 900 }, (_, at) => `k${1000 + at}`.padEnd(30, "x"));
+  for (const key of [...keys, "z"])
+    putValue(store, key, Uint8Array.of(1), { revision: revision(2), lease: 0 });
+  for (const key of keys.filter((_, at) => at % 3 === 0)) deleteKey(store, key, revision(3));
+  let requests = 0;
+  const read = async (operation: ListOperation) => {
+    requests += 1;
+    return readStore(store, operation) as ListedReply;
+  };
+  const first = {
+    ...listAllKeys,
+    prefix: "k",
+    limit: 200,
+    includeValues: true,
+    revision: revision(2),
+  };
+  const { items } = await joinPages(
+    readPagesInOrder(read, first, { isReversed: true, keysMax: 500 }),
+  );
+  expect(items.map(({ key }) => key)).toEqual(keys.toReversed().slice(0, 500));
+  expect(requests).toBe(3);
 });
-
-test.each([true, false])(
-  "a reverse list at an earlier revision returns that revision's keys (supported by the node: %p)",
-  async (isKnown) => {
-    const store = createStore();
-    const keys = Array.from({ length: 900 }, (_, at) => `k${1000 + at}`.padEnd(30, "x"));
-    for (const key of [...keys, "z"])
-      putValue(store, key, Uint8Array.of(1), { revision: revision(2), lease: 0 });
-    for (const key of keys.filter((_, at) => at % 3 === 0)) deleteKey(store, key, revision(3));
-    let requests = 0;
-    const read = async (operation: ListOperation) => {
-      if (!isKnown && operation.isReversed === true) throw { code: "level-too-low" };
-      requests += 1;
-      return readStore(store, operation) as ListedReply;
-    };
-    const first = {
-      ...listAllKeys,
-      prefix: "k",
-      limit: 200,
-      includeValues: true,
-      revision: revision(2),
-    };
-    const { items } = await joinPages(
-      readPagesInOrder(read, first, { isReversed: true, keysMax: 500 }),
-    );
-    expect(items.map(({ key }) => key)).toEqual(keys.toReversed().slice(0, 500));
-    expect(requests).toBe(isKnown ? 3 : 5 + 3);
-  },
-);

@@ -4,6 +4,7 @@
  * Tests pass in a fake cluster.
  */
 
+import type { FeatureLevel } from "../../../base/ids.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import type { StorePin } from "../../../client/stores/known-store.ts";
 import { Client, type ClientTarget } from "../../../connection/client.ts";
@@ -62,6 +63,8 @@ export type ClientFlags = TargetFlags & { readonly timeout: number };
 
 export type OperationRequest = {
   readonly operation: Operation;
+  /** See `Request.levelMin`. */
+  readonly levelMin?: FeatureLevel | undefined;
   /**
    * The name that messages use to refer to the request. Defaults to a description of the operation,
    * such as `put "color"`.

@@ -33,14 +33,10 @@ export const duCommand = command({
       const { prefix = "", limit: count } = call.args;
       const { output, messages } = scope.context;
       const self = await readSelf(async (operation) => (await execute(scope, { operation })).reply);
-      const source = {
-        sizes: async (operation: Operation) =>
-          (await executeExpecting(scope, { operation }, "sizes-listed")).reply,
-        list: async (operation: Operation) =>
-          (await executeExpecting(scope, { operation }, "listed")).reply,
-      };
+      const readSizes = async (operation: Operation) =>
+        (await executeExpecting(scope, { operation }, "sizes-listed")).reply;
       const progress = createProgress(messages);
-      const sizes = await readPrefixSizes(source, {
+      const sizes = await readPrefixSizes(readSizes, {
         prefix,
         count,
         readable: await readableBy(scope, self),

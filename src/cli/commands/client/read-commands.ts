@@ -6,11 +6,6 @@
 import { keyJson } from "../../../base/bytes.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
-import {
-  countPages,
-  type OrderedPageOptions,
-  readPagesInOrder,
-} from "../../../connection/older-levels.ts";
 import * as pages from "../../../connection/pages.ts";
 import {
   getOperation,
@@ -178,7 +173,8 @@ export const listOperation = (args: {
   includeValues: args.values === true,
 });
 
-export type ListRequest = ReadOptions & OrderedPageOptions & { readonly operation: ListOperation };
+export type ListRequest = ReadOptions &
+  pages.OrderedPageOptions & { readonly operation: ListOperation };
 
 /**
  * One page of a list. `revision` is the revision at which all pages were read, or null if each page
@@ -205,7 +201,7 @@ async function* readPages(
     );
     return { ...reply, ageMs };
   };
-  for await (const page of readPagesInOrder(read, first, {
+  for await (const page of pages.readPagesInOrder(read, first, {
     isLatest,
     isReversed,
     keysMax,
@@ -258,13 +254,9 @@ async function printCount(
   reads: VisibleReads,
 ): Promise<void> {
   const options = { consistency: consistency ?? "linearizable", ageMsMax, pin: {} };
-  const source = {
-    count: async (operation: Operation) =>
-      (await executeExpecting(scope, { ...options, operation }, "counted", reads.execute)).reply,
-    list: async (operation: Operation) =>
-      (await executeExpecting(scope, { ...options, operation }, "listed", reads.execute)).reply,
-  };
-  const { keys: count, revision } = await countPages(source, range, range.revision);
+  const readCount = async (operation: Operation) =>
+    (await executeExpecting(scope, { ...options, operation }, "counted", reads.execute)).reply;
+  const { keys: count, revision } = await pages.countPages(readCount, range, range.revision);
   await scope.context.output.print({
     text: () => `${count}`,
     json: () => ({

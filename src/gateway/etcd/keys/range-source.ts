@@ -4,8 +4,8 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import type { KeyCopy } from "../../../backup/key-copy.ts";
 import { BackupSource, CompactedError } from "../../../backup/source.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
-import { countPages, readPagesInOrder } from "../../../connection/older-levels.ts";
 import type { Page } from "../../../connection/pages.ts";
+import { countPages, readPagesInOrder } from "../../../connection/pages.ts";
 import { isCacheKey } from "../../../operations/cache-keys.ts";
 import {
   type CountOperation,
@@ -77,7 +77,7 @@ export function listedSource(
     // must always go to a node.
     const keys = isListing ? store.remainingKeys.get(range, at) : undefined;
     if (keys !== undefined) return Promise.resolve({ keys, revision: at });
-    return countPages({ count: read, list: read }, range, at);
+    return countPages(read, range, at);
   };
   const listed = { keys: 0, revision, lastKey: "", isComplete: false };
   let hasListedEntries = false;

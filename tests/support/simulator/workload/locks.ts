@@ -124,7 +124,7 @@ export class LockWorkload {
    */
   #accessFor(client: SimClient, userOf: () => LockUser): ClusterAccess {
     const world = this.#world;
-    const { clock, submit, watch, canShareRenewals } = accessOf(client, world.cluster.clock);
+    const { clock, submit, watch } = accessOf(client, world.cluster.clock);
     const whenAwake = (callback: () => void): void => {
       if (userOf().isAwake) callback();
       else userOf().delayed.push(callback);
@@ -142,7 +142,6 @@ export class LockWorkload {
       };
     };
     return {
-      canShareRenewals,
       clock: {
         now: clock.now,
         defer: (callback) => clock.defer(() => whenAwake(callback)),

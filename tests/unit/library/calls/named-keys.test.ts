@@ -54,12 +54,11 @@ test("a child key with more rights than its parent is rejected, and the error na
   ).toMatch(/not-permitted no: childKey: .*"app"/);
 });
 
-test("namedKeys omits etcd roles, and retries without quotas on older nodes", async () => {
+test("namedKeys omits etcd roles", async () => {
   const calls = answering({ kind: "principals", items: [{ name: "role", key: null }] });
-  calls.send.mockRejectedValueOnce(failure("level-too-low"));
   expect(await namedKeys(calls, {})).toEqual([]);
   expect(calls.send.mock.lastCall).toStrictEqual([
-    { kind: "access-read", query: { kind: "principals", after: "" } },
+    { kind: "access-read", query: { kind: "principals", after: "", withQuotas: true } },
     {},
   ]);
 });

@@ -11,7 +11,6 @@ import { keysOfQueue, type QueueCalls, type QueueKeys } from "../../../../librar
 import { describeFillingQueue } from "../../../../library/queue/queue-groups.ts";
 import { pageOfQueues, queueExists } from "../../../../library/queue/queue-names.ts";
 import { OutpacedError } from "../../../../library/queue-requests.ts";
-import type { Operation } from "../../../../operations/command.ts";
 import { argument, isValidUtf8, option, text, type ValueType } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import type { CommandContext } from "../../../command.ts";
@@ -33,13 +32,16 @@ export function withKeyCalls(
 ): Promise<void> {
   return withConnection(call, async (scope) => {
     const reads = new VisibleReads(scope);
-    const send: Requests["send"] & Requests["read"] = async (operation: Operation) => {
-      const result = await reads.execute({ operation });
+    const send: Requests["send"] = async (operation, _options, how) => {
+      const result = await reads.execute({ operation, levelMin: how?.levelMin });
       if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
       throw replyError({ operation, ...scope }, result.requestId, result.reply);
     };
     try {
-      await work(keyCallsOf({ read: send, send }), reads);
+      await work(
+        keyCallsOf({ read: (operation, options) => send(operation, options), send }),
+        reads,
+      );
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
       const { code, message: reason } = error;
