@@ -58,7 +58,6 @@ const storeUsers = [
   "cli/commands/inspect/",
   "cli/commands/cluster/recover.ts",
   "backup/source.ts",
-  "gateway/etcd/first-level.ts",
 ];
 
 /** For each package, the folders that may import it. */

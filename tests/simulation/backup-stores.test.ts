@@ -69,22 +69,17 @@ const strangers: Record<string, (world: World) => Promise<unknown>> = {
   },
 };
 
-const levels = [
-  { theirs: "an id", ours: "an id" },
-  { theirs: "an id", ours: "no id" },
-  { theirs: "no id", ours: "an id" },
-  { theirs: "no id", ours: "no id" },
-];
-const cases = Object.keys(strangers).flatMap((name) => levels.map((one) => ({ name, ...one })));
+const cases = Object.keys(strangers).flatMap((name) =>
+  ["an id", "no id"].map((theirs) => ({ name, theirs })),
+);
 
 test.each(sampled(cases, 5))(
-  "$name that has $ours is rejected by a target whose store has $theirs",
-  async ({ name, theirs, ours }) => {
+  "$name is rejected by a target whose store has $theirs",
+  async ({ name, theirs }) => {
     const { running, files } = await production({ hasNoId: theirs === "no id" });
     await running.stop();
     const before = [...files.keys()];
     const staging = await createWorld(files);
-    staging.faults.hasNoId = ours === "no id";
     await strangers[name]!(staging);
     const refusal = { details: { code: "backup-of-other-store" } };
     await expect(staging.create({ keepMs: 0 }).backup.once()).rejects.toMatchObject(refusal);
@@ -112,24 +107,6 @@ test.each(sampled(Object.keys(strangers), 3))(
     await world.running.stop();
   },
 );
-
-test.each(
-  sampled(
-    cases.filter((one) => one.theirs === "no id" && one.ours === "no id"),
-    3,
-  ),
-)("a running backup fails if $name that has $ours replaces its store", async ({ name, theirs }) => {
-  const world = await production({ hasNoId: theirs === "no id" });
-  await world.running.stop();
-  const running = world.follow({ unobservedMs: 0 });
-  await running.stored(world.store.revision);
-  const staging = await createWorld();
-  await strangers[name]!(staging);
-  const before = [...world.files.keys()];
-  Object.assign(world.address, staging.address);
-  expect(await running.ended).toMatchObject({ details: { code: "backup-of-other-store" } });
-  expect([...world.files.keys()]).toEqual(before);
-});
 
 test.each(sampled([1, 2, 3, 4, 5, 6, 7, 8], 5))(
   "if the store is replaced just before read %d, none of the new store's keys reach the backup",
@@ -235,44 +212,27 @@ test("no backup runs during a restore, and the revisions written midway are not 
   await expect(load(atRevision(half))).rejects.toThrow("does not cover revision");
 });
 
-test.each(["runs", "is stopped"])(
-  "a backup without a store ID continues if the cluster is upgraded while the backup %s",
-  async (when) => {
-    const world = await production({ hasNoId: true });
-    const { load, names, faults } = world;
-    const before = world.store.revision;
-    if (when !== "runs") await world.running.stop();
-    faults.hasNoId = false;
-    const running = when === "runs" ? world.running : world.follow();
-    await until("a copy names the store", () => names("-upgraded.full").length === 1);
-    await running.save("a", "3");
-    await running.stop();
-    expect([await load(), await load(atRevision(before))]).toEqual([
-      "a=3 customer=Ann",
-      "a=2 customer=Ann",
-    ]);
-    const id = formatStoreId(await idOf(world));
-    setSystemTime(Date.now() + 10_000);
-    await world.create({ keepMs: 0 }).backup.once();
-    expect(names("")).toEqual(
-      ["access", "full"].map((kind) => expect.stringContaining(`.${id}.${kind}`)),
-    );
-  },
-);
-
-test.each([1, 2, 3, 4])(
-  "catching up saves all writes if the store receives its ID after %p requests for it",
-  async (count) => {
-    const { faults, put, create, load } = await createWorld();
-    faults.unnamedUntil = await put("a", "1");
-    let requests = 0;
-    faults.beforeRequest = (kind) => {
-      if (kind === "identity") faults.hasNoId = ++requests <= count;
-    };
-    await create().backup.catchUp();
-    expect([await load(), faults.hasNoId]).toEqual(["a=1", false]);
-  },
-);
+test("a backup without a store ID continues after the cluster is upgraded", async () => {
+  const world = await production({ hasNoId: true });
+  const { load, names, faults } = world;
+  const before = world.store.revision;
+  await world.running.stop();
+  faults.hasNoId = false;
+  const running = world.follow();
+  await until("a copy names the store", () => names("-upgraded.full").length === 1);
+  await running.save("a", "3");
+  await running.stop();
+  expect([await load(), await load(atRevision(before))]).toEqual([
+    "a=3 customer=Ann",
+    "a=2 customer=Ann",
+  ]);
+  const id = formatStoreId(await idOf(world));
+  setSystemTime(Date.now() + 10_000);
+  await world.create({ keepMs: 0 }).backup.once();
+  expect(names("")).toEqual(
+    ["access", "full"].map((kind) => expect.stringContaining(`.${id}.${kind}`)),
+  );
+});
 
 test("catching up fails if a store with an ID is replaced in the meantime", async () => {
   const [world, other] = [await createWorld(), await createWorld()];
@@ -282,16 +242,6 @@ test("catching up fails if a store with an ID is replaced in the meantime", asyn
   };
   await expect(world.create().backup.catchUp()).rejects.toThrow("store was replaced");
   expect(world.names("")).toEqual([]);
-});
-
-test("a store without an ID continues its backup after a gap if it still has one of the backed-up keys", async () => {
-  const world = await production({ hasNoId: true });
-  await world.running.stop();
-  await world.store.request({ kind: "delete", key: "a" });
-  await world.put("customer", "Bob");
-  await compact(world);
-  await world.follow().stored(world.store.revision);
-  expect(await world.load()).toBe("customer=Bob z=1");
 });
 
 test.each([
@@ -355,7 +305,7 @@ test.each([false, true])(
   async (isCompacted) => {
     const { files } = await endingWithDelete(["color"]);
     const other = await createWorld(files);
-    other.faults.hasNoId = true;
+    other.faults.unnamedUntil = 2;
     for (const value of "stuvwxyz") await other.put("color", value);
     if (isCompacted) await compact(other);
     const refusal = { details: { code: "backup-of-other-store" } };

@@ -368,12 +368,3 @@ test.each(sampled(["an import", "a restore", "a restore over later changes"], 3)
     expect(await work()).toEqual(["c1", "c2"]);
   },
 );
-
-test("an import warns that limits and groups need feature level 4", async () => {
-  const old = await start();
-  await old.boat.queue("q").add(1, { group: "a" });
-  const { load } = await start(3);
-  expect(await load(await old.save(), { isOwn: false })).toEqual([
-    expect.stringContaining("jobs in a group never start"),
-  ]);
-});

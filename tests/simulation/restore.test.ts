@@ -2,11 +2,12 @@
  * Restores backups of a simulated cluster into the same cluster and into others. The backup target
  * is in memory.
  */
-import { afterEach, expect, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
 import { BatchWriter } from "../../src/backup/batch-writer.ts";
 import { Batches } from "../../src/backup/batches.ts";
 import { loadBackup } from "../../src/backup/load.ts";
 import { readAheadLimits } from "../../src/backup/read-ahead.ts";
+import * as fits from "../../src/backup/restore/fit.ts";
 import { abandonRestore, type RestoreOptions } from "../../src/backup/restore/restore.ts";
 import { lastSuccessor } from "../../src/backup/stores.ts";
 import type { BackupTarget } from "../../src/backup/target.ts";
@@ -14,8 +15,6 @@ import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { OperatorError } from "../../src/base/error.ts";
 import { revision } from "../../src/base/ids.ts";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
-import { clusterLevel, formatLevelNote } from "../../src/diagnostics/cluster-level.ts";
-import { latestLevel } from "../../src/machine/feature-level.ts";
 import { listAllKeys, putOperation } from "../../src/operations/command.ts";
 import { splitLeaseId } from "../../src/operations/lease-tags.ts";
 import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
@@ -45,10 +44,13 @@ const failureOf = (work: Promise<unknown>) =>
   );
 
 /**
- * How many bytes the store grows by in a restore at level 3, where the 20 keys of the two granted
- * leases come back with TTLs.
+ * How many bytes the store grows by in a restore, where the 20 keys of the two granted leases
+ * come back with TTLs.
  */
-const restoredGrowth = 20 * 40 - 2 * 512;
+const restoredGrowth = 20 * (80 - (88 + 4)) - 2 * 512;
+
+/** Keeps a full restore from exceeding the quota, so that a test can find the predicted size. */
+const withStrictQuota = () => spyOn(fits, "couldHaveHeld").mockReturnValue(false);
 
 const leaseCount = ({ leases }): number => leases.byId.size + [...leases.ttls.freeze()].length;
 
@@ -82,22 +84,19 @@ async function savedSite(level?: number) {
 
 // Leases
 
-test.each([2, 3])(
-  "at level %i, a restore recreates the original leases, and each lease is removed with its last key",
-  async (level) => {
-    const { old, target } = await savedSite(level);
-    const site = await createSite(level);
-    await site.restore(target);
-    expect([site.content(), usedBytes(site.store())]).toEqual([
-      old.content(),
-      usedBytes(old.store()) + (level >= 3 ? restoredGrowth : 0),
-    ]);
-    const again = await site.restore(target, { overwrites: true });
-    expect([again.counts.unchanged, leaseCount(site.store())]).toEqual([40, 12]);
-    await site.send({ kind: "delete-range", prefix: "k", from: "", to: "" });
-    expect(leaseCount(site.store())).toBe(0);
-  },
-);
+test("a restore recreates the original leases, and each lease is removed with its last key", async () => {
+  const { old, target } = await savedSite();
+  const site = await createSite();
+  await site.restore(target);
+  expect([site.content(), usedBytes(site.store())]).toEqual([
+    old.content(),
+    usedBytes(old.store()) + restoredGrowth,
+  ]);
+  const again = await site.restore(target, { overwrites: true });
+  expect([again.counts.unchanged, leaseCount(site.store())]).toEqual([40, 12]);
+  await site.send({ kind: "delete-range", prefix: "k", from: "", to: "" });
+  expect(leaseCount(site.store())).toBe(0);
+});
 
 test("a restored key keeps its TTL even if its lease was gone before the backup read the change", async () => {
   const { old, target } = await savedSite();
@@ -109,37 +108,31 @@ test("a restored key keeps its TTL even if its lease was gone before the backup 
   expect([old.content().at(-1), warnings]).toEqual([`licence=valid ${30 * day} licence`, []]);
 });
 
-test("at level 2, a restore warns about a TTL that no node remembers", async () => {
-  const { old, target } = await savedSite(2);
-  await old.put("licence", "valid", { kind: "ttl", ttlMs: 30 * day });
+test("a restore warns about a TTL that no node remembers", async () => {
+  const { old, target } = await savedSite();
+  const { lease } = await old.send({ kind: "lease-grant", ttlMs: 30 * day });
+  await old.put("licence", "valid", { kind: "lease", lease });
   const moment = { kind: "revision", revision: old.store().keys.revision } as const;
-  await old.send({ kind: "delete", key: "licence" });
+  await old.send({ kind: "lease-revoke", lease });
   old.store().leases.ended.find = () => new Map();
   await old.backUp(target);
   const { warnings } = await old.restore(target, { prefix: "licence", moment });
   expect(warnings).toEqual([expect.stringMatching(/the TTL of 1 key is unknown.*10s.*"licence"$/)]);
 });
 
-test.each([2, 3])(
-  "a copy from level %i nodes includes the TTL of a key that is overwritten during the copy",
-  async (level) => {
-    const site = await createSite(level);
-    await site.put("session", "1", { kind: "ttl", ttlMs: day });
-    const { source } = site.destination;
-    const leasePages = source.leasePages.bind(source);
-    source.leasePages = async function* () {
-      await site.put("session", "2", { kind: "ttl", ttlMs: day });
-      yield* leasePages();
-    };
-    using copy = await site.wait(source.copy({ ...listAllKeys, includeValues: true }));
-    const [item] = [...copy.pages()].flat();
-    // Only level 2 nodes fall back to a snapshot, which contains the later value.
-    expect([decodeUtf8(item!.value!), copy.ttlOf(item!.lease)]).toEqual([
-      level === 2 ? "2" : "1",
-      day,
-    ]);
-  },
-);
+test("a copy includes the TTL of a key that is overwritten during the copy", async () => {
+  const site = await createSite();
+  await site.put("session", "1", { kind: "ttl", ttlMs: day });
+  const { source } = site.destination;
+  const leasePages = source.leasePages.bind(source);
+  source.leasePages = async function* () {
+    await site.put("session", "2", { kind: "ttl", ttlMs: day });
+    yield* leasePages();
+  };
+  using copy = await site.wait(source.copy({ ...listAllKeys, includeValues: true }));
+  const [item] = [...copy.pages()].flat();
+  expect([decodeUtf8(item!.value!), copy.ttlOf(item!.lease)]).toEqual(["1", day]);
+});
 
 test("in an import, a key's last value wins, and the other keys of its lease are still written", async () => {
   const site = await createSite();
@@ -406,16 +399,6 @@ test("a store that is overwritten from another store's backup continues its own 
   expect(await staging.target.stores()).toHaveLength(1);
 });
 
-test("at level 3, a restore over existing keys warns that the backup cannot continue", async () => {
-  const { target } = await savedSite(3);
-  const [used, empty] = [await createSite(3), await createSite(3)];
-  await used.put("heartbeat", "1");
-  const { warnings } = await used.restore(target, { overwrites: true });
-  expect(warnings).toEqual([expect.stringContaining("cluster upgrade")]);
-  expect(used.store().identity.restoreMark).toBeNull();
-  expect((await empty.restore(target, { overwrites: true })).warnings).toEqual([]);
-});
-
 test("abandoning a restore lets clients use the keys restored so far", async () => {
   const { target } = await savedSite();
   const site = await createSite();
@@ -425,11 +408,10 @@ test("abandoning a restore lets clients use the keys restored so far", async () 
   expect((await (await site.cluster.connect()).get("k100"))?.text()).toBe("v0");
 });
 
-test("at level 6, a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
+test("a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
+  using _ = withStrictQuota();
   const { old, target } = await savedSite();
-  // At level 6, the 20 keys also stop paying for their copies in the leases, and a TTL counts as
-  // 40 bytes more.
-  const needed = usedBytes(old.store()) + restoredGrowth - 20 * (88 + 4 - 40);
+  const needed = usedBytes(old.store()) + restoredGrowth;
   for (const [quota, prefix, code, surchargeBytes] of [
     [needed - 1, "", "store-full"],
     [needed, "", undefined],
@@ -438,7 +420,7 @@ test("at level 6, a restore that exceeds the quota writes nothing, and one that 
     [needed, "k", "store-full"],
     [needed + 1000, "k", undefined],
   ] as const) {
-    const site = await createSite(6);
+    const site = await createSite();
     await site.put("k-replaced", "x".repeat(2000));
     await site.put("other", "1");
     const capacity = { memoryBytes: quota, diskBytes: 1 << 30, historyBytes: 1 << 20 };
@@ -455,8 +437,9 @@ test("at level 6, a restore that exceeds the quota writes nothing, and one that 
   }
 });
 
-test("at level 6, a restore that only fits without some data of completed jobs succeeds, with a warning", async () => {
-  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
+test("a restore that only fits without some data of completed jobs succeeds, with a warning", async () => {
+  using _ = withStrictQuota();
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
   for (let at = 10; at < 30; at++) {
     const job = { id: `${at}`, failures: 0, end: { finishedAt: at }, data: "d".repeat(1000) };
     await old.put(`queue/q/:id/${at}`, JSON.stringify(job));
@@ -500,8 +483,9 @@ const doesNotFit = "the restore does not fit into the quota";
 const inOwnQueue = (at, _, group, rank) => jobs.grouped(at, `q${at}`, group, rank);
 const undroppable = [jobs.grouped, jobs.groupedDelayed, jobs.failed, jobs.paused, jobs.ranked];
 
-test("at level 6, the quota check counts the queues' index to the byte, also for a prefix next to other queues [slow]", async () => {
-  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
+test("the quota check counts the queues' index to the byte, also for a prefix next to other queues [slow]", async () => {
+  using _ = withStrictQuota();
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
   for (const queue of ["a", "b"]) await addJobs(old, queue, undroppable);
   await old.backUp(target);
   const bytes = usedBytes(old.store());
@@ -535,8 +519,9 @@ test("the quota check counts on the data of completed jobs that the restore does
   expect([await within(bytes - 1), await within(bytes)]).toEqual([doesNotFit, "restored"]);
 });
 
-test("at level 6, the quota check leaves space for the data of the last batch, which cannot drop its own data", async () => {
-  const [old, site, { target }] = [await createSite(6), await createSite(6), memoryTarget()];
+test("the quota check leaves space for the data of the last batch, which cannot drop its own data", async () => {
+  using _ = withStrictQuota();
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
   await addJobs(old, "a", [jobs.completed], 300);
   await old.backUp(target);
   const bytes = usedBytes(old.store()) - (old.store().queues.droppable.bytes * 2) / 3;
@@ -623,26 +608,20 @@ test("access that is revoked between two restore attempts is removed by the seco
   expect(await site.access()).toEqual(await old.access());
 });
 
-test.each([
-  [3, hash("a"), []],
-  [2, "", [expect.stringMatching(/^users whose passwords .*: "ann", "root"$/)]],
-])(
-  "with authentication off, a backup of level %i nodes restores the password hash %j",
-  async (level, passwordHash, expected) => {
-    const [old, { target }] = [await createSite(level), memoryTarget()];
-    await protect(old, { isEnabled: false });
-    await old.put("a", "1");
-    await old.backUp(target);
-    const site = await createSite(level);
-    const { warnings } = await site.restore(target);
-    const { users } = site.store().access;
-    expect([users.byName.get("ann")?.passwordHash, users.isEnabled, warnings]).toEqual([
-      passwordHash,
-      false,
-      expected,
-    ]);
-  },
-);
+test("with authentication off, a restore keeps the password hashes", async () => {
+  const [old, { target }] = [await createSite(), memoryTarget()];
+  await protect(old, { isEnabled: false });
+  await old.put("a", "1");
+  await old.backUp(target);
+  const site = await createSite();
+  const { warnings } = await site.restore(target);
+  const { users } = site.store().access;
+  expect([users.byName.get("ann")?.passwordHash, users.isEnabled, warnings]).toEqual([
+    hash("a"),
+    false,
+    [],
+  ]);
+});
 
 test("a restore keeps a cluster's existing named keys, and leaves access unchanged if the cluster is in use", async () => {
   const { old, target } = await savedSite();
@@ -669,20 +648,15 @@ test("a restore keeps a cluster's existing named keys, and leaves access unchang
   }
 });
 
-test("a restore rejects a cluster that cannot protect the keys, and warns if the backup has no users", async () => {
+test("a restore warns if the backup has no users", async () => {
   const { old, target, files } = await savedSite();
   await protect(old);
   await old.backUp(target);
-  const first = await createSite(1);
-  expect((await failureOf(first.restore(target)))?.code).toBe("access-not-restored");
-  expect(first.content()).toEqual([]);
+  const first = await createSite();
   for (const name of files.keys()) if (name.endsWith(".access")) files.delete(name);
   const { warnings } = await first.restore(target, { batchKeysMax: undefined });
   expect(warnings[0]).toStartWith("the backup contains no etcd users or named keys");
-  // Level 1 has no absolute expiry times, so the remaining time becomes the TTL.
-  const rounded = (line: string) =>
-    line.replace(/ \d+ /, (ms) => ` ${Math.round(Number(ms) / 60_000)} `);
-  expect(first.content().map(rounded)).toEqual(old.content().map(rounded));
+  expect(first.content()).toEqual(old.content());
 });
 
 test("a damaged access file stops a restore before its first write, and the next backup replaces the file", async () => {
@@ -782,22 +756,3 @@ test.each([
     expect((await site.put("more", "x")).kind).toBe("store-full");
   },
 );
-
-test("a leader refuses a level that would fill the store, and the status says why", async () => {
-  const site = await createSite(5);
-  await addJobs(site, "a", [inOwnQueue]);
-  const bytes = usedBytes(site.store());
-  site.server.kill();
-  site.server.changeRelease(latestLevel);
-  site.server.start();
-  const upgradeWithin = async (memoryBytes) => {
-    site.server.capacity = { memoryBytes, diskBytes: 1 << 30, historyBytes: 1 << 20 };
-    await site.cluster.advance("3s");
-    const { replica } = site.server;
-    const note = formatLevelNote(clusterLevel([parseNodeStatus(replica.describe())]));
-    const upgrade = { kind: "upgrade", level: latestLevel };
-    return [replica.adminHandler.handle(site.options.nodes.clock.now(), upgrade).kind, note];
-  };
-  expect(await upgradeWithin(bytes)).toEqual(["refused", expect.stringContaining("nearly full")]);
-  expect(await upgradeWithin(9 * bytes)).toEqual(["pending", expect.stringContaining("to raise")]);
-});

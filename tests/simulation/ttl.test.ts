@@ -273,7 +273,7 @@ test("a restore preserves expiry times, and reports the keys that have expired s
   expect(await expiries()).toEqual(remaining);
 });
 
-test.each([3, 2])("an import at level %d preserves the remaining TTLs", async (level) => {
+test("an import preserves the remaining TTLs", async () => {
   const { old, remaining } = await writeSessions();
   using copy = await old.source.copy({ ...listAllKeys, includeValues: true });
   const lines = new ExportLines();
@@ -289,7 +289,7 @@ test.each([3, 2])("an import at level %d preserves the remaining TTLs", async (l
     true,
     false,
   ]);
-  const { cluster, boat, options } = await start(1, level);
+  const { cluster, boat, options } = await start(1);
   await cluster.skip("2h");
   const writer = new BatchWriter(new Destination("the import", options));
   const byHand = JSON.stringify({ key: "s/c", value: "", expiresAt: remaining["s/a"] });

@@ -14,7 +14,7 @@ import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../src/base/error.ts";
 import { addMs, type Revision } from "../../../src/base/ids.ts";
 import { putOperation } from "../../../src/operations/command.ts";
-import { restoringCaller } from "../../../src/operations/identity.ts";
+import { noIdentity, restoringCaller } from "../../../src/operations/identity.ts";
 import { simulatedEtcd } from "../../unit/gateway/simulated-etcd.ts";
 import { memoryListing } from "./memory-listing.ts";
 import { eventually } from "./real-cluster.ts";
@@ -106,7 +106,6 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       async read(operation) {
         await faults.beforeRequest(operation.kind);
         if (faults.hasNoLeader) throw clusterError("no-leader");
-        if (faults.hasNoId && operation.kind === "identity") throw clusterError("level-too-low");
         const reply = await address.store.request(operation);
         const { unnamedUntil } = faults;
         const isUpgraded = reply.kind === "identity" && unnamedUntil > 0;
@@ -120,6 +119,9 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       }),
       throwIfAborted: () => stopping.signal.throwIfAborted(),
     });
+    // Write files as the releases did whose stores had no ID.
+    const identity = source.identity.bind(source);
+    source.identity = async () => (faults.hasNoId ? noIdentity : identity());
     const backup = new Backup({
       source,
       target: to,

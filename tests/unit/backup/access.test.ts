@@ -34,11 +34,10 @@ const role = (name, ...keys) => ({
 async function plan(
   saved,
   current,
-  { relation = "blank", lacks = "", secrets = [], withoutAuth = false } = {},
+  { relation = "blank", secrets = [], withoutAuth = false } = {},
 ) {
   using _read = spyOn(AccessReader.prototype, "read").mockResolvedValue(current);
   const destination = {
-    connection: { supports: (feature) => feature !== lacks },
     source: { statuses: async () => [{ secrets }] },
   };
   const planned = await planAccess(destination, saved, { relation, withoutAuth });
@@ -135,16 +134,15 @@ test("authentication is enabled after the users are added, and is not disabled i
 test("warnings list the users and named keys that are only partly restored, up to five names each", async () => {
   const lost = [..."abcde"].map((name) => user(name, { isPasswordLost: true, passwordHash: "" }));
   const keys = [key("q", 1, { quotaBytes: 9 }), ...[..."vwxyz"].map((name) => key(name))];
-  const options = { lacks: "key-quotas", secrets: [formatKeyId({ id: 2 })] };
+  const options = { secrets: [formatKeyId({ id: 2 })] };
   const { changes, warnings } = await plan(
     access({ users: lost, keys }),
     access({ users: [user("a")] }),
     options,
   );
-  expect(changes).toContain("create-key q 1");
+  expect(changes).toContain("create-key q 1 9");
   expect(changes.join()).not.toContain("change-password");
   expect(warnings).toEqual([
-    'named keys restored without their quota, which requires feature level 3: "q"',
     expect.stringMatching(
       /^named keys derived from a different secret, .*: "q", "v", "w", "x", "y", and 1 more$/,
     ),
@@ -180,10 +178,9 @@ test.each([
 );
 
 test.each([
-  [guarded, null, "own", "does not change the users"],
+  [guarded, one, "own", "does not change the users"],
   [{ ...unread, isAuthEnabled: true }, one, "blank", "ran without an operator key"],
   [guarded, one, "other", "keeps its own users"],
-  [one, null, "blank", "requires feature level 2"],
   [one, unread, "blank", "requires an operator key"],
   [guarded, unread, "blank", "requires an operator key"],
   [one, guarded, "blank", "enabled in this cluster, but disabled in the backup"],
@@ -201,12 +198,9 @@ test.each([
   },
 );
 
-test.each([
-  [access(), "principals", { command: "cluster upgrade" }],
-  [unread, "", "pass the cluster secret: --secret-file FILE"],
-])("the error says how to restore the users too (case %#)", async (current, lacks, advice) => {
-  const { details } = await plan(guarded, current, { lacks }).catch((error) => error);
-  expect(details.suggestions[0]).toEqual(advice);
+test("the error says how to restore the users too", async () => {
+  const { details } = await plan(guarded, unread).catch((error) => error);
+  expect(details.suggestions[0]).toBe("pass the cluster secret: --secret-file FILE");
 });
 
 test.each([

@@ -22,7 +22,7 @@ test("a backup cannot start if no node reports the cluster ID", async () => {
   expect(isClusterUnavailable(error)).toBe(true);
 });
 
-const source = { throwIfAborted() {}, reportStored() {}, servingNodes: async () => [] };
+const source = { throwIfAborted() {}, reportStored() {} };
 const down = new TargetError("list", "place", new Error("down"));
 
 test("a one-off backup saves the users before and after the full copy, even if the first cleanup fails", async () => {
@@ -46,34 +46,25 @@ test("a one-off backup saves the users before and after the full copy, even if t
 test.each([
   [1, 0, []],
   [3, 2, ["failed"]],
-])(
-  "with %d retries, the status counts %d failures, and following a cluster older than 0.2.0 fails",
-  async (retries, failures, kinds) => {
-    using _open = spyOn(StoreBackup, "open").mockImplementation(async (_, { onRetry }) => {
-      for (let count = 0; count < retries; count++) onRetry(down);
-      return { id: 0, restorable: () => null, catalog: new Catalog([]) };
-    });
-    const events = [];
-    const target = { with: (view) => ({ ...view, removeUnfinished() {} }) };
-    const report = ({ kind }) => events.push(kind);
-    const backup = new Backup({ source, target, keepMs: null, report });
-    expect(await backup.follow().catch(({ details }) => details)).toEqual({
-      code: "release-too-old",
-      message: "cannot follow the changes of the cluster",
-      reason: "no node running release 0.2.0 or later is responding",
-      suggestions: ["upgrade the nodes", "for a single full copy, omit --follow"],
-      exitCode: exitCodes.negative,
-      effect: "nothing was written",
-    });
-    expect(events).toEqual(kinds);
-    expect(backup.status()).toEqual({
-      lagMs: Number.POSITIVE_INFINITY,
-      revision: 0,
-      lastFullMs: 0,
-      fullCopies: 0,
-      gaps: 0,
-      failures,
-      error: failures === 0 ? null : down,
-    });
-  },
-);
+])("with %d retries, the status counts %d failures", async (retries, failures, kinds) => {
+  using _open = spyOn(StoreBackup, "open").mockImplementation(async (_, { onRetry }) => {
+    for (let count = 0; count < retries; count++) onRetry(down);
+    return { id: 7, restorable: () => null, catalog: new Catalog([]) };
+  });
+  const events = [];
+  const stop = new Error("stop");
+  const target = { with: (view) => ({ ...view, removeUnfinished: () => Promise.reject(stop) }) };
+  const report = ({ kind }) => events.push(kind);
+  const backup = new Backup({ source, target, keepMs: null, report });
+  await expect(backup.follow()).rejects.toBe(stop);
+  expect(events).toEqual(kinds);
+  expect(backup.status()).toEqual({
+    lagMs: Number.POSITIVE_INFINITY,
+    revision: 0,
+    lastFullMs: 0,
+    fullCopies: 0,
+    gaps: 0,
+    failures,
+    error: failures === 0 ? null : down,
+  });
+});

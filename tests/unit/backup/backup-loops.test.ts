@@ -79,7 +79,6 @@ function create(plan = {}, fields = {}, { location = "b", ...options } = {}) {
     throwIfAborted: () => stopping.signal.throwIfAborted(),
     reportStored: mock(async () => {}),
     identity: async () => ({ id: steps.id }),
-    servingNodes: async () => (steps.id === 0 ? [1] : []),
     currentRevision: async () => 4,
   };
   const target = { location, with: () => target, removeUnfinished: mock() };
@@ -293,7 +292,6 @@ test.each([
 
 test.each([
   ["the backup waits for a new store", 7, other, true],
-  ["a store without an ID stops the backup", 0, other, false],
   ["an older store stops the backup", 7, new OlderStoreError({}, {}), false],
   ["a bug stops the backup", 7, new Error("bug"), false],
 ])("after the store is replaced, %s", async (_, id, error, waits) => {

@@ -24,18 +24,9 @@ test("the revision jumps once, and jumps again only if the input reaches the new
   expect(destination.sent).toHaveLength(1);
   await writer.jumpOver(revision);
   expect([destination.sent.length, writer.warnings]).toEqual([2, []]);
-  expect(writer.batchKeysMax).toBe(new BatchWriter(destination).batchKeysMax);
 });
 
-test("a revision jump that the feature level or the credential does not allow results in a warning", async () => {
-  for (const onlyAdds of [true, false]) {
-    const writer = new BatchWriter(destinationOf({ lacks: "jump" }), { onlyAdds });
-    await writer.jumpOver(1);
-    expect(writer.batchKeysMax === 126).toBe(onlyAdds);
-    expect(writer.warnings).toEqual([
-      "revisions cannot jump at feature level 1, so fencing tokens may be lower than before; run `cluster upgrade`, then run this command again",
-    ]);
-  }
+test("a revision jump that the credential does not allow results in a warning", async () => {
   const failing = (code) => destinationOf({ reply: () => Promise.reject(clusterError(code)) });
   const destination = failing("not-permitted");
   const writer = new BatchWriter(destination);
@@ -166,7 +157,7 @@ test("the first key of a lease creates the lease for the other keys, and a failu
 
 test("keys written by `LiveKeys` are counted, job keys are renamed, and the workers are woken at the end", async () => {
   const { limits, running, restored } = queueKeysOf("q");
-  const destination = destinationOf({ lacks: "queue-limits" });
+  const destination = destinationOf();
   const live = {
     warnings: ["live"],
     finish: () => destination.send({ key: "finish" }),
@@ -186,5 +177,5 @@ test("keys written by `LiveKeys` are counted, job keys are renamed, and the work
     restored,
   ]);
   expect(writer.done).toMatchObject({ keys: 2, entries: 3, revision: 40 });
-  expect(writer.warnings).toEqual(["live", expect.stringContaining("level 4")]);
+  expect(writer.warnings).toEqual(["live"]);
 });

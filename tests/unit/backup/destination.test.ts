@@ -1,6 +1,5 @@
 /** Tests the requests that an import or a restore sends to its destination. */
 import { expect, test } from "bun:test";
-import { enforcesQuota } from "../../../src/backup/older-levels.ts";
 import { restoringCaller } from "../../../src/operations/identity.ts";
 import { create } from "./scripted-destination.ts";
 
@@ -8,7 +7,7 @@ const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [
 
 test("a request can use a multiple of the timeout, is tagged during a restore, and is not sent after an abort", async () => {
   const stopping = new AbortController();
-  const { destination, send } = create(4, {
+  const { destination, send } = create({
     throwIfAborted: () => stopping.signal.throwIfAborted(),
   });
   await expect(destination.expect(always, "listed")).rejects.toThrow("the import has failed");
@@ -27,9 +26,11 @@ test("a request can use a multiple of the timeout, is tagged during a restore, a
     [restoringCaller, 15_000],
   ]);
   const wording = { send: (_, timeoutMs) => timeoutMs };
-  expect(await create(4, { wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);
+  expect(await create({ wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);
 });
 
-test("the quota is enforced as soon as one node reports feature level 2", () => {
-  expect(enforcesQuota([{ level: 1 }, { level: 2 }])).toBe(true);
+test("no request is sent to a cluster below level 8", async () => {
+  const { destination, send } = create();
+  await destination.send(always);
+  expect(send.mock.calls[0][0].levelMin).toBe(8);
 });

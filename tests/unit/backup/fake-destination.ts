@@ -4,7 +4,7 @@
  * Returns a fake destination for cluster 3, at revision 50 and time 5000. Each row of `leases`
  * contains a lease's ID, TTL and origin.
  */
-export function destinationOf({ leases = [], id = 1, lacks = "", reply = () => null } = {}) {
+export function destinationOf({ leases = [], id = 1, reply = () => null } = {}) {
   const sent = [];
   const send = async (operation, timeouts) => {
     sent.push({ ...operation, timeouts });
@@ -20,8 +20,6 @@ export function destinationOf({ leases = [], id = 1, lacks = "", reply = () => n
     unixMs: () => 4000,
     connection: {
       client: { now: 100 },
-      supports: () => true,
-      using: async (feature, work) => (feature === lacks ? null : work()),
     },
     source: {
       clusterId: async () => 3,

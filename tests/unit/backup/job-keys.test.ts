@@ -46,38 +46,25 @@ test("only the values of job ID pointers are rewritten, and a deleted job is not
 });
 
 const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
-const warning =
-  "below feature level 4, queue limits are not enforced and jobs in a group never start; run `cluster upgrade`";
 
 test.each([
-  ["waiting", false, false],
-  ["running", true, false],
-  ["trigger", true, false],
-  ["limits", false, true],
-  ["grouped", false, true],
-  ["groupedRunning", true, true],
-  ["groupedTrigger", true, true],
-])(
-  "writing a %s key has the expected effects (wakes the workers: %p, needs feature level 4: %p)",
-  async (kind, wakes, isNew) => {
-    const signals = ["put", "delete"].map((kind) => ({
-      ...always,
-      success: [{ kind, key: queue.restored }],
-    }));
-    const probe = { ...always, failure: [{ kind: "take", limit: 0, withGroups: true }] };
-    for (const level of [2, 3, 4]) {
-      const { jobs, sent } = create(level);
-      jobs.onWritten([change("plain"), change(queue.groupedRunning, null), change(queue[kind])]);
-      await jobs.wakeWorkers();
-      await jobs.checkLevel();
-      expect(sent()).toMatchObject([
-        ...(wakes && level > 2 ? signals : []),
-        ...(isNew && level > 3 ? [probe] : []),
-      ]);
-      expect(jobs.warnings).toEqual(isNew && level < 4 ? [warning] : []);
-    }
-  },
-);
+  ["waiting", false],
+  ["running", true],
+  ["trigger", true],
+  ["limits", false],
+  ["grouped", false],
+  ["groupedRunning", true],
+  ["groupedTrigger", true],
+])("whether writing a %s key wakes the workers: %p", async (kind, wakes) => {
+  const signals = ["put", "delete"].map((kind) => ({
+    ...always,
+    success: [{ kind, key: queue.restored }],
+  }));
+  const { jobs, sent } = create();
+  jobs.onWritten([change("plain"), change(queue.groupedRunning, null), change(queue[kind])]);
+  await jobs.wakeWorkers();
+  expect(sent()).toMatchObject(wakes ? signals : []);
+});
 
 test("the wake-up signals for many queues are split into several transactions", async () => {
   const { jobs, sent } = create();

@@ -21,7 +21,7 @@ const keysOf = (changes) => changes.map(({ key }) => key);
  * Creates a `LiveKeys` with a fake destination, in which lease 5 was granted explicitly. Each entry
  * of `marks` makes one conditional write fail, and is returned as the queue's import mark.
  */
-function create(options = {}, { marks = [], isOld = false } = {}) {
+function create(options = {}, { marks = [] } = {}) {
   const writes = [];
   const steps = [];
   const sizes = [];
@@ -36,7 +36,6 @@ function create(options = {}, { marks = [], isOld = false } = {}) {
   }
   const destination = {
     name: "the import",
-    connection: { using: async (_, work) => (isOld ? null : work()) },
     expect: async ({ success }) => {
       sizes.push(success.length);
       return { revision: 30, replies: success.map(step) };
@@ -69,10 +68,10 @@ test("lock keys are skipped, but keys that only resemble them are not", async ()
   ]);
 });
 
-test("a full restore, or a store at feature level 1, treats queues and rate limits as ordinary keys", async () => {
+test("a full restore treats queues and rate limits as ordinary keys", async () => {
   const changes = [job(1), change("rate-limit/r", 6), change("lock/x/000000000001")];
-  for (const { sort } of [create({ sparesOnlyLocks: true }), create({}, { isOld: true })])
-    expect(await sort(changes)).toEqual({ rest: changes, written: [], revisions: [] });
+  const { sort } = create({ sparesOnlyLocks: true });
+  expect(await sort(changes)).toEqual({ rest: changes, written: [], revisions: [] });
   expect(await create().sort(changes)).toEqual({ rest: [], written: changes, revisions: [30] });
   const dry = create({ isDryRun: true });
   await dry.sort(changes);

@@ -58,7 +58,7 @@ const accepted = undefined;
 const differs = "the cluster has different keys at revision 5";
 const unproven =
   "the backup files have no store id, and the keys in the cluster do not prove that the backup belongs to it";
-const compacted = { isCompacted: true };
+const compacted = { isCompacted: true, unnamedUntil: 2 };
 const named = { id: 7, unnamedUntil: 1 };
 const damaged = new DamagedBackupError("", "");
 const unread = (code) => new TargetError("read", "b", Object.assign(new Error(code), { code }));
@@ -174,7 +174,6 @@ test.each([
   [{ id: 7 }, [filesOf(8), filesOf(7)], owner(7), 1],
   [{ id: 7, parent: 8 }, [filesOf(9), filesOf(8)], owner(7, { parent: 8 }), 0],
   [named, [filesOf(8, 1)], owner(7), 0],
-  [{}, [], owner(0), 0],
   [named, [filesOf(8), filesOf(0)], owner(7, { isUpgraded: true }), 1],
 ])("the store %j finds its own files (case %#)", async (identity, catalogs, expected, count) => {
   const { owner, catalog } = await findOwnFiles(candidate([a], identity), catalogs);

@@ -11,7 +11,7 @@ afterEach(restoreStubs);
 function cluster(given = {}) {
   const state = { self: { role: "operator" }, isEnabled: false, revision: 1, asked: [], ...given };
   const { password = { kind: "password", hash: "h" }, hasPassword = true } = given;
-  stub(named, "readSelfIfKnown", async () => state.self);
+  stub(named, "readSelf", async () => state.self);
   stub(named, "readUsers", async () => [{ name: "u", roles: ["a"], hasPassword }]);
   stub(named, "readPrincipals", async () => [
     { key: null },
@@ -29,7 +29,7 @@ function cluster(given = {}) {
     if (kind === "role")
       return role === "gone" ? { kind: "refused" } : { kind, permissions: [role] };
     state.asked.push(kind);
-    return password ?? Promise.reject({ code: "level-too-low" });
+    return password;
   }
   const send = async ({ query }) => ({
     kind: "access",
@@ -52,13 +52,12 @@ test("all pages of roles are saved, and users are read again only after a change
     Object.assign(state, change);
     await reader.read();
   }
-  expect(state.asked).toEqual(["hash", "hash", "password"]);
+  expect(state.asked).toEqual(["hash", "hash", "hash"]);
 });
 
 test.each([
   [{ kind: "refused", refusal: "noPasswordUser" }, false, null],
   [{ kind: "refused", refusal: "authFailed" }, false, ""],
-  [null, true, ""],
 ])(
   "if the password query returns %j and `hasPassword` is %p, the saved hash is %p",
   async (password, hasPassword, passwordHash) => {
@@ -68,7 +67,6 @@ test.each([
 );
 
 test.each([
-  [null, null],
   [{ role: "reader" }, { isAuthEnabled: true, isComplete: false, roles: [], users: [], keys: [] }],
 ])("for the caller %j, the saved access data is %j", async (self, expected) => {
   expect(await cluster({ self, isEnabled: true }).reader.read()).toEqual(expected);

@@ -5,26 +5,22 @@ import { NewLeases } from "../../../src/backup/new-leases.ts";
 import { expiryOf, SavedExpiry } from "../../../src/backup/saved-expiry.ts";
 import { change, destinationOf, leases, saved } from "./fake-destination.ts";
 
-test("a key keeps its expiry time, or gets its remaining TTL if the store does not support expiry times", async () => {
+test("a key keeps its expiry time, and is skipped once that time has passed", async () => {
   expect([saved(4), saved(0, 7, 9), saved(4, 7, 9)].map(expiryOf)).toEqual([
     { kind: "ttl", ttlMs: 1000 },
     { kind: "at", expiresAt: 9 },
     { kind: "at", expiresAt: 9, ttlMs: 7 },
   ]);
-  const remaining = async (id, keys) => {
-    const destination = destinationOf({ id, leases });
+  const remaining = async (keys) => {
+    const destination = destinationOf({ leases });
     const expiry = new SavedExpiry(destination, new NewLeases(destination));
     return [await expiry.remaining(keys, 3), expiry.warnings];
   };
   const until = (key, expiresAt, id = 9) => change(key, saved(id, 1000, expiresAt));
   const kept = [change("plain"), until("soon", 5001), until("renewed", 1, 4)];
-  expect(await remaining(1, [until("gone", 5000), until("rate-limit/x", 1), ...kept])).toEqual([
+  expect(await remaining([until("gone", 5000), until("rate-limit/x", 1), ...kept])).toEqual([
     kept,
     [expect.stringMatching(/^the import skips 1 key whose TTL has expired: .?gone.?$/)],
-  ]);
-  expect(await remaining(0, [kept[0], until("a", 4001), until("b", 4500.5)])).toEqual([
-    [kept[0], change("a", saved(9, 100)), change("b", saved(9, 501))],
-    [],
   ]);
 });
 

@@ -14,7 +14,12 @@ const failing = (code) => sourceOf(() => Promise.reject(clusterError(code)));
 test("an offset between real time and wall-clock time is ignored unless it exceeds one second", async () => {
   const leadOf = (ms) => sourceOf(() => ({ kind: "time", unixMs: 5, realTime: 5 + ms })).leadMs();
   const leads = await Promise.all([1000, 1001, -1000, -1001].map(leadOf));
-  expect([...leads, await failing("level-too-low").leadMs()]).toEqual([0, 1001, 0, -1001, 0]);
+  expect(leads).toEqual([0, 1001, 0, -1001]);
+});
+
+test("a store without an ID cannot be backed up", async () => {
+  const source = sourceOf(() => ({ kind: "identity", identity: { id: 0 } }));
+  await expect(source.identity()).rejects.toMatchObject({ details: { code: "level-too-low" } });
 });
 
 test("authentication is treated as disabled if the credential is not allowed to query it", async () => {
@@ -52,7 +57,7 @@ test("if the temporary file is unavailable, keys are listed on demand as the cal
   expect(errors.map((error) => error === failure)).toEqual([true]);
 });
 
-/** Returns a source whose nodes 1 to 4 reply using `answerOf`. Node 1 runs release 0.2.0. */
+/** Returns a source whose nodes 2 to 4 reply using `answerOf`. */
 function withNodes(read, answerOf) {
   const asked = [];
   const source = sourceOf(read, {
@@ -63,8 +68,7 @@ function withNodes(read, answerOf) {
       return { kind: "node-response", response };
     },
   });
-  source.servingNodes = async () =>
-    [1, 2, 3, 4].map((id) => ({ address: id, status: { id, supportedLevel: id === 1 ? 2 : 3 } }));
+  source.servingNodes = async () => [2, 3, 4].map((id) => ({ address: id, status: { id } }));
   return { source, asked };
 }
 const data = { kind: "data", bytes: new Uint8Array(1) };

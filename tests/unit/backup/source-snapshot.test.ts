@@ -66,6 +66,7 @@ async function copy({
         scheduleAt: (waitedMs, wake) => wake(Object.assign(seen, { waitedMs })),
       },
       async submitToNode({ address, query: { query } }) {
+        if (query.kind === "ttls") return { kind: "no-response" };
         seen.nodes.add(address);
         return { kind: "node-response", response: { kind: "backup", answer: answer(query) } };
       },

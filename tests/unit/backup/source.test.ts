@@ -155,18 +155,6 @@ test("a copy gives up after five failed transfers and reports the reason", async
   expect(nodesAsked("chunk")).toEqual([...followers, leader, ...followers]);
 });
 
-test("nodes older than release 0.2.0 receive only status queries", async () => {
-  isCompacted = true;
-  change = (_, __, result) => withStatus(result, /\(supported-level \d+\)/, "(supported-level 1)");
-  await expect(copyOf()).rejects.toMatchObject({
-    details: {
-      reason: expect.stringContaining("no node running release 0.2.0 or later is responding"),
-    },
-  });
-  await createSource().reportStored(revision, 0);
-  expect(asked).toEqual([]);
-});
-
 test("changes are fetched from the first node that has them, and that node is tried first from then on", async () => {
   const source = createSource();
   const results = [silence, answer({ kind: "data", bytes: Uint8Array.of(0xc1) })];

@@ -1,7 +1,6 @@
 /** Tests the queue and file size limits of `StoreBackup`, using a fake cluster and target. */
 import { expect, spyOn, test } from "bun:test";
 import { AccessReader } from "../../../src/backup/saved-access.ts";
-import * as ownership from "../../../src/backup/writing/ownership.ts";
 import { open } from "./fake-store-backup.ts";
 
 test("changes are fetched until the queue is full, and are stored in files of the configured size", async () => {
@@ -24,26 +23,11 @@ test("a gap in the changes starts a new file", async () => {
   expect([state.files, state.events]).toEqual([["2-3", "6-7"], [{ kind: "gap", from: 4, to: 5 }]]);
 });
 
-test("a store without an ID is compared with its files again if more than two seconds pass between fetches", async () => {
-  using check = spyOn(ownership, "checkContinues").mockResolvedValue();
-  const { state, fetchTo } = await open({}, 0);
-  for (const [now, checks] of [
-    [2000, 0],
-    [4000, 0],
-    [6001, 1],
-  ]) {
-    state.now = now;
-    await fetchTo(1);
-    expect(check).toHaveBeenCalledTimes(checks);
-  }
-});
-
 test("a backup that cannot read the users warns once, and writes an access file only if it has new information", async () => {
   const partial = { isAuthEnabled: false, isComplete: false, roles: [], users: [], keys: [] };
   using read = spyOn(AccessReader.prototype, "read");
   const { backup, state, target } = await open();
   for (const [access, files] of [
-    [null, 0],
     [partial, 1],
     [{ ...partial, isComplete: true }, 2],
     [partial, 2],

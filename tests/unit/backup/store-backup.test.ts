@@ -12,7 +12,6 @@ import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import * as saved from "../../../src/backup/saved-access.ts";
 import { storeWord } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
-import * as ownership from "../../../src/backup/writing/ownership.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { restoreStubs, stub } from "../../support/harness/stubs.ts";
@@ -152,25 +151,11 @@ test("a lower revision is reported as an older store, unless the store's ID has 
   await expect(world.run("fetch")).rejects.toMatchObject({
     details: {
       message: "cannot finish the backup",
-      reason: "the cluster's store was replaced or upgraded in the meantime",
+      reason: "the cluster's store was replaced in the meantime",
       suggestions: ["run the command again"],
     },
   });
 });
-
-test.each([0, 7])(
-  "the store is compared with its files after a gap or a pause only if it has no ID (ID %d)",
-  async (id) => {
-    const { run, source, written } = await open([], { id });
-    const check = stub(ownership, "checkContinues", async () => {});
-    await run("fetch writeFull", { revision: 11, nowMs: 2100 });
-    expect(check).not.toHaveBeenCalled();
-    source.changes.mockResolvedValue(null);
-    await run("writeFull fetch saveAccess", { revision: 12, nowMs: 4101 });
-    expect(check.mock.calls.map(([{ cluster }]) => cluster)).toEqual(id === 0 ? [3, 3, 3] : []);
-    expect(written[0].leadMs).toBe(id === 0 ? undefined : 2000);
-  },
-);
 
 test("after an upgrade, file names include the store ID, and are marked as upgraded up to the first full copy", async () => {
   const files = [file("full", 9, unnamed), file("access", 9, unnamed)];

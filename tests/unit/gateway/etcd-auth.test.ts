@@ -10,8 +10,7 @@ import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { Callers, commonNameOf } from "../../../src/gateway/etcd/auth/callers.ts";
 import { Passwords, passwordLimits } from "../../../src/gateway/etcd/auth/passwords.ts";
 import { Tokens, tokenLimits } from "../../../src/gateway/etcd/auth/tokens.ts";
-import { changeUsers, queryUsers } from "../../../src/gateway/etcd/auth/user-requests.ts";
-import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
+import { changeUsers } from "../../../src/gateway/etcd/auth/user-requests.ts";
 import { MemberView } from "../../../src/gateway/etcd/members.ts";
 import { Call, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
@@ -442,14 +441,6 @@ test("while authentication is disabled, a serializable read does not need a lead
   cluster.kill((leader % 3) + 1);
   await cluster.advance("10s");
   await must(nobody, "KV/Range", { key: "a/key", serializable: true });
-});
-
-test("at feature level 1, the user list is empty, and adding a role fails with the required level", async () => {
-  const request = () => Promise.reject(new LevelTooLowError("unimplemented", ""));
-  const store = { request } as unknown as EtcdStore;
-  expect(await queryUsers(store, { kind: "users", after: "" })).toMatchObject({ items: [] });
-  await changeUsers(store, { kind: "disable-auth" });
-  await expect(changeUsers(store, { kind: "add-role", role: "a" })).rejects.toThrow("level 2");
 });
 
 test("a token is verified with its cluster's operator key, and expires an hour after its last use", () => {

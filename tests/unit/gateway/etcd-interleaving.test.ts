@@ -3,8 +3,6 @@
  * between two of those requests.
  */
 import { describe, expect, onTestFinished, test } from "bun:test";
-import { featureLevel } from "../../../src/base/ids.ts";
-import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import { range } from "../../../src/gateway/etcd/keys/ranges.ts";
 import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
 import { deleteRange, put } from "../../../src/gateway/etcd/keys/writes.ts";
@@ -18,25 +16,22 @@ import {
 } from "../../../src/gateway/etcd/messages.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { getOperation, type Operation, putOperation } from "../../../src/operations/command.ts";
-import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const write = (key: string, byte: number, lease = 0) =>
   putOperation(key, Uint8Array.of(byte), { expiry: lease === 0 ? null : { kind: "lease", lease } });
 
 /**
- * Starts a gateway at the given feature level. Leases 7 and 8 exist, and the key "k" has the value
+ * Starts a gateway. Leases 7 and 8 exist, and the key "k" has the value
  * 1 and lease 7.
  */
-async function startGateway(level = 2) {
+async function startGateway() {
   const { store, client } = await simulatedEtcd();
   const other = store.request.bind(store);
   for (const lease of [7, 8]) await other({ kind: "lease-grant", ttlMs: 60_000, lease });
   await other(write("k", 1, 7));
   const writes: Operation[] = [];
   store.request = async (operation, isStale) => {
-    if (levelOfOperation(operation) > featureLevel(level))
-      throw new LevelTooLowError("unimplemented", "");
     const reply = await other(operation, isStale);
     const next = writes.shift();
     if (next !== undefined) await other(next);
@@ -47,67 +42,8 @@ async function startGateway(level = 2) {
    * requests, before the gateway receives the reply.
    */
   const interleave = (...operations: readonly Operation[]) => void writes.push(...operations);
-  return { store, client, other, interleave, stored: () => other(getOperation("k")) };
+  return { store, client, other, interleave };
 }
-
-describe("at level 1, a concurrent write between a put's read and its transaction", () => {
-  const keepValue = putRequest.create({ key: "k", ignoreValue: true });
-  const keepLease = putRequest.create({ key: "k", value: Uint8Array.of(5), ignoreLease: true });
-
-  test("determines the lease that ignore_lease keeps", async () => {
-    const { store, interleave, stored } = await startGateway(1);
-    interleave(write("k", 1, 8));
-    await put(store, keepLease);
-    expect(await stored()).toMatchObject({ lease: 8, value: Uint8Array.of(5), version: 3 });
-  });
-
-  test("determines the value that ignore_value keeps, even if the retry races with another write", async () => {
-    const { store, interleave, stored } = await startGateway(1);
-    interleave(write("k", 2), write("k", 3), write("k", 4));
-    await put(store, keepValue);
-    expect(await stored()).toMatchObject({ value: Uint8Array.of(4), version: 5 });
-  });
-
-  test("makes the put fail if it deletes the key", async () => {
-    const { store, interleave, stored } = await startGateway(1);
-    interleave({ kind: "delete", key: "k" });
-    await expect(put(store, keepValue)).rejects.toThrow("key not found");
-    expect(await stored()).toMatchObject({ kind: "absent" });
-  });
-
-  test("lets the put succeed if it creates the key", async () => {
-    const { store, other, interleave, stored } = await startGateway(1);
-    await other({ kind: "delete", key: "k" });
-    interleave(write("k", 2));
-    await put(store, keepValue);
-    expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 2 });
-  });
-
-  test("is detected if it deletes and recreates the key, even though the version is the same", async () => {
-    const { store, other, interleave, stored } = await startGateway(1);
-    const request = store.request.bind(store);
-    store.request = async (operation) => {
-      const reply = await request(operation);
-      store.request = request;
-      await other(write("k", 2));
-      return reply;
-    };
-    interleave({ kind: "delete", key: "k" });
-    await put(store, keepValue);
-    expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 2 });
-  });
-
-  test("is detected even if it changes only one of several keys with ignore_value", async () => {
-    const { store, other, interleave, stored } = await startGateway(1);
-    await other(write("j", 1));
-    interleave(write("k", 2));
-    const success = [keepValue, { ...keepValue, key: "j" }].map((requestPut) =>
-      requestOp.create({ requestPut }),
-    );
-    await transact(store, txnRequest.create({ success }));
-    expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 3 });
-  });
-});
 
 describe("a concurrent write between two requests of one call does not affect", () => {
   test("the previous value that a put returns", async () => {

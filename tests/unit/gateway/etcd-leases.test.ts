@@ -3,14 +3,13 @@
  * than they may have pending.
  */
 import { expect, test } from "bun:test";
-import { keysOfLease } from "../../../src/gateway/etcd/first-level.ts";
-import { openKeepAlive } from "../../../src/gateway/etcd/leases/leases.ts";
+import { openKeepAlive, timeToLive } from "../../../src/gateway/etcd/leases/leases.ts";
 import { putOperation, storeLimits } from "../../../src/operations/command.ts";
 import { settle } from "../../support/harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
-test.each([1, 4])("at level %d, a lease's keys are collected from all pages", async (level) => {
-  const { cluster, store } = await simulatedEtcd(1, level);
+test("a lease's keys are collected from all pages", async () => {
+  const { cluster, store } = await simulatedEtcd(1);
   const lease = 7;
   await store.request({ kind: "lease-grant", ttlMs: 60_000, lease });
   const keys = ["a", "b", "c"];
@@ -18,11 +17,11 @@ test.each([1, 4])("at level %d, a lease's keys are collected from all pages", as
   for (const key of keys) await store.request(putOperation(key, new Uint8Array(), { expiry }));
   const request = store.request.bind(store);
   store.request = async (operation) => {
-    if (operation.kind === "list") return request({ ...operation, limit: 1 });
+    if (operation.kind !== "lease-keys") return request(operation);
     const reply = await request(operation);
     return { ...reply, keys: reply.keys.slice(0, 1), hasMore: reply.keys.length > 1 };
   };
-  expect(await keysOfLease(store, lease)).toEqual(keys);
+  expect((await timeToLive(store, { ID: lease, keys: true })).keys).toEqual(keys);
   await cluster.close();
 });
 

@@ -61,13 +61,10 @@ test("a revoke does not overtake the keep-alives that precede it in the same pac
   expect(await Promise.all(calls)).toMatchObject([{ TTL: 11 }, { TTL: 12 }, {}]);
 });
 
-test.each([
-  [2, "lease-keys"],
-  [1, "list"],
-])("at level %d, a lease's keys are read with a %p request", async (level, kind) => {
-  const { store, sent } = await startWithLeases(2, level);
+test("a lease's keys are read with a single request", async () => {
+  const { store, sent } = await startWithLeases(2);
   for (const [key, lease] of Object.entries({ c: 1, b: 2, a: 1 }))
     await store.request(putOperation(key, emptyBytes, { expiry: { kind: "lease", lease } }));
   expect((await timeToLive(store, { ID: 1, keys: true })).keys).toEqual(["a", "c"]);
-  expect(sent.at(-1)).toBe(kind);
+  expect(sent.at(-1)).toBe("lease-keys");
 });

@@ -3,7 +3,7 @@
  * (`verify etcd-random --sizes large`).
  */
 import { expect, test } from "bun:test";
-import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
+import { etcdError } from "../../../src/gateway/etcd/errors.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { HistoryKeeper } from "../../../src/gateway/etcd/keys/history-keeper.ts";
 import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
@@ -16,7 +16,6 @@ import {
 } from "../../../src/gateway/etcd/leases/leases.ts";
 import * as m from "../../../src/gateway/etcd/messages.ts";
 import { toKeyValue } from "../../../src/gateway/etcd/store.ts";
-import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const bytes = (length, byte = 0) => new Uint8Array(length).fill(byte);
@@ -75,39 +74,21 @@ test("a multi-page range in a transaction sees earlier operations but not later 
   expect([versions(0), versions(2)]).toEqual(["a1,b1,c1", "a2,b1,c1"]);
 });
 
-test.each([1, 2])(
-  "at level %d, a range at a future revision fails its transaction only if its branch is executed",
-  async (level) => {
-    const { store } = await atLevel(level);
-    const future = rangeOp({ key: "k", revision: 99 });
-    await expect(transact(store, txn([putOp("k"), future]))).rejects.toThrow("future revision");
-    expect((await transact(store, txn([putOp("k")], { failure: [future] }))).header.revision).toBe(
-      2,
-    );
-  },
-);
-
-async function atLevel(level) {
+test("a range at a future revision fails its transaction only if its branch is executed", async () => {
   const { store } = await simulatedEtcd();
-  const request = store.request.bind(store);
-  store.request = async (operation, ...rest) => {
-    if (levelOfOperation(operation) > level) throw new LevelTooLowError("unimplemented", "");
-    return request(operation, ...rest);
-  };
-  return { store };
-}
+  const future = rangeOp({ key: "k", revision: 99 });
+  await expect(transact(store, txn([putOp("k"), future]))).rejects.toThrow("future revision");
+  expect((await transact(store, txn([putOp("k")], { failure: [future] }))).header.revision).toBe(2);
+});
 
-test.each([
-  [1, 2],
-  [2, 1],
-])("at level %d, deleting 600 KiB of keys uses %d revisions", async (level, revisions) => {
-  const { store } = await atLevel(level);
+test("deleting 600 KiB of keys uses one revision", async () => {
+  const { store } = await simulatedEtcd();
   const keys = upTo(600).map((at) => `${at}`.padStart(1024, "0"));
   for (let at = 0; at < 600; at += 100)
     await transact(store, txn(keys.slice(at, at + 100).map((key) => putOp(key))));
   const request = m.deleteRangeRequest.create({ key: "0", rangeEnd: "1", prevKv: true });
   const { header, deleted, prevKvs } = await deleteRange(store, request);
-  expect([header.revision - 7, deleted, prevKvs.length]).toEqual([revisions, 600, 600]);
+  expect([header.revision - 7, deleted, prevKvs.length]).toEqual([1, 600, 600]);
 });
 
 test("a lease can have any 64-bit ID and a TTL of up to 285 years", async () => {
@@ -140,7 +121,7 @@ test("the gateway keeps requesting ten minutes of history until the store accept
   let attempts = 0;
   const keeper = new HistoryKeeper({
     request: async (operation) => {
-      if (++attempts === 1) throw new LevelTooLowError("unimplemented", "");
+      if (++attempts === 1) throw etcdError("timeout");
       agreed.resolve(operation);
       return { kind: "history-kept" };
     },

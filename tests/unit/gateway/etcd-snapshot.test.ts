@@ -142,17 +142,6 @@ test("a snapshot records the store's clock offset, so that an import does not de
   await cluster.close();
 });
 
-test.each([1, 2])("a snapshot can be saved at feature level %d", async (level) => {
-  const { cluster, store } = await simulatedEtcd(1, level);
-  expect(Object.keys(await firstLineOf(store))).toEqual([
-    "export",
-    "version",
-    "prefix",
-    "revision",
-  ]);
-  await cluster.close();
-});
-
 test("a snapshot records that authentication is enabled, so that an import can warn", async () => {
   const { cluster, store } = await simulatedEtcd();
   const request = store.request.bind(store);

@@ -9,8 +9,8 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const timedOut = { message: "etcdserver: request timed out" };
 
-async function start(level?: number) {
-  const { cluster, store, client, boat } = await simulatedEtcd(1, level);
+async function start() {
+  const { cluster, store, client, boat } = await simulatedEtcd(1);
   const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());
   const { ID } = await grantLease(store, { TTL: 600, ID: 0 });
@@ -110,21 +110,18 @@ test("a repeated campaign writes its value while it is still waiting", async () 
   expect((await heal())[0]).toBe(1);
 });
 
-test.each([1, undefined])(
-  "a late clean-up keeps the key with which a retry holds the lock (level %p)",
-  async (level) => {
-    const { client, boat, lock, heal } = await start(level);
-    const slow = new EtcdStore(client, 0);
-    const stall = Promise.withResolvers();
-    spyOn(slow, "list").mockReturnValueOnce(stall.promise);
-    const canceled = lock({ via: slow, signal: AbortSignal.abort() });
-    await heal();
-    const { key } = await lock();
-    stall.resolve({ items: [] });
-    expect(await canceled).toMatchObject({ code: "cancelled" });
-    expect(await boat.get(key)).not.toBeNull();
-  },
-);
+test("a late clean-up keeps the key with which a retry holds the lock", async () => {
+  const { client, boat, lock, heal } = await start();
+  const slow = new EtcdStore(client, 0);
+  const stall = Promise.withResolvers();
+  spyOn(slow, "list").mockReturnValueOnce(stall.promise);
+  const canceled = lock({ via: slow, signal: AbortSignal.abort() });
+  await heal();
+  const { key } = await lock();
+  stall.resolve({ items: [] });
+  expect(await canceled).toMatchObject({ code: "cancelled" });
+  expect(await boat.get(key)).not.toBeNull();
+});
 
 test("a retry gets a new key if the adopted one is deleted just before the rewrite", async () => {
   const { store, client, boat, lock } = await start();

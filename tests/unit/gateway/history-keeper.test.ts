@@ -1,13 +1,13 @@
 /** Tests how often the gateway repeats its request for history. */
 import { afterEach, expect, test } from "bun:test";
-import { etcdError, LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
+import { etcdError } from "../../../src/gateway/etcd/errors.ts";
 import { HistoryKeeper } from "../../../src/gateway/etcd/keys/history-keeper.ts";
 import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 
 test.each([
-  ["backs off while the feature level is too low", new LevelTooLowError("unimplemented", ""), 1500],
+  ["backs off after a timeout", etcdError("timeout"), 1500],
   ["does not back off while there is no leader", etcdError("noLeader"), 400],
 ])("the request %s", async (_, error, expectedMs) => {
   const time = stubTime();

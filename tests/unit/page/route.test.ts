@@ -6,11 +6,3 @@ test("a link to a key opens that key, whatever bytes its name contains", () => {
   const name = Array.from({ length: 256 }, (_, byte) => `${String.fromCharCode(byte)}a`).join("");
   expect(parseRoute(formatRoute(routeToKey(name)))).toEqual(routeToKey(name));
 });
-
-test("a link to a queue in the locks view opens that queue's failed jobs", () => {
-  expect(parseRoute("#view=locks&queue=mail")).toMatchObject({
-    view: "queues",
-    queue: "mail",
-    state: "failed",
-  });
-});
