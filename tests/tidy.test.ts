@@ -68,6 +68,7 @@ const packages: Record<string, readonly string[]> = {
   consola: ["node", "devcluster", "cli"],
   citty: ["cli", "main.ts"],
   "@noble": ["platform"],
+  "@exodus": ["base"],
   protobufjs: ["gateway"],
   msgpackr: ["protocol", "adapters"],
   "socket.io-adapter": ["adapters"],

@@ -60,6 +60,7 @@ const adapted: Readonly<Record<string, string>> = {
 
 /** Third-party packages whose code is bundled into the library. */
 const bundled = [
+  "@exodus/bytes",
   "@noble/ciphers",
   "@noble/curves",
   "@noble/hashes",

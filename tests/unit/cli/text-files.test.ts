@@ -99,7 +99,8 @@ describe.each([...savedForms])("a file saved as %s", (_, save) => {
 
 describe("a file that cannot be decoded", () => {
   const latin1 = (text: string) => Buffer.from(text, "latin1");
-  const problem = "line 2 is not valid UTF-8; it is probably in a code page such as Windows-1252";
+  const problem =
+    "line 2 is not valid UTF-8 text; it is probably in a code page such as Windows-1252";
   const reason = expect.objectContaining({
     details: expect.objectContaining({ reason: expect.stringContaining(problem) }),
   });
@@ -122,13 +123,15 @@ describe("a file that cannot be decoded", () => {
   });
 
   test.each([
-    [Buffer.from("a\nö").subarray(0, -1), "line 2 is not valid UTF-8"],
-    [Buffer.from("a\nb", "utf16le").subarray(0, -1), "line 2 is not valid UTF-16LE"],
-    [Buffer.from("a\n\n\udc00b\n", "utf16le"), "line 3 is not valid UTF-16LE"],
-    [Buffer.from("a\n\ud800", "utf16le").swap16(), "line 2 is not valid UTF-16BE"],
-    [Buffer.from([97, 0, 0, 0, 0, 0xd8, 0, 0]), "line 1 is not valid UTF-32LE"],
+    [Buffer.from("\ufeffa\nö").subarray(0, -1), "line 2 is not valid UTF-8"],
+    [Buffer.from("\ufeffa\nb", "utf16le").subarray(0, -1), "line 2 is not valid UTF-16LE"],
+    [Buffer.from("\ufeffa\n\n\udc00b\n", "utf16le"), "line 3 is not valid UTF-16LE"],
+    [Buffer.from("\ufeffa\n\ud800", "utf16le").swap16(), "line 2 is not valid UTF-16BE"],
+    [Buffer.from("a\n", "utf16le"), "UTF-16 without a byte order mark"],
+    [Buffer.from("a\n", "utf16le").swap16(), "UTF-16 without a byte order mark"],
+    [Buffer.from([0xff, 0xfe, 0, 0, 97, 0, 0, 0]), "probably in UTF-32"],
   ])(
-    "is rejected instead of silently altered if it is truncated or corrupt (case %#)",
+    "is rejected instead of silently altered if it is corrupt or in another encoding (case %#)",
     (bytes, message) => {
       expect(() => decodeTextFile(bytes)).toThrow(message);
     },
