@@ -110,7 +110,7 @@ test("a restored key keeps its TTL even if its lease was gone before the backup 
 
 test("a restore warns about a TTL that no node remembers", async () => {
   const { old, target } = await savedSite();
-  const { lease } = await old.send({ kind: "lease-grant", ttlMs: 30 * day });
+  const { lease } = await old.send({ kind: "lease-grant", ttlMs: 30 * day, lease: 0 });
   await old.put("licence", "valid", { kind: "lease", lease });
   const moment = { kind: "revision", revision: old.store().keys.revision } as const;
   await old.send({ kind: "lease-revoke", lease });

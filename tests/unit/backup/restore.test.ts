@@ -543,9 +543,19 @@ test.each([
 test("a prefix restore frees space before it writes the keys of a queue", async () => {
   const saved = ["q", jobKey].map((key) => version(key));
   const current = saved.map(({ key }) => version(key, "long"));
-  const writesWith = async (options) => (await restore({ saved, current }, options)).writes;
-  expect((await writesWith({ prefix: "q" })).slice(0, 2)).toEqual([["put q"], ["txn undefined"]]);
-  expect(await writesWith(overwrites)).toEqual([["put q", `put ${jobKey}`]]);
+  const writesWith = async (options) => {
+    const order = [];
+    function on({ kind, key, success = [{ kind, key }] }) {
+      const steps = success.flatMap((step) => step.success ?? step);
+      order.push(...steps.filter((step) => step.kind === "put").map((step) => step.key));
+      const replies = success.map(() => ({ branch: "then" }));
+      return success[0].kind === "txn" ? { kind: "transacted", revision: 30, replies } : null;
+    }
+    await restore({ saved, current, on }, options);
+    return order;
+  };
+  expect((await writesWith({ prefix: "q" })).slice(0, 2)).toEqual(["q", jobKey]);
+  expect(await writesWith(overwrites)).toEqual(["q", jobKey]);
 });
 
 test("a store that is already the saved store's successor is not given a parent again", async () => {
