@@ -6,7 +6,6 @@
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
 import { toSafeMessage } from "./base/safe-message.ts";
-import { aliasTable } from "./cli/aliases/table.ts";
 import { rootCommand } from "./cli/commands/root.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
 import { noColors } from "./cli/output/output.ts";
@@ -47,7 +46,6 @@ receiveKeptInputs();
 const exit = await runCommandLine(rootCommand, {
   argv: process.argv.slice(2),
   environment: process.env,
-  aliases: aliasTable,
   isStdinTerminal: isatty(0),
   // With `--help | less`, stdout is a pipe and has no width. Use the width of stderr, which is
   // still the terminal.

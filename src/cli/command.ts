@@ -9,7 +9,6 @@
 
 import type { ArgDef, ArgsDef, ParsedArgs } from "citty";
 import { type ExitCode, exitCodes, type OperatorError } from "../base/error.ts";
-import type { OutputAlias } from "./aliases/alias.ts";
 import { hasValueType, parseValue, type ValueType } from "./args/flag-values.ts";
 import type { ClientContext } from "./commands/client/connection.ts";
 import type { Messages, Output } from "./output/output.ts";
@@ -202,25 +201,6 @@ export const group = (
   commands: "tasks" in options ? commandsOf(options.tasks) : options.commands,
 });
 
-/** Keeps names from an earlier release working. See aliases/table.ts. */
-export type Alias = OutputAlias & {
-  /** Subcommands from earlier releases. */
-  readonly subcommands?: CommandLoaders;
-  /**
-   * Maps each old flag to its current name. The old flag's environment variable keeps working too.
-   */
-  readonly flags?: Readonly<Record<string, string>>;
-  /**
-   * Loads a legacy variant of the command. The variant accepts old flags that have no replacement.
-   * If the user gives any of those flags, the variant runs instead of the current command.
-   */
-  readonly variant?: () => Promise<Command>;
-  /** Set if the variant's extra flags must not be read from environment variables. */
-  readonly ignoresVariables?: true;
-  /** Functions that translate old keywords inside a value, keyed by flag or argument name. */
-  readonly values?: Readonly<Record<string, (text: string) => string>>;
-};
-
 export type Environment = Readonly<Record<string, string | undefined>>;
 
 export type CommandLine = {
@@ -249,8 +229,6 @@ export type CommandContext = {
    */
   readonly client: ClientContext | undefined;
   readonly environment: Environment;
-  /** The alias table for all commands. */
-  readonly aliases: readonly Alias[];
   readonly isStdinTerminal: boolean;
   /** Returns the terminal's width in columns, or undefined if there is no terminal. */
   readonly columns?: (() => number | undefined) | undefined;

@@ -5,12 +5,10 @@
 import { must } from "../base/assert.ts";
 import { exitCodes } from "../base/error.ts";
 import { release } from "../node/release.ts";
-import { aliasesOf } from "./aliases/alias.ts";
 import { parseCommandLine } from "./args/parse-args.ts";
 import { hasAddressVariable, type TargetFlags } from "./args/target.ts";
 import { conflictingFlags } from "./args/usage-errors.ts";
 import type {
-  Alias,
   CommandContext,
   CommandExit,
   CommandLine,
@@ -30,11 +28,6 @@ type ProcessStream = { readonly sink: OutputSink; readonly isTerminal: boolean }
 type ProcessIO = {
   readonly argv: readonly string[];
   readonly environment: Environment;
-  /**
-   * The aliases for names from earlier releases. If omitted, only the current names are accepted
-   * and printed.
-   */
-  readonly aliases?: readonly Alias[];
   readonly isStdinTerminal: boolean;
   readonly columns?: CommandContext["columns"];
   /**
@@ -47,7 +40,7 @@ type ProcessIO = {
 };
 
 export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise<CommandExit> {
-  const line = await parseCommandLine(root, io.argv, io.environment, io.aliases);
+  const line = await parseCommandLine(root, io.argv, io.environment);
   const context = createContext(line, io);
   let exit: CommandExit = exitCodes.ok;
   try {
@@ -95,7 +88,6 @@ async function reportError(thrown: unknown, context: CommandContext): Promise<Co
   await output.flush().catch(() => undefined);
   const error = toOperatorError(thrown);
   const text = formatError(error, {
-    withOldFields: output.withOldFields,
     format: output.format,
     colors: messages.colors,
     columns: columnsOf(context, messages),
@@ -120,7 +112,7 @@ function targetOf({ line, environment }: CommandContext): TargetFlags {
 
 function createContext(line: CommandLine, io: ProcessIO): CommandContext {
   const flags = line.parsed;
-  const { environment, isStdinTerminal, client, aliases = [] } = io;
+  const { environment, isStdinTerminal, client } = io;
   const stream = ({ sink, isTerminal }: ProcessStream) => {
     const colors = chooseColors({ isTerminal, isForced: flags.color, environment });
     return { sink, isTerminal, colors };
@@ -130,14 +122,9 @@ function createContext(line: CommandLine, io: ProcessIO): CommandContext {
     line,
     client,
     environment,
-    aliases,
     isStdinTerminal,
     columns: io.columns,
-    output: new Output({
-      ...stream(io.stdout),
-      format,
-      aliases: aliasesOf(aliases, line.command.name),
-    }),
+    output: new Output({ ...stream(io.stdout), format }),
     messages: new Messages(stream(io.stderr)),
   };
 }

@@ -4,17 +4,13 @@
  *
  * On its own, citty accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and
  * loses flags that precede the command name. This module therefore checks each word and separates
- * flags from arguments. It also translates names from earlier releases (see aliases/table.ts).
+ * flags from arguments.
  */
-import { type ArgDef, type ArgsDef, parseArgs } from "citty";
-import { must } from "../../base/assert.ts";
+import { type ArgDef, parseArgs } from "citty";
 import { OperatorError } from "../../base/error.ts";
-import { aliasesOf } from "../aliases/alias.ts";
-import type { Alias } from "../command.ts";
 import {
   type Command,
   type CommandLine,
-  type CommandLoaders,
   type Environment,
   flagsOf,
   globalArgs,
@@ -33,14 +29,10 @@ export async function parseCommandLine(
   root: NamedCommand,
   argv: readonly string[],
   environment: Environment,
-  table: readonly Alias[] = [],
 ): Promise<CommandLine> {
-  let command = await withOldNames(root, table);
+  let command = root;
   const enter = async (word: string, load: () => Promise<Command>) =>
-    withOldNames(
-      named(`${command.name} ${word}`, { variableFlags: command.variableFlags, ...(await load()) }),
-      table,
-    );
+    named(`${command.name} ${word}`, { variableFlags: command.variableFlags, ...(await load()) });
   const commandLineFlags = new Map<string, string>();
   const positionals: string[] = [];
   const flagWords: string[] = [];
@@ -61,8 +53,8 @@ export async function parseCommandLine(
       commandLineFlags.set(flag.name, joined);
     } else if (command.commands === null) positionals.push(word);
     else {
-      const name = findSubcommand(word, command.subcommands);
-      if (name !== null) command = await enter(name, command.subcommands[name]!);
+      const name = findSubcommand(word, command.commands);
+      if (name !== null) command = await enter(name, command.commands[name]!);
       else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
       else if (errors.length === 0) {
         const others = [...flagWords, ...argv.slice(at + 1)];
@@ -82,17 +74,13 @@ export async function parseCommandLine(
       collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
   if (isAddressOverridden(command, { flags, commandLineFlags }, environment))
     for (const name of ["nodes", "cluster-id"]) if (!commandLineFlags.has(name)) flags.delete(name);
-  const selected =
-    collectErrors(errors, () => selectVariant(command, flags, commandLineFlags)) ?? command;
-  collectErrors(errors, () => checkArguments(selected, flags, positionals));
-  const names = positionalNames(selected.args);
-  const words = positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word);
+  collectErrors(errors, () => checkArguments(command, flags, positionals));
   const error = errors[0] ?? null;
   // After an error, citty would throw if one of the command's arguments were missing. We therefore
   // parse only the global flags, which are still needed to choose the error's output format.
-  const definitions = error === null ? { ...globalArgs, ...selected.args } : globalArgs;
-  const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, words), definitions);
-  return { command: selected, flags, commandLineFlags, positionals: words, parsed, error };
+  const definitions = error === null ? { ...globalArgs, ...command.args } : globalArgs;
+  const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, positionals), definitions);
+  return { command, flags, commandLineFlags, positionals, parsed, error };
 }
 
 /** Returns whether the environment names a cluster, but `--data` selects the one to use. */
@@ -113,78 +101,6 @@ export const formatArgv = (
   flags: CommandLine["flags"],
   positionals: readonly string[],
 ): string[] => [...[...flags].map(([name, value]) => `--${name}=${value}`), "--", ...positionals];
-
-/** A command, together with the old names that it accepts but does not list in its help. */
-type ParsedCommand = NamedCommand & {
-  /** All subcommands, including those from earlier releases. */
-  readonly subcommands: CommandLoaders;
-  readonly oldFlags: readonly OldFlag[];
-  readonly variant: Command | null;
-  readonly values: NonNullable<Alias["values"]>;
-};
-
-type OldFlag = {
-  readonly oldName: string;
-  /**
-   * The current name of the flag. Some old flags have no replacement and are accepted only by the
-   * command's legacy variant. For those flags, `name` equals `oldName`.
-   */
-  readonly name: string;
-  readonly definition: ArgDef;
-  readonly hasVariable: boolean;
-};
-
-async function withOldNames(
-  command: NamedCommand,
-  table: readonly Alias[],
-): Promise<ParsedCommand> {
-  const oldFlags: OldFlag[] = [];
-  let subcommands = command.commands ?? {};
-  let variant: Command | null = null;
-  let values = {};
-  for (const alias of aliasesOf(table, command.name)) {
-    subcommands = { ...alias.subcommands, ...subcommands };
-    values = { ...values, ...alias.values };
-    for (const [oldName, name] of Object.entries(alias.flags ?? {})) {
-      const definition = must(command.args[name], "an old flag has a successor");
-      oldFlags.push({ oldName, name, definition, hasVariable: true });
-    }
-    if (alias.variant === undefined) continue;
-    variant = await alias.variant();
-    for (const [name, definition] of flagsOf(variant.args)) {
-      if (Object.hasOwn(command.args, name)) continue;
-      oldFlags.push({
-        oldName: name,
-        name,
-        definition,
-        hasVariable: alias.ignoresVariables !== true,
-      });
-    }
-  }
-  return { ...command, subcommands, oldFlags, variant, values };
-}
-
-/**
- * Chooses between a command and its legacy variant. Returns the variant if the user gave one of the
- * variant's extra flags, and the command itself otherwise.
- */
-function selectVariant(
-  command: ParsedCommand,
-  flags: CommandLine["flags"],
-  commandLineFlags: CommandLine["flags"],
-): NamedCommand {
-  const { variant } = command;
-  const has = (args: ArgsDef, name: string) => Object.hasOwn({ ...globalArgs, ...args }, name);
-  const old = [...flags.keys()].find((name) => !has(command.args, name));
-  if (variant === null || old === undefined || flags.get("help") === "true") return command;
-  const other = [...commandLineFlags.keys()].find((name) => !has(variant.args, name));
-  if (other === undefined) return named(command.name, variant);
-  // The two flags conflict: `old` belongs only to the legacy variant, and `other` only to the
-  // current command. If `old` came from an environment variable, `other` wins because it is on the
-  // command line.
-  if (!commandLineFlags.has(old)) return command;
-  throw conflictingFlags([`--${old}`, `--${other}`]);
-}
 
 /**
  * Runs `work`. If it throws an `OperatorError`, adds the error to `errors` and returns null.
@@ -221,20 +137,19 @@ type GivenFlag = {
 function parseFlag(
   word: string,
   nextWord: string | undefined,
-  command: ParsedCommand,
+  command: NamedCommand,
 ): { readonly name: string; readonly value: string; readonly usesNextWord: boolean } {
   const args = { ...globalArgs, ...command.args };
   const equals = word.indexOf("=");
   const typed = equals < 0 ? word : word.slice(0, equals);
-  const found = [
-    ...flagsOf(args).map(([name, definition]) => ({ oldName: name, name, definition })),
-    ...command.oldFlags,
-  ].find(({ oldName, definition }) => spellings(oldName, definition).includes(typed));
+  const found = flagsOf(args).find(([name, definition]) =>
+    spellings(name, definition).includes(typed),
+  );
   if (found === undefined) throw syntaxErrors.unknownFlag(typed, args, command);
-  const { oldName: givenName, name, definition } = found;
+  const [name, definition] = found;
   const joined = equals < 0 ? undefined : word.slice(equals + 1);
   if (definition.type === "boolean") {
-    const isNegated = typed === `--no-${givenName}`;
+    const isNegated = typed === `--no-${name}`;
     if (isNegated && joined !== undefined)
       throw syntaxErrors.invalidBoolean(typed, joined, command);
     const flag = { name, definition, value: joined ?? String(!isNegated), source: typed };
@@ -242,9 +157,9 @@ function parseFlag(
   }
   const value = joined ?? nextWord;
   if (value === undefined || (joined === undefined && isFlag(value))) {
-    throw syntaxErrors.missingValue(givenName, definition, command);
+    throw syntaxErrors.missingValue(name, definition, command);
   }
-  const flag = { name, definition, value, source: `--${givenName}` };
+  const flag = { name, definition, value, source: `--${name}` };
   return { name, value: checkValue(flag, command), usesNextWord: joined === undefined };
 }
 
@@ -263,9 +178,8 @@ export function aliases(definition: ArgDef): readonly string[] {
  * Validates the value of a flag and returns it, with booleans normalized to `true` or `false`.
  * Throws if the value is invalid.
  */
-function checkValue(flag: GivenFlag, command: ParsedCommand): string {
-  const { name, definition, source } = flag;
-  const value = command.values[name]?.(flag.value) ?? flag.value;
+function checkValue(flag: GivenFlag, command: NamedCommand): string {
+  const { definition, source, value } = flag;
   if (definition.type === "boolean") {
     const isOn = /^(1|true|yes|on)$/i.test(value);
     if (isOn || /^(0|false|no|off)$/i.test(value)) return String(isOn);
@@ -311,18 +225,14 @@ const formats = ["json", "sexpr"];
  * Returns the flags that are set by environment variables and not overridden on the command line.
  * An empty variable is treated as unset. `--json` or `--sexpr` on the command line overrides the
  * variables for both formats.
- *
- * The result lists old flags first, so that the variables for current flags take precedence. If the
- * variable for an old flag has an invalid value, this function ignores the variable on the
- * assumption that it is meant for another command. For example, RUSTY_BOAT_NODES holds addresses,
- * but the old `cluster recover --nodes` takes a number.
  */
 function findEnvironmentFlags(
-  command: ParsedCommand,
+  command: NamedCommand,
   commandLineFlags: CommandLine["flags"],
   environment: Environment,
 ): readonly GivenFlag[] {
-  const find = (name: string, definition: ArgDef, source: string): readonly GivenFlag[] => {
+  return flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) => {
+    const source = environmentVariable(name);
     const value = hasEnvironmentVariable(command, name, definition)
       ? (environment[source] ?? "")
       : "";
@@ -330,18 +240,7 @@ function findEnvironmentFlags(
       commandLineFlags.has(flag),
     );
     return value === "" || isOverridden ? [] : [{ name, definition, value, source }];
-  };
-  return [
-    ...command.oldFlags
-      .filter(({ hasVariable }) => hasVariable)
-      .flatMap(({ oldName, name, definition }) =>
-        find(name, definition, environmentVariable(oldName)),
-      )
-      .filter((flag) => collectErrors([], () => checkValue(flag, command)) !== null),
-    ...flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) =>
-      find(name, definition, environmentVariable(name)),
-    ),
-  ];
+  });
 }
 
 /** Throws if an argument or a required flag is missing, or if there are too many arguments. */

@@ -62,16 +62,15 @@ export function formatError(
      * commands.
      */
     readonly target?: TargetFlags;
-    readonly withOldFields?: (result: unknown) => unknown;
   },
 ): string {
-  const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
+  const { format, colors, target = defaultTarget } = options;
   const suggestions = details.suggestions
     .flatMap(withPlainNodes)
     .map((item) => hideKeys(formatSuggestion(item, target)));
   const result = {
     text: () => formatText(details, suggestions, colors, options.columns ?? unlimited),
-    json: () => withOldFields({ error: errorJson(details, suggestions) }),
+    json: () => ({ error: errorJson(details, suggestions) }),
   };
   return formatResult(result, format);
 }

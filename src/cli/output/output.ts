@@ -11,12 +11,6 @@ import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { escapeTerminalControls, formatJson, hideKeys } from "../../base/safe-message.ts";
 import { formatSexp } from "../../base/sexpr.ts";
-import {
-  createFieldAdder,
-  isJsonObject,
-  type JsonObject,
-  type OutputAlias,
-} from "../aliases/alias.ts";
 import { jsonToSexp } from "./format-values.ts";
 
 export type Format = "text" | "json" | "sexpr";
@@ -39,11 +33,6 @@ export type OutputSink = {
 export type CommandResult = {
   readonly text: () => string;
   readonly json: () => unknown;
-  /**
-   * Extra values for computing the legacy output fields (see aliases/table.ts). These values are
-   * not printed themselves.
-   */
-  readonly unprinted?: JsonObject;
 };
 
 export const formatResult = (result: CommandResult, format: Format): string =>
@@ -69,10 +58,6 @@ export class Output {
   readonly format: Format;
   readonly isTerminal: boolean;
   readonly colors: Colors;
-  /** Whether results also include the legacy output fields from earlier releases. */
-  readonly hasOldFields: boolean;
-  readonly withOldFields: (result: unknown, unprinted?: JsonObject) => unknown;
-  readonly #oldEvents: ReadonlyMap<unknown, string>;
   readonly #sink: OutputSink;
   #buffer: Uint8Array[] = [];
   #bufferedBytes = 0;
@@ -82,16 +67,7 @@ export class Output {
     format: Format;
     isTerminal: boolean;
     colors: Colors;
-    aliases?: readonly OutputAlias[];
   }) {
-    const { format, aliases = [] } = options;
-    this.hasOldFields = format !== "text" && aliases.length > 0;
-    this.withOldFields = createFieldAdder(
-      aliases.flatMap(({ fields = {}, sexprFields = {} }) =>
-        format === "sexpr" ? [fields, sexprFields] : [fields],
-      ),
-    );
-    this.#oldEvents = new Map(aliases.flatMap(({ events = {} }) => Object.entries(events)));
     this.#sink = options.sink;
     this.format = options.format;
     this.isTerminal = options.isTerminal;
@@ -107,16 +83,12 @@ export class Output {
       const line = result.text();
       return line === "" ? undefined : this.printLine(line);
     }
-    const data = this.withOldFields(result.json(), result.unprinted);
-    await this.printLine(formatData(data, this.format));
-    if (!isJsonObject(data)) return;
-    const event = this.#oldEvents.get(data["event"]);
-    if (event !== undefined) await this.printLine(formatData({ ...data, event }, this.format));
+    await this.printLine(formatData(result.json(), this.format));
   }
 
   /** Prints one line of JSON, regardless of the output format. */
   printJson(data: object): Promise<void> {
-    return this.printLine(formatJson(this.withOldFields(data)));
+    return this.printLine(formatJson(data));
   }
 
   printLine(text: string): Promise<void> {

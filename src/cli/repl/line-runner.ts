@@ -100,15 +100,14 @@ export class LineRunner {
     hashWords,
   }: Extract<PromptLine, { kind: "words" }>): Promise<string | null> {
     if (hashWords === undefined) return null;
-    const { aliases } = this.#context;
-    const line = await parseCommandLine(promptCommands, words, this.#environment, aliases);
+    const line = await parseCommandLine(promptCommands, words, this.#environment);
     const key = keysOf(line).find((word) => hashWords.includes(word));
     if (key === undefined) return null;
     return `${JSON.stringify(shorten(key, shownCharactersMax))} would be used as a key; put a comment on its own line, or quote the key`;
   }
 
   #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
-    const { output, messages, isStdinTerminal, aliases, columns } = this.#context;
+    const { output, messages, isStdinTerminal, columns } = this.#context;
     // A folder overrides the address variables only as a flag.
     const { commandLineFlags } = this.#context.line;
     const data = commandLineFlags.has("nodes") ? undefined : commandLineFlags.get("data");
@@ -123,7 +122,6 @@ export class LineRunner {
     return runCommandLine(root, {
       argv: data === undefined ? words : [`--data=${data}`, ...words],
       environment: this.#environment,
-      aliases,
       client: this.#client,
       isStdinTerminal,
       columns,

@@ -14,7 +14,6 @@ import { beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
-import { aliasTable } from "../../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../../src/gateway/etcd/services.ts";
 import { neededRoles } from "../../../src/gateway/server.ts";
 import { findBreaks } from "../../support/differential/accepted.ts";
@@ -86,37 +85,12 @@ test("the last release's command lines print the same fields and fail with the s
   expect(findBreaks(differences)).toEqual([]);
 });
 
-/** Lists the commands, flags and environment variables that the help does not show. */
-async function listAliases(): Promise<string[]> {
-  const lines: string[] = [];
-  const add = (name: string, flags: readonly string[], hasVariables = true): void => {
-    for (const flag of flags) {
-      lines.push(`flag ${name} --${flag}`);
-      const variable = `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
-      if (hasVariables) lines.push(`variable ${name} ${variable}`);
-    }
-  };
-  const flagsOf = ({ args }: { readonly args: Record<string, { readonly type?: string }> }) =>
-    Object.keys(args).filter((name) => args[name]?.type !== "positional");
-  for (const { commands, flags = {}, variant, ignoresVariables, subcommands = {} } of aliasTable) {
-    for (const name of commands.map((command) => `rusty-boat ${command}`)) {
-      add(name, Object.keys(flags));
-      if (variant !== undefined) add(name, flagsOf(await variant()), ignoresVariables !== true);
-      for (const [word, load] of Object.entries(subcommands)) {
-        lines.push(`command ${name} ${word}`);
-        add(`${name} ${word}`, flagsOf(await load()));
-      }
-    }
-  }
-  return lines;
-}
-
 describe("the public surface listing", () => {
   let surface: ReadonlySet<string>;
 
   beforeAll(async () => {
     await buildLibrary();
-    const commandLines = [...(await listHelp(executable)), ...(await listAliases())];
+    const commandLines = await listHelp(executable);
     const commands = commandLines.flatMap((line) => /^command (.*)/.exec(line)?.[1] ?? []);
     surface = new Set([
       ...commandLines,

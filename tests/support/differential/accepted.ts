@@ -10,7 +10,102 @@ export type Accepted = {
   readonly step: string;
 };
 
-export const accepted: readonly Accepted[] = [];
+const anyOf = (...patterns: readonly RegExp[]): RegExp =>
+  new RegExp(patterns.map(({ source }) => source).join("|"));
+
+/**
+ * Matches the loss of JSON fields, and of everything below them, in a command's results. `command` is
+ * a regular expression. `names` lists the paths, separated by spaces, and `*` matches any word.
+ */
+function fields(command: string, names: string): RegExp {
+  const path = `(${names
+    .replace(/[.[\]()]/g, "\\$&")
+    .replaceAll("*", "[\\w-]+")
+    .replaceAll(" ", "|")})`;
+  const start = `command "(${command})( .*)?" lacks the JSON field|removed field rusty-boat (${command})`;
+  return new RegExp(`^(${start}) ${path}([.[].*)?$`);
+}
+
+const sexprFields = (command: string, names: string): RegExp =>
+  new RegExp(
+    `^command "(${command}) .*" lacks the s-expression field (${names.replaceAll(" ", "|")})$`,
+  );
+
+const writes = "client (put|del|cas|incr|mput|txn|lock|lease (grant|keep-alive|revoke))";
+
+const oldFields = anyOf(
+  /^(command ".*" lacks the JSON field|removed field rusty-boat) \.error\.(why|fix|fix\[\]|exit)$/,
+  /^command "client" lacks the JSON field \.(index|term|rev|items\[\]\.(rev|leftMs))$/,
+  /^removed field rusty-boat client \.(index|term|rev|items\[\]\.(rev|leftMs))$/,
+  fields(writes, ".index .term .answers"),
+  fields("client (ls|history|export|import|outcome|elect)", ".index"),
+  fields("client (get|export|ls)", ".rev .items[].rev"),
+  fields("client (lock|elect)", ".holder.by"),
+  fields("client history", ".first .changes"),
+  fields("client lease ls", ".items[].leftMs"),
+  fields("client watch", "(put).index (del).index"),
+  fields("cluster recover", ".survivors .majority .undecided"),
+  fields("cluster up", ".moved (ended).condition (ended).end (leaderless) (forgotten)"),
+  fields("node", ".moved .exposure .damage .join.via"),
+  fields("inspect", "(*).carries (*).fate (*).commit (*).run .run .keys[].rev .records.mark"),
+  fields("inspect", "(header).node (header).cluster (header).incarnation (header).first"),
+  fields("inspect", "(batch-header).durable (batch-header).replacements (snapshot).snapshot"),
+  fields("inspect", "(put).lease (put).revision (put).ttlMs (update).ttlMs (list).show"),
+  fields("inspect", "(txn).guard (txn).steps (txn).otherwise (entry).members.places"),
+  fields("inspect", ".members.places (unfinished).because .problem.because .problem.why"),
+  sexprFields("client", "index"),
+  sexprFields("client get", "rev why fix exit"),
+  sexprFields("client (put|lease)", "term ttl"),
+  sexprFields("client history", "first changes"),
+  sexprFields("client outcome", "request"),
+  sexprFields("cluster status", "id"),
+  sexprFields("node", "exposure damage election-ms segment-bytes datagram-bytes"),
+);
+
+const oldCommands = anyOf(
+  /^removed \w+ rusty-boat cluster watch\b/,
+  /^removed flag rusty-boat (client get --rev|client put --if-rev|client import --(check|skip))$/,
+  /^removed flag rusty-boat ((cluster up|node) --moved|cluster recover --nodes|inspect --repair-copy)$/,
+  /^removed flag rusty-boat cluster (add|replace) --(nodes|cluster-id|secret-file)$/,
+  /^removed variable rusty-boat ((cluster up|node) RUSTY_BOAT_MOVED|inspect RUSTY_BOAT_REPAIR_COPY)$/,
+  /^removed variable rusty-boat cluster recover RUSTY_BOAT_NODES$/,
+  // The results of `import --check` and `inspect --repair-copy`.
+  /^removed field rusty-boat client import \.lines$/,
+  /^removed field rusty-boat inspect \.(ok|copy|committed|why|leftOut.*|files\[\]\.(name|of))$/,
+  // The command lines that use an old name, or its result.
+  /^command ".*(--(if-|no-)?rev\b|\(rev |\{(index|first)\}|--moved|--kind mark).*" is not run$/,
+  /^command "(cluster watch|client import .* --(check|skip)|inspect .* --repair-copy).*" is not run$/,
+  /^command "cluster (add|replace|recover) .*--(nodes|cluster-id|secret-file) .*" is not run$/,
+  /^command ".* (--data saved |(saved|whole)\/node1\.log).*" is not run$/,
+  /^command "(client get a --no-json|client put a 6)" is not run$/,
+);
+
+export const accepted: readonly Accepted[] = [
+  { pattern: oldFields, step: "duplicate JSON fields" },
+  { pattern: oldCommands, step: "old names of commands and flags" },
+  {
+    pattern: /^removed metric rusty_boat_queue_skipped_moments gauge$/,
+    step: "`rusty_boat_queue_skipped_moments`",
+  },
+  {
+    pattern:
+      /^removed variable rusty-boat client .* RUSTY_BOAT_(?!(NODES|CLUSTER_ID|SECRET_FILE|TIMEOUT|DATA|URL|JSON|SEXPR|COLOR)$)\w+$/,
+    step: "read only the variables for the connection and the output",
+  },
+  {
+    pattern: /^removed variable rusty-boat cluster key create RUSTY_BOAT_WIDE_PREFIXES$/,
+    step: "pass `--wide-prefixes`",
+  },
+  {
+    pattern: anyOf(
+      /^removed metric rusty_boat_bootstraps_alone gauge$/,
+      /^removed export \. \w+#(code)? = "cluster-exists"$/,
+      fields("cluster doctor", ".bootstrapping"),
+      sexprFields("cluster show", "bootstraps-alone supervised"),
+    ),
+    step: "Remove the alert `RustyBoatBootstrapsAlone`",
+  },
+];
 
 export const findAccepted = (difference: string): Accepted | undefined =>
   accepted.find(({ pattern }) => pattern.test(difference));

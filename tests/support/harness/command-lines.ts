@@ -12,7 +12,7 @@ import { eventually, jitVariables, temporaryFolder } from "./real-cluster.ts";
 export type CommandLine = {
   /**
    * The arguments, without the program name. Single quotes group words into one argument. A
-   * placeholder such as `{rev}` is replaced with the latest value of that field in an earlier
+   * placeholder such as `{revision}` is replaced with the latest value of that field in an earlier
    * result. The output is JSON unless the line includes `--sexpr` or `--no-json`.
    */
   readonly line: string;
@@ -51,23 +51,19 @@ const fails = (exit: number, line: string): CommandLine => ({ line, exit });
 
 const clientSteps: readonly Step[] = [
   "client put a 1",
-  // The old flags must accept the values that are printed in the old output fields.
-  "client put a 2 --if-rev {index}",
+  "client put a 2 --if-revision {revision}",
   "client get a",
-  "client put a 3 --if-rev={rev}",
-  { line: "client watch a --from {index} --count 1", prints: '"value":"3"' },
-  "client get a --rev",
-  `client txn '(if (= (rev "a") {rev}) (put "a" "4"))'`,
-  { line: "client", stdin: '(put "a" "5" (if-rev {index}))\n(list "a" (hold))\nget a --rev\n' },
+  "client put a 3 --if-revision={revision}",
+  { line: "client watch a --from {revision} --count 1", prints: '"value":"3"' },
+  {
+    line: "client",
+    stdin: '(put "a" "5" (if-revision {revision}))\n(list "a")\nget a --revision\n',
+  },
   "client history a",
-  "client watch --from {first} --count 1",
   "client ls a",
-  { line: "client get a --no-rev", prints: '"value":"5"' },
-  { line: "client get a --no-json", environment: { RUSTY_BOAT_REV: "1" } },
-  { line: "client put a 6", environment: { RUSTY_BOAT_IF_REV: "1" }, exit: 1 },
-  fails(1, "client put a 6 --if-rev 1"),
-  "client get a --rev --sexpr",
-  `client lock l -- sh -c '"$0" client txn "(if (= (rev \\"$RUSTY_BOAT_LOCK_KEY\\") $RUSTY_BOAT_FENCING_TOKEN) (put \\"a\\" \\"6\\"))"' {program}`,
+  fails(1, "client put a 6 --if-revision 1"),
+  "client get a --revision --sexpr",
+  `client lock l -- sh -c '"$0" client txn "(if (= (revision \\"$RUSTY_BOAT_LOCK_KEY\\") $RUSTY_BOAT_FENCING_TOKEN) (put \\"a\\" \\"6\\"))"' {program}`,
   "client get a --revision",
   "client put a 7 --if-revision {revision}",
   "client get a --at {revision}",
@@ -121,11 +117,8 @@ const clientSteps: readonly Step[] = [
     const lines = [first, ...keys, '{"end":"rusty-boat","keys":2}'];
     writeFileSync(join(folder, "export.jsonl"), `${lines.join("\n")}\n`);
   },
-  { line: "client import export.jsonl --check", prints: '"keys":2,"lines":4' },
-  { line: "client import export.jsonl --skip 2", prints: '"keys":1,' },
   fails(1, "client get i"),
-  { line: "client import - --check --sexpr", stdin: '{"key":"k","value":"1"}\n' },
-  { line: "client import - --check", stdin: "no export\n", exit: 2 },
+  { line: "client import -", stdin: "no export\n", exit: 2 },
   "client import export.jsonl",
   "client import export.jsonl --sexpr",
   "client get j",
@@ -156,7 +149,7 @@ const clientSteps: readonly Step[] = [
 const clusterSteps: readonly Step[] = [
   "--version",
   "cluster kill 1",
-  ({ waitForEvent }) => waitForEvent(/"leader(less|-lost)"/),
+  ({ waitForEvent }) => waitForEvent(/"leader-lost"/),
   fails(3, "cluster status"),
   "cluster restart 1",
   ({ waitForEvent }) => waitForEvent(/"event":"leader"/),
@@ -174,22 +167,18 @@ const clusterSteps: readonly Step[] = [
   "cluster restart 2",
   "cluster promote 2",
   "cluster status",
-  "cluster add --nodes {address} --cluster-id {cluster}",
-  "cluster replace {node} --nodes {address}",
+  "cluster add",
   "cluster remove {node}",
   { line: "cluster add", environment: { RUSTY_BOAT_NODES: "127.0.0.1:24999" } },
   "cluster replace {node}",
   "cluster remove {node}",
   "cluster upgrade",
   "client put b other --keep-lease",
-  fails(3, "cluster add --cluster-id 000000000001"),
-  fails(3, "cluster replace 2 --secret-file secret"),
   "cluster transfer 1",
   "cluster status --sexpr",
   "client status",
   "cluster show",
   "cluster show leader --sexpr",
-  { line: "cluster watch --every 100ms", isEndless: true },
   "cluster client-secret --role reader",
   "cluster client-secret --secret-file secret",
   fails(2, "cluster partition 1/99"),
@@ -224,33 +213,25 @@ const fileSteps: readonly Step[] = [
   fails(2, "inspect missing.log"),
   fails(1, "inspect data/node1.log --at 99999"),
   "cluster recover --dry-run",
-  { line: "inspect data/node1.log --kind mark,peer", prints: '"durable":' },
-  { line: "cluster recover --from 1 --out one --nodes 1", prints: '"nodes":[1]' },
+  { line: "inspect data/node1.log --kind batch-header,peer", prints: '"durableOffset":' },
+  { line: "cluster recover --from 1 --out one --size 1", prints: '"nodes":[1]' },
+  fails(2, "cluster recover --from 1 --out one"),
   {
     line: "cluster recover --from 1 --out two",
     environment: { RUSTY_BOAT_NODES: "127.0.0.1:24999" },
   },
   ({ folder }) => {
-    for (const copy of ["moved", "accepted", "damaged", "torn"])
+    for (const copy of ["accepted", "damaged", "torn"])
       cpSync(join(folder, "data"), join(folder, copy), { recursive: true });
     const bytes = readFileSync(join(folder, "data", "node1.log"));
     truncateSync(join(folder, "torn", "node1.log"), bytes.length - 5);
     writeFileSync(join(folder, "damaged", "node1.log"), bytes.fill(0x55, 2000, 2004));
   },
-  "node --id 2 --data moved --moved",
-  "cluster up --data moved --moved",
   "node --id 2 --data accepted --accept-copied-data",
   "cluster up --data accepted --accept-copied-data",
   "inspect torn/node1.log",
   "inspect torn/node1.log --verify",
   fails(6, "inspect damaged/node1.log --verify"),
-  "inspect damaged/node1.log --repair-copy saved",
-  fails(2, "inspect damaged/node1.log --repair-copy saved"),
-  "inspect saved/node1.log --verify",
-  "cluster recover --data saved --dry-run --no-json",
-  fails(6, "node --id 1 --data saved --insecure --listen {address} --no-json"),
-  "inspect data/node1.log --repair-copy whole",
-  "inspect whole/node1.log --verify",
 ];
 
 export type LineResult = CommandLine & {

@@ -47,7 +47,7 @@ test.each([systemd, compose, kubernetes])(
     };
     const output = { sink: { write: () => 0, flush: () => 0 }, isTerminal: false };
     await runCommandLine(rootCommand, {
-      ...{ argv: words, environment: variables, aliases: [], isStdinTerminal: false },
+      ...{ argv: words, environment: variables, isStdinTerminal: false },
       ...{ stdout: output, stderr: output, client: { connect } },
     });
     expect(seen).toMatchObject([{ follow: true, keep: 7 * 86_400_000, metrics: { port: 7099 } }]);

@@ -7,7 +7,6 @@ import { join } from "node:path";
 import { ExportLines, parseExportLine } from "../../../src/backup/export-format.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { shellQuote } from "../../../src/base/data-flag.ts";
-import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { type KeyVersion, storeLimits } from "../../../src/operations/command.ts";
 import { chooseJump } from "../../../src/operations/revision-jump.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
@@ -208,8 +207,8 @@ describe("client import", () => {
     ] as const) {
       const stdin = exported.replace(from, to);
       const cluster = new FakeCluster();
-      for (const words of [[fileOf(stdin)], ["-"], ["-", "--check"]]) {
-        const { exit, stderr } = await client(["import", ...words], { cluster, stdin, aliases });
+      for (const words of [[fileOf(stdin)], ["-"]]) {
+        const { exit, stderr } = await client(["import", ...words], { cluster, stdin });
         expect([exit, stderr]).toEqual([2, expect.stringContaining("error[import-damaged]")]);
       }
       expect(cluster.requests).toEqual([]);

@@ -5,7 +5,6 @@
 
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
-import { aliasTable } from "../../../src/cli/aliases/table.ts";
 import { firstLevelLimits } from "../../../src/operations/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { Folder } from "./inspect-support.ts";
@@ -42,10 +41,4 @@ test("nothing is imported from a file that has an invalid line, even if that lin
   const cluster = new FakeCluster();
   const { stderr } = await client(["import", file], { cluster });
   expect([cluster.store.keys.size, stderr]).toEqual([0, expect.stringContaining("3001")]);
-  writeFileSync(file, lines.join("\n"));
-  const { stdout } = await client(["import", file, "--check", "--json"], {
-    cluster,
-    aliases: aliasTable,
-  });
-  expect(JSON.parse(stdout)).toMatchObject({ keys: 3000 });
 });

@@ -44,13 +44,14 @@ test.each([
   const { opened, open } = gate();
   await queue.repeat("s", 1, { ...hourly, overlap });
   await run("run q s");
-  expect(await jsonOf(run("run q s --json"))).toMatchObject({ id: null, skipped: true });
+  expect(await run("run q s")).toMatchObject(error(1, /run-skipped/));
   await queue.work(() => opened, { concurrency: 3 });
   await t.cluster.advance(100);
   await run("run q s");
   expect(await run("run q s")).toMatchObject({
-    exit: 0,
-    stdout: `ok  run skipped: an earlier run ${reason} (overlap: ${overlap})\n`,
+    exit: 1,
+    stdout: "",
+    stderr: expect.stringContaining(`an earlier run ${reason} (overlap: ${overlap})`),
   });
   expect(await queue.counts()).toEqual({ ...none, running: 1, waiting });
   open();

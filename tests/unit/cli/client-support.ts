@@ -2,7 +2,6 @@
 
 import { concat, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
-import type { Alias } from "../../../src/cli/command.ts";
 import type {
   ClientContext,
   ClusterClient,
@@ -91,6 +90,16 @@ export class FakeCluster implements ClusterClient {
   #answer(request: Request): RequestResult {
     if (typeof this.behavior === "function") return this.behavior(request);
     const { operation, consistency } = request;
+    if (operation.kind === "identity") {
+      const reply = { kind: "identity", identity: { ...this.store.identity, id: 7 } } as const;
+      return {
+        kind: "committed",
+        reply,
+        index: logIndex(this.#index),
+        term: term(3),
+        requestId: null,
+      };
+    }
     const isRead = operation.kind === "get" || operation.kind === "list";
     if (isRead && consistency !== "logged") {
       const reply = readStore(this.store, operation);
@@ -132,7 +141,6 @@ export type ClientTestOptions = {
   readonly cluster?: FakeCluster;
   /** The command that precedes the arguments. Defaults to "client". */
   readonly parent?: "client" | "cluster" | "inspect";
-  readonly aliases?: readonly Alias[];
   readonly stdin?: string | Uint8Array;
   readonly stdout?: "terminal" | "pipe";
   readonly stderr?: "terminal" | "pipe";
@@ -207,7 +215,6 @@ export async function client(
     client: createClientContext(options),
     argv: [options.parent ?? "client", ...argv],
     environment: options.environment ?? {},
-    aliases: options.aliases ?? [],
     isStdinTerminal: false,
     stdout: { sink: stdout, isTerminal: options.stdout === "terminal" },
     stderr: { sink: stderr, isTerminal: options.stderr === "terminal" },

@@ -1,8 +1,7 @@
 /** Tests `inspect` with two-digit node IDs and terms, and with files larger than 1 MiB. */
 
 import { expect, test } from "bun:test";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { aliasTable } from "../../../src/cli/aliases/table.ts";
+import { readdirSync, writeFileSync } from "node:fs";
 import { Folder, inspect, jsonOf, LogWriter, put, register } from "./inspect-support.ts";
 
 test("the summary lists term 10 after term 9", async () => {
@@ -50,15 +49,4 @@ test("a snapshot larger than 1 MiB is shown completely", async () => {
   const name = readdirSync(folder.path).find((file) => file.endsWith(".snap"));
   const { stdout } = await inspect(folder, [`data/${name}`, "--json"]);
   expect(stdout).toContain('"end"');
-});
-
-test("--repair-copy copies every file of an intact log in full", async () => {
-  using folder = Folder.of(largeLog());
-  await inspect(folder, ["data/node1.log", "--repair-copy", "data/copy"], { aliases: aliasTable });
-  const names = readdirSync(folder.file("copy"));
-  expect(names.length).toBeGreaterThan(1);
-  for (const name of names)
-    expect(readFileSync(folder.file(`copy/${name}`)).equals(readFileSync(folder.file(name)))).toBe(
-      true,
-    );
 });

@@ -1,7 +1,7 @@
 /** Runs a command line in this process and captures its output. */
 
 import { argument, flag, option, text } from "../../../src/cli/args/flag-values.ts";
-import type { Alias, NamedCommand } from "../../../src/cli/command.ts";
+import type { NamedCommand } from "../../../src/cli/command.ts";
 import { command, group, named } from "../../../src/cli/command.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 
@@ -13,7 +13,6 @@ export type RunResult = {
 
 export type TestOptions = {
   readonly environment?: Readonly<Record<string, string | undefined>>;
-  readonly aliases?: readonly Alias[];
   readonly stdout?: "terminal" | "pipe";
   readonly stderr?: "terminal" | "pipe";
 };
@@ -28,7 +27,6 @@ export async function runArgv(
   const exit = await runCommandLine(root, {
     argv: words,
     environment: options.environment ?? {},
-    aliases: options.aliases ?? [],
     isStdinTerminal: false,
     stdout: { sink: stdout, isTerminal: options.stdout === "terminal" },
     stderr: { sink: stderr, isTerminal: options.stderr === "terminal" },

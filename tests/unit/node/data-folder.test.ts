@@ -167,7 +167,6 @@ test("only the modules that own data folders create one, open its disk or acquir
   );
   expect(users.sort()).toEqual([
     // This command writes a copy to an empty folder, in which no node can start.
-    "cli/aliases/repair-copy.ts",
     "node/data-folder.ts",
     "node/executable-claim.ts",
     // A node that holds its claim saves a copy in a subfolder, in which no node can start.

@@ -42,7 +42,7 @@ import {
 } from "./context.ts";
 import { invalidOperationError } from "./request-errors.ts";
 
-export const importArgs = {
+const importArgs = {
   file: argument(
     "Output of `export`, `etcdctl get -w json` or `consul kv export`; - for standard input",
     filePath(),
@@ -76,7 +76,7 @@ export const importCommand = command({
     "rusty-boat client import - < backup.jsonl": "read standard input",
     "consul kv export | rusty-boat client import - --format consul": "copy keys from Consul",
   },
-  run: (call) => runImport(call, 0),
+  run: (call) => runImport(call),
 });
 
 type ImportCall = CommandInput<typeof importArgs>;
@@ -105,8 +105,7 @@ type CheckedInput = {
   readonly read: () => AsyncIterable<ImportBatch>;
 };
 
-/** Runs an import, skipping the keys in the first `skippedLines` lines of the input. */
-export async function runImport(call: ImportCall, skippedLines: number): Promise<void> {
+async function runImport(call: ImportCall): Promise<void> {
   const { args, context } = call;
   const { file } = args;
   using spool = isRegularFile(file) ? null : new Spool();
@@ -119,8 +118,8 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   async function* readAgain(): AsyncGenerator<Uint8Array> {
     yield* spool?.chunks() ?? readInput(context, file);
   }
-  const { reading: checked } = await checkInput(call, readFirst(), skippedLines);
-  const read = () => readBatches(readAgain(), new ImportPass(args), skippedLines);
+  const checked = await checkInput(call, readFirst());
+  const read = () => readBatches(readAgain(), new ImportPass(args));
   const warnings = await withConnection(call, (scope) => importAll(scope, { checked, read }, args));
   await context.output.flush();
   const { skippedKeys, remarks } = checked.parser;
@@ -135,29 +134,14 @@ const formatRemarks = ({ etcd, flags }: ImportRemarks): readonly string[] => [
   ...(flags > 0 ? [`Consul flags are not imported: ${pluralize(flags, "key")} had flags`] : []),
 ];
 
-/**
- * Validates the whole input without writing anything. Returns the number of lines, and the number
- * of keys that an import would write.
- */
-export async function checkImport(call: ImportCall, skippedLines: number) {
-  const input = readInput(call.context, call.args.file);
-  const { keys, lines } = await checkInput(call, input, skippedLines);
-  return { keys, lines };
-}
-
+/** Validates the whole input without writing anything. */
 async function checkInput(
   { args }: ImportCall,
   input: AsyncIterable<Uint8Array>,
-  skippedLines: number,
-) {
-  let keys = 0;
-  let lines = 0;
+): Promise<ImportPass> {
   const reading = new ImportPass(args);
   try {
-    for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
-      keys += puts.length;
-      lines = line;
-    }
+    for await (const _ of readBatches(input, reading));
   } catch (error) {
     throw withNothingWritten(error);
   }
@@ -167,7 +151,7 @@ async function checkInput(
     throw implausibleRevisionError(knownRevision);
   if (isPartial) throw partialResponseError();
   if (remarks.etcd > 0 && remarks.withoutValue === remarks.etcd) throw keysOnlyError();
-  return { keys, lines, reading };
+  return reading;
 }
 
 /** Throws if the import would expose the keys, or leave out jobs, without the user's consent. */
@@ -354,7 +338,6 @@ async function* readRecords(
 async function* readBatches(
   input: AsyncIterable<Uint8Array>,
   reading: ImportPass,
-  skippedLines: number,
 ): AsyncGenerator<ImportBatch> {
   const { parser } = reading;
   const records = new JsonRecords();
@@ -396,7 +379,7 @@ async function* readBatches(
       case "key": {
         keys += 1;
         checksum.addKey(parsed);
-        if (record.line <= skippedLines || parsed.isSkipped === true) break;
+        if (parsed.isSkipped === true) break;
         validatePut(parsed, record);
         reading.reserved.note(parsed.key);
         reading.hasQueues ||= isQueueKey(parsed.key);

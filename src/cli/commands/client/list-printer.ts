@@ -40,7 +40,7 @@ export class ListPrinter implements Disposable {
     let text = this.#last === null ? this.#textAroundItems(page).before : "";
     this.#last = { ...page, items: [], ageMs: highestAge(this.#last?.ageMs, page.ageMs) };
     const { first, next } = syntaxes[this.#format];
-    for (const item of this.#dataOf(page).items)
+    for (const item of listJson(page).items)
       text += (this.#itemCount++ === 0 ? first : next) + formatData(item, this.#format);
     if (this.hasPrinted) return this.#print(text);
     try {
@@ -68,12 +68,8 @@ export class ListPrinter implements Disposable {
     await this.#output.write(text);
   }
 
-  #dataOf(page: ListResult): { readonly items: readonly object[] } {
-    return this.#output.withOldFields(listJson(page)) as { readonly items: readonly object[] };
-  }
-
   #textAroundItems(page: ListResult): { readonly before: string; readonly after: string } {
-    const text = formatData(this.#dataOf({ ...page, items: [] }), this.#format);
+    const text = formatData(listJson({ ...page, items: [] }), this.#format);
     const { opening } = syntaxes[this.#format];
     // `opening` marks the start of the items array. However, the same text could also occur inside
     // the key prefix, a string field that comes before the items. No string fields follow the

@@ -41,9 +41,7 @@ import { failedWithoutElse } from "./request-errors.ts";
 export async function printReply(
   scope: OperationScope,
   { operation, retryOf = null, hidesValue = false }: OperationRequest,
-  { reply, term, ms, ageMs }: Committed,
-  /** Fetches the store's revision, for writes whose reply does not include it. */
-  readRevision: () => Promise<Revision | undefined>,
+  { reply, ms, ageMs }: Committed,
 ): Promise<boolean> {
   const { output } = scope.context;
   if (operation.kind === "get" && reply.kind === "found") {
@@ -79,10 +77,7 @@ export async function printReply(
       : `${effect.isKnownFromReply ? `${change}, ` : ""}request ${formatRequestId(retryOf)} was applied`;
   const { green, dim } = output.colors;
   const details = `${revision === undefined ? "" : `revision ${revision}, `}${roundMs(ms).toFixed(1)} ms`;
-  const storeRevision =
-    "revision" in reply ? reply.revision : output.hasOldFields ? await readRevision() : undefined;
   await output.print({
-    unprinted: { storeRevision, entryTerm: term },
     text: () =>
       [`${green("ok")}  ${text}  ${dim(`(${details})`)}`, ...results.map(indent)].join("\n"),
     json: () => ({ ok: true, ...effect.data, revision, ms: roundMs(ms) }),

@@ -3,9 +3,8 @@
  * typed at the interactive prompt (see cli/repl/).
  */
 
-import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
-import { type Reply, readRevisionOperation } from "../../../operations/command.ts";
+import type { Reply } from "../../../operations/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";
@@ -35,24 +34,9 @@ export async function runOperation(
       );
     const request = { ...options, retryOf };
     const result = await execute(scope, request);
-    if (!(await printReply(scope, request, result, () => readRevision(scope))))
+    if (!(await printReply(scope, request, result)))
       throw replyError({ ...request, ...scope }, result.requestId ?? retryOf, result.reply);
   });
-}
-
-/**
- * Returns the store's current revision, or undefined if it cannot be read. A failure here is not an
- * error, because the write has already succeeded.
- */
-async function readRevision({
-  connection,
-  timeoutMs,
-}: OperationScope): Promise<Revision | undefined> {
-  if (connection.interruptedBy() !== null) return undefined;
-  const operation = readRevisionOperation;
-  const result = await connection.cluster.send({ operation }, timeoutMs);
-  const isListed = result.kind === "committed" && result.reply.kind === "listed";
-  return isListed ? result.reply.revision : undefined;
 }
 
 /**

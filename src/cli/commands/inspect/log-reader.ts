@@ -558,7 +558,7 @@ export function expectedSnapshot({ log, result }: LogScan): ExpectedSnapshot | n
 }
 
 /** Returns the contents of a snapshot file, or null if the file is missing. */
-export const snapshotSource = ({ path, pinned }: ExpectedSnapshot): ByteSource | null =>
+const snapshotSource = ({ path, pinned }: ExpectedSnapshot): ByteSource | null =>
   pinned.has(path) || statOrNull(path) !== null ? pinned.source(path) : null;
 
 export function loadExpectedSnapshot(

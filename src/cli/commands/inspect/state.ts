@@ -75,10 +75,8 @@ export async function printState(
 ): Promise<CommandExit> {
   const { output } = context;
   const isJson = output.format === "json";
-  const format = (value: object, options: StdoutOptions): string => {
-    const data = output.hasOldFields ? output.withOldFields(value) : value;
-    return isJson ? formatJson(data) : formatForStdout(jsonToSexp(data), context, options);
-  };
+  const format = (value: object, options: StdoutOptions): string =>
+    isJson ? formatJson(value) : formatForStdout(jsonToSexp(value), context, options);
   const [sectionIndent, itemIndent] = output.format === "text" ? ["\n  ", "\n    "] : [" ", " "];
   const { revision, contentHash } = store.keys;
   const head = { index: applied, revision, term, time, hash: formatHash(contentHash) };

@@ -24,7 +24,7 @@ import { command } from "../../../command.ts";
 import { withClusterFlags } from "../../../output/format-error.ts";
 import { clientArgs } from "../context.ts";
 import { countNames, formatCountsLine, labelGroup } from "./format-jobs.ts";
-import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
+import { name, printDone, withQueue } from "./queue-calls.ts";
 
 /** The size column is wider than the counts, because of sizes such as "1023 bytes". */
 const sizeCell = (text: string): string => text.padStart(10);
@@ -112,23 +112,17 @@ const limitsCommand = command({
     "Show or change the limits of a queue. Limits that you do not pass are kept, and the value none removes a limit.",
   args: {
     name,
-    running: option("Maximum number of jobs running at the same time", countType, onlyAsFlag),
-    "running-per-group": option("Maximum number of running jobs per group", countType, onlyAsFlag),
+    running: option("Maximum number of jobs running at the same time", countType),
+    "running-per-group": option("Maximum number of running jobs per group", countType),
     "waiting-per-group": option(
       "Maximum number of waiting and delayed jobs per group; adding more fails",
       countType,
-      onlyAsFlag,
     ),
     "bytes-per-group": option(
       "Maximum size of a group's jobs in all states; adding more fails",
       sizeType,
-      onlyAsFlag,
     ),
-    rate: option(
-      "Maximum number of jobs that start in any window of this length",
-      rateType,
-      onlyAsFlag,
-    ),
+    rate: option("Maximum number of jobs that start in any window of this length", rateType),
     ...clientArgs,
   },
   examples: {

@@ -48,7 +48,6 @@ import {
   groupOption,
   movingJobError,
   name,
-  onlyAsFlag,
   printDone,
   withQueue,
 } from "./queue-calls.ts";
@@ -190,7 +189,7 @@ const jobsCommand = command({
     name,
     // Arguments and flags share one namespace, so the argument's name is in upper case.
     STATE: optionalArgument(`One of ${jobStates.join(", ")}`, stateTypeOf(jobStates)),
-    state: option("The state, instead of the argument", stateTypeOf(jobStates), onlyAsFlag),
+    state: option("The state, instead of the argument", stateTypeOf(jobStates)),
     group: groupOption("List only the jobs in this group"),
     limit: option("Maximum number of jobs", countIn({ min: 1, max: 1000, example: 1000 }), {
       default: "100",
@@ -258,11 +257,7 @@ const pauseCommand = command({
   args: {
     name,
     group: groupOption("Only this group"),
-    for: option(
-      "End the pause after this time; a longer pause is not shortened",
-      duration,
-      onlyAsFlag,
-    ),
+    for: option("End the pause after this time; a longer pause is not shortened", duration),
     ...clientArgs,
   },
   examples: {
@@ -340,9 +335,24 @@ const noSuchSchedule = ({
     effect: "nothing was written",
   });
 
+const runSkipped = (
+  { name: queue, schedule }: Readonly<Record<"name" | "schedule", string>>,
+  reason: string,
+): OperatorError =>
+  new OperatorError({
+    code: "run-skipped",
+    message: `schedule ${JSON.stringify(schedule)} was not run`,
+    reason,
+    suggestions: [
+      { purpose: "look for the earlier run", command: "client queue jobs", args: [queue] },
+    ],
+    exitCode: exitCodes.negative,
+    effect: "no job was added",
+  });
+
 const runCommand = command({
   description:
-    "Run a schedule now, unless its `overlap` option forbids that. The next regular run does not move.",
+    "Run a schedule now. Fails if its `overlap` option forbids that. The next regular run does not move.",
   args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
   examples: { "rusty-boat client queue run mail digest": "" },
   run: (call) =>
@@ -353,10 +363,9 @@ const runCommand = command({
         explainFullStore(call, calls, keys),
       );
       if (run.kind === "no-schedule") throw noSuchSchedule(call.args);
-      const added = run.kind === "added";
-      const done = added ? `job ${run.id} added` : `run skipped: ${run.reason}`;
-      const fields = { name: queue, schedule, id: added ? run.id : null, added, skipped: !added };
-      await printDone(call.context, escapeControl(done), fields);
+      if (run.kind === "skipped") throw runSkipped(call.args, run.reason);
+      const fields = { name: queue, schedule, id: run.id, added: true, skipped: false };
+      await printDone(call.context, escapeControl(`job ${run.id} added`), fields);
     }),
 });
 

@@ -118,12 +118,6 @@ const listSuggestion = { command: "client queue ls" };
 
 export const name = argument("Name of the queue");
 
-/**
- * Marks a flag as command-line only, so that an environment variable cannot change what a command
- * selects or deletes.
- */
-export const onlyAsFlag = { hasVariable: false } as const;
-
 export const groupOption = (description: string) => option(description, text("name"));
 
 const expectedData = "JSON, with double quotes around strings and around numbers above 2^53";
