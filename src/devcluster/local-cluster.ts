@@ -59,7 +59,7 @@ export type ClusterEvent =
    */
   | { readonly kind: "page"; readonly page: string }
   /** The cluster stays at `level`, because the latest level would nearly fill the store. */
-  | { readonly kind: "level-held-back"; readonly level: number; readonly lacksSpace: boolean }
+  | { readonly kind: "level-held-back"; readonly level: number }
   /** The etcd gateway has started. */
   | { readonly kind: "etcd"; readonly address: string };
 
@@ -378,10 +378,10 @@ export class LocalCluster {
     const { nodes, quorum } = this.#status;
     const status = clusterLevel(nodes.flatMap((node) => node.status ?? []));
     if (quorum !== "yes" || status === null) return;
-    const { level, lacksSpace } = status;
-    const isHeldBack = lacksSpace || (status.hasReservedKeys && status.possible === level);
+    const { level } = status;
+    const isHeldBack = status.hasReservedKeys && status.possible === level;
     if (isHeldBack && !this.#isLevelHeldBack)
-      this.#options.onEvent({ kind: "level-held-back", level, lacksSpace });
+      this.#options.onEvent({ kind: "level-held-back", level });
     this.#isLevelHeldBack = isHeldBack;
     if (status.possible === level) return;
     const { plan, keys } = this.#options;

@@ -4,14 +4,12 @@
  */
 
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
-import type { ClusterSpace } from "../client/status/cluster-space.ts";
 import { mostUpToDate } from "../client/status/cluster-status.ts";
 import { formatNodes } from "../client/status/format-nodes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
 import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
 import { channelsPrefix } from "../operations/channel-keys.ts";
-import { queueRulesAt } from "../operations/queues/queue-rules.ts";
 
 export type ClusterLevel = {
   readonly level: FeatureLevel;
@@ -23,16 +21,10 @@ export type ClusterLevel = {
   readonly older: readonly Pick<NodeStatus, "id" | "release" | "supportedLevel">[];
   /** The members that did not respond. Empty if the cluster is already at `latest`. */
   readonly silent: readonly number[];
-  /** True if all members support a higher level, but it would nearly fill the store. */
-  readonly lacksSpace: boolean;
   /** True if all members support caches, but the store has keys under the caches' prefix. */
   readonly hasReservedKeys: boolean;
 };
 
-export const noSpaceReason =
-  "the new level also counts queues and job groups toward the quota, so the store would be nearly full";
-export const noSpaceRemedy =
-  "delete keys or jobs, or raise --memory-max (`memoryBytes` if embedded) on every node";
 export const reservedKeysReason = `the store has keys under "${cachesPrefix}" or "${channelsPrefix}", which level ${cacheLevel} reserves and could delete`;
 export const reservedKeysRemedy = "move these keys to another prefix, or delete them";
 
@@ -52,13 +44,11 @@ export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | nu
   const supportedByAll =
     silent.length > 0 ? level : featureLevel(Math.max(level, Math.min(...supported)));
   const newest = mostUpToDate(members);
-  const lacksSpace = newest?.space?.fillsUpAt === supportedByAll;
   const hasReservedKeys =
     newest?.reservedKeys !== undefined && level < cacheLevel && supportedByAll >= cacheLevel;
-  const safe = hasReservedKeys ? featureLevel(cacheLevel - 1) : supportedByAll;
-  const possible = lacksSpace ? level : safe;
+  const possible = hasReservedKeys ? featureLevel(cacheLevel - 1) : supportedByAll;
   const older = members.filter(({ supportedLevel }) => supportedLevel < latest);
-  return { level, latest, possible, older, silent, lacksSpace, hasReservedKeys };
+  return { level, latest, possible, older, silent, hasReservedKeys };
 }
 
 /** Returns the IDs of the members that prevent the cluster from being raised to `latest`. */
@@ -88,8 +78,6 @@ export function formatLevelNote(status: ClusterLevel): string | null {
   const tooOld = status.older.filter(({ supportedLevel }) => supportedLevel < level);
   if (tooOld.length > 0)
     return `The feature level is ${level}, but ${formatHeldBack({ older: tooOld, silent: [] })}, which does not support it.`;
-  if (status.lacksSpace)
-    return `The feature level is ${level}. Level ${latest} is held back: ${noSpaceReason}. To make space, ${noSpaceRemedy}.`;
   if (possible > level)
     return `The feature level is ${level}. All members support level ${possible}; run \`cluster upgrade\` to raise it.`;
   if (level === latest) return null;
@@ -99,17 +87,12 @@ export function formatLevelNote(status: ClusterLevel): string | null {
 }
 
 /**
- * Returns a note for a nearly full store with queues if its level can leave jobs running without a
- * handler. Otherwise returns no lines.
+ * Describes an upgrade that is unfinished although every member runs the newest release. Returns
+ * null otherwise, so that a cluster counts as healthy in the middle of a rolling upgrade.
  */
-export function stuckJobLines(
-  status: ClusterLevel | null,
-  space: ClusterSpace | null,
-): readonly string[] {
-  if (status === null || queueRulesAt(status.level).alwaysMovesJobs) return [];
-  if (space?.isNearlyFull !== true || !space.breakdown?.indexBytes) return [];
-  const first = queueRulesAt(status.possible).alwaysMovesJobs ? "" : "upgrade all nodes and ";
-  return [
-    `At feature level ${status.level}, a full store can refuse to requeue or fail jobs. They then stay running, and may be counted as crashes. To prevent this, free space, or ${first}run \`cluster upgrade\`.`,
-  ];
+export function findDueUpgrade(statuses: readonly NodeStatus[]): string | null {
+  const status = clusterLevel(statuses);
+  if (status === null || status.level === status.latest || heldBackBy(status).length > 0)
+    return null;
+  return `the cluster is still at feature level ${status.level} of ${status.latest}`;
 }

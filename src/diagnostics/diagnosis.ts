@@ -22,6 +22,7 @@ import { hasDisplacedMember, judgeStores, type Verdict } from "../client/stores/
 import { formatSlowdown } from "../machine/slowdown.ts";
 import type { LinkReport } from "../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../protocol/lost-commits.ts";
+import { findDueUpgrade } from "./cluster-level.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
@@ -299,7 +300,8 @@ function findProblem(
     explainSkews(leader.clocks) ??
     findLag(leader, members, earlier) ??
     findSlowDisk(members, earlier) ??
-    findLoss(members)
+    findLoss(members) ??
+    findDueUpgrade(statuses)
   );
 }
 

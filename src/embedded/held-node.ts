@@ -10,7 +10,7 @@ import { assert, must } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
 import { errorMessage } from "../base/error.ts";
 import { quotaWarningShare } from "../machine/quota.ts";
-import { budgetsFor, storeBytesAt } from "../node/budgets.ts";
+import { budgetsFor } from "../node/budgets.ts";
 import type { NodeConfig } from "../node/config.ts";
 import type { Logger } from "../node/logger.ts";
 import type { Admission, NodeHandle } from "../node/start-node.ts";
@@ -117,9 +117,8 @@ export class HeldNode {
     const { memoryBytes, ...others } = tuning;
     const { config, admission } = this.run;
     if (memoryBytes === undefined || !(memoryBytes < config.memoryBytesMax)) return tuning;
-    const budgets = budgetsFor({ ...config, memoryBytes, diskBytes: Infinity });
-    const quotaBytes = storeBytesAt(budgets, admission.level ?? undefined);
-    if (admission.storeBytes() < quotaWarningShare * quotaBytes) return tuning;
+    const { storeBytes } = budgetsFor({ ...config, memoryBytes, diskBytes: Infinity });
+    if (admission.storeBytes() < quotaWarningShare * storeBytes) return tuning;
     this.#log.warn(
       `another \`open\` call passed a \`memoryBytes\` of ${formatBytes(memoryBytes)}, which is too small for this store, so the node keeps its current limit`,
     );

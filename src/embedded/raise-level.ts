@@ -1,13 +1,13 @@
 /**
- * Raises the feature level of a data folder that was written by an earlier release. This module
- * only handles single-node clusters.
+ * Raises the feature level of a data folder that was written by an earlier release, if its node is
+ * the cluster's only member.
  *
  * The folder's lock proves that no other node is running. However, another process that shares the
  * node may be running an earlier release. If the level were raised, that process would be unable to
  * take over the node. The level is therefore only raised while no such process is connected.
  *
- * The node refuses a raise that would nearly fill the store, or turn existing keys into cache
- * entries (replica/level-keeper.ts).
+ * The node reaches the previous release's level by itself, and refuses a raise that would turn
+ * existing keys into cache entries (replica/level-keeper.ts).
  */
 
 import type { FeatureLevel } from "../base/ids.ts";
@@ -38,7 +38,17 @@ const timing = {
    * level upgrade.
    */
   heldBackPollMs: 500,
+  /** How long `open` waits for a cluster to reach the floor. Its other nodes may still be down. */
+  floorMs: 5000,
 } as const;
+
+/**
+ * Gives a cluster with several members the time to reach the floor level, so that the application's
+ * first calls do not fail under a leader of the previous release.
+ */
+export async function waitForFloor({ reachedFloor }: Admission): Promise<void> {
+  await Promise.race([reachedFloor, pause(timing.floorMs)]);
+}
 
 type Parts = {
   readonly node: Pick<Admission, "raiseLevel">;
@@ -55,7 +65,7 @@ type Parts = {
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();
-  const stays = `${folder} stays at feature level ${level} of ${latestLevel}, so newer calls fail with level-too-low`;
+  const stays = `${folder} stays below feature level ${latestLevel}, so newer calls fail with level-too-low`;
 
   async function waitForGuests(): Promise<void> {
     const startedAt = systemClock.now();
@@ -77,7 +87,6 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
     await waitForGuests();
     const messages = {
       raised: `raised the feature level of ${folder} from ${level} to ${latestLevel}: earlier releases can no longer open it`,
-      "no-space": `${stays}: the store would be nearly full at the new level, which also counts queues and job groups. Increase \`memoryBytes\`, or restart once the store is smaller`,
       "reserved-keys": `${folder} stays below feature level ${cacheLevel}, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}" or "${channelsPrefix}", which that level reserves. Move or delete these keys, and restart`,
       "timed-out": `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`,
     };

@@ -39,9 +39,9 @@ const overheadPerStoreByte = 1 / 5;
 /** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
 const memoryPerHistoryByte = 1.25;
 /**
- * The values that determine the quota below level 6. They must never change. A lower
- * quota could leave an existing store full, and a store with a higher quota might not fit in the
- * memory of an earlier release after a rollback.
+ * The values that determine the quota below level 6. They must never change. Today's quota is at
+ * least as large, so that an old store still fits, and a restore uses them to recognize the backup
+ * of such a store.
  */
 const earlierLevels = {
   runtimeBytes: { process: 152 * mib, thread: 57 * mib },
@@ -166,9 +166,6 @@ export function budgetsFor(machine: {
 const quotaWithin = (roomBytes: number): number =>
   Math.max(quotaBytesMin, wholeMib(roomBytes - reserveBytesOf(roomBytes)));
 
-export const storeBytesAt = (budgets: Budgets, level: number = latestLevel): number =>
-  sizeRulesAt(level).hasLargerQuota ? budgets.storeBytes : budgets.earlierStoreBytes;
-
 export type DiskUse = {
   /**
    * Free space plus the size of the node's own files. This sum stays the same when the node writes
@@ -195,7 +192,8 @@ export function capacityOf(
   level: number = latestLevel,
 ): Capacity {
   const { historyBytes, surchargeBytes } = budgets;
-  const storeBytes = storeBytesAt(budgets, level);
+  const { hasLargerQuota } = sizeRulesAt(level);
+  const storeBytes = hasLargerQuota ? budgets.storeBytes : budgets.earlierStoreBytes;
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
   // `copyBytes` is the disk space allotted to one copy of the store. If the store has shrunk, the
   // current snapshot may exceed that allotment. The oversized snapshot and an equally large log
@@ -208,9 +206,7 @@ export function capacityOf(
     diskBytes: Math.min(storeBytes, onDisk),
     historyBytes,
   };
-  return sizeRulesAt(level).hasLargerQuota && surchargeBytes > 0
-    ? { ...capacity, surchargeBytes }
-    : capacity;
+  return hasLargerQuota && surchargeBytes > 0 ? { ...capacity, surchargeBytes } : capacity;
 }
 
 const wholeMib = (bytes: number): number => Math.floor(bytes / mib) * mib;

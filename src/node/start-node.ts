@@ -26,6 +26,7 @@ import { checkLogNotLost } from "./lost-log-guard.ts";
 import type { NodeHost } from "./node-host.ts";
 import { type OpenNode, openNode, type StartingNode } from "./open-node.ts";
 import { pollUntil } from "./poll.ts";
+import { reachFloor } from "./reach-floor.ts";
 import { withRescueAdvice } from "./rescue-advice.ts";
 import { type ServingNode, serveNode } from "./serve-node.ts";
 import { stopGracefully } from "./stop-node.ts";
@@ -37,7 +38,7 @@ import { checkNewStoreFolder, findBuildOutput } from "./surroundings.ts";
  */
 const levelTiming = { waitMs: 30_000, pollMs: 10 } as const;
 
-type RaiseOutcome = "raised" | "no-space" | "reserved-keys" | "timed-out";
+type RaiseOutcome = "raised" | "reserved-keys" | "timed-out";
 
 /** Information about the cluster, available once the node is a member. */
 export type Admission = {
@@ -47,6 +48,8 @@ export type Admission = {
   readonly level: FeatureLevel | null;
   /** Raises the feature level to the latest one if this node is the only member. */
   readonly raiseLevel: () => Promise<RaiseOutcome>;
+  /** Resolves once the cluster is at the floor level or above, or the node stops. */
+  readonly reachedFloor: Promise<void>;
   /** Returns the store's current size, as counted against the quota. */
   readonly storeBytes: () => number;
 };
@@ -170,29 +173,36 @@ async function closeNode(node: ServingNode, failure: unknown): Promise<void> {
   if (failure !== null) throw failure;
 }
 
-function becomeMember(node: OpenNode, listener: NodeListener, signal: AbortSignal): Promise<void> {
+async function becomeMember(
+  node: OpenNode,
+  listener: NodeListener,
+  signal: AbortSignal,
+): Promise<void> {
   const { config, log, keys, journal, replica, start } = node;
   const { identity } = journal;
+  const reachedFloor = reachFloor({ config, keys, replica, log, signal });
   const onMember = (): void =>
     listener.onAdmitted({
       cluster: replica.cluster,
       members: memberIds(replica.state.membership.current),
       level: start.isLogEmpty ? null : replica.levelInLog(),
       raiseLevel: () => raiseLevel(node, signal),
+      reachedFloor,
       storeBytes: () => {
         const { pacing } = replica.applier.machine;
         return (pacing?.memoryBytes() ?? 0) - (pacing?.evictableBytes?.() ?? 0);
       },
     });
-  return updateMembership({ config, identity, start, replica, log, keys, signal, onMember });
+  const membership = { config, identity, start, replica, log, keys, signal, onMember };
+  await Promise.all([updateMembership(membership), reachedFloor]);
 }
 
 async function raiseLevel({ replica, push }: OpenNode, signal: AbortSignal): Promise<RaiseOutcome> {
   const isRaised = (): boolean => replica.applier.level >= replica.highestLevel;
-  const isDone = (): boolean => isRaised() || replica.isRaiseRefused || signal.aborted;
+  const isDone = (): boolean => isRaised() || signal.aborted;
   await pollUntil(isDone, levelTiming, () => push({ kind: "raise-level" }));
-  if (isRaised()) return replica.applier.level < latestLevel ? "reserved-keys" : "raised";
-  return replica.isRaiseRefused ? "no-space" : "timed-out";
+  if (!isRaised()) return "timed-out";
+  return replica.applier.level < latestLevel ? "reserved-keys" : "raised";
 }
 
 function logListening(config: NodeConfig, socket: SecureSocket<UdpSocket>, log: Logger): void {

@@ -136,8 +136,6 @@ const space = struct({
   ),
   /** The largest store that the node's memory holds below feature level 6, if that is less. */
   earlierCapacityBytes: optional("earlier-capacity", integer),
-  /** The latest feature level, if this node would refuse it because it nearly fills the store. */
-  fillsUpAt: optional("fills-up-at", integer),
 });
 
 export type SpaceBreakdown = NonNullable<ValueOf<typeof space>["breakdown"]>;

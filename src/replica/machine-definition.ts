@@ -46,11 +46,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    * Called on every replica turn.
    */
   responseTrailer?(machine: Machine): Uint8Array | null;
-  /** Returns true if raising the feature level would leave the state short of space. */
-  fillsUpAt?(
-    machine: Machine,
-    raise: { readonly level: FeatureLevel; readonly isAlone: boolean },
-  ): boolean;
+  /** Returns false while the state lacks something that the leader must add before it serves. */
+  isInitialized?(machine: Machine): boolean;
   /**
    * Returns the highest feature level that does not change the meaning of existing data, including
    * any that the `unapplied` commands may write.

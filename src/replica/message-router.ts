@@ -84,6 +84,9 @@ export class MessageRouter<Machine extends StateMachine> {
     const { clientService, adminHandler, backupServer } = this.#components;
     const isExcluded = removal.isRemoved || rejection.rejectedBy !== null;
     if (isExcluded && asksForData(message)) return this.#redirect(from, message);
+    // Requests can be held. The senders of the other messages repeat them.
+    const isHeld = this.#components.levels.holdsRequests && asksForData(message);
+    if (isHeld && message.kind !== "requests") return;
     switch (message.kind) {
       case "requests":
         return clientService.receive(from, caller, message.requests);
@@ -189,6 +192,8 @@ export class MessageRouter<Machine extends StateMachine> {
     // could have sent.
     if (!plausibilityCheck.accepts(state, message)) return counters.add("dropped-implausible");
     if (!lostCommitCheck.accepts(message)) return;
+    // With a read index, a follower would answer the reads that this leader holds. It asks again.
+    if (message.kind === "read-index-request" && this.#components.levels.holdsRequests) return;
     if (message.kind === "heartbeat-response")
       clientService.admission.onHeartbeatResponse(message, now);
     // The server must not store or acknowledge entries that require an unsupported feature level.

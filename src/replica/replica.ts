@@ -97,8 +97,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   channelUse: (now: Millis) => MeasuredUse | null = () => null;
   /** Lists the clients that use the legacy handshake. It is assigned later, like `channelUse`. */
   legacyClients: (since: Millis) => readonly LegacyPeer[] = () => [];
-  /** Whether the last "raise-level" input was refused, because the state lacks the space. */
-  isRaiseRefused = false;
   readonly #components: ReplicaComponents<Machine>;
   readonly #status: StatusReporter<Machine>;
   readonly #router: MessageRouter<Machine>;
@@ -161,7 +159,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #handleInput(input: ReplicaInput): void {
     const { now, state, lifeCycle, snapshots, leaderMonitor } = this.#components;
-    const { levels, legacyPeers, timerProposer, plannedStop } = this.#components;
+    const { legacyPeers, timerProposer, plannedStop } = this.#components;
     switch (input.kind) {
       case "datagram":
         return lifeCycle.isRunning ? this.#router.onDatagram(input.datagram) : undefined;
@@ -182,7 +180,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "port-refused":
         return leaderMonitor.onRefused(now, input.address);
       case "legacy-refused":
-        levels.onLegacyRefused(now, input.peer);
         return legacyPeers.onRefused(now, input.peer);
       case "snapshot-before-stop":
         return snapshots.prepareStop();
@@ -246,8 +243,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #raiseOwnLevel(): void {
     const { now, adminHandler } = this.#components;
     if (this.#components.otherMembers().length > 0) return;
-    const upgrade = { kind: "upgrade", level: this.highestLevel } as const;
-    this.isRaiseRefused = adminHandler.handle(now, upgrade).kind === "refused";
+    adminHandler.handle(now, { kind: "upgrade", level: this.highestLevel });
+  }
+
+  /** See `LevelKeeper.shouldTakeOver`. */
+  get shouldTakeOver(): boolean {
+    return this.#components.levels.shouldTakeOver;
   }
 
   #prepareStop(): void {
@@ -274,7 +275,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#handleRequests(isFlooded);
     this.#tickRaft(isFlooded);
     // The tick elects a single server, whose first write must already contain its level.
-    levels.advanceFounding(now, identityHandshake.unconfirmed.length > 0);
+    levels.advance(now, identityHandshake.unconfirmed.length > 0);
     this.#runUpkeep();
     this.#proposeOwnCommands();
     this.#flushRaft();
@@ -289,7 +290,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #handleRequests(isFlooded: boolean): void {
     const { now, preconditions, idle, facts, clientService } = this.#components;
-    let isPrepared = true;
+    let isPrepared = !this.#components.levels.holdsRequests;
     for (const fact of preconditions) isPrepared = fact.prepareRequests(now) && isPrepared;
     // The free disk space may have changed while the server was asleep. Before handling requests,
     // the server therefore refreshes the information that it announces to its peers, such as its
@@ -486,6 +487,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { isAsleep } = idle;
     const isLeader = state.role.kind === "leader";
     if (isLeader && preconditions.some((fact) => fact.needsTurn)) return now;
+    if (this.#components.levels.needsTurn) return now;
     if (canReclaim) return addMs(now, reclaimMs);
     // Raft receives no ticks while the disk is stalled, so Raft's next deadline may be in the past.
     // The replica ignores that deadline during a stall. Instead, the replica wakes up once per

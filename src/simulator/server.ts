@@ -422,10 +422,9 @@ export class SimServer {
       rejectedBy: mark?.incarnation === recovered.identity.incarnation ? mark.by : undefined,
       unixMs: this.unixMs,
       spareDiskBytes: () => this.spareDiskBytes(),
-      probePort:
-        this.#network.reportsClosedPorts && this.supportedLevel !== firstLevel
-          ? (address: Address) => this.#running?.network.probePort?.(address)
-          : undefined,
+      probePort: this.#network.reportsClosedPorts
+        ? (address: Address) => this.#running?.network.probePort?.(address)
+        : undefined,
     };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
@@ -633,12 +632,8 @@ export class SimServer {
     const inputs: ReplicaInput[] = [];
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
-        for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes)) {
-          // Releases that only support feature level 1 do not recognize "level-exchange" datagrams.
-          const isUnknown =
-            datagram.kind === "level-exchange" && this.supportedLevel === firstLevel;
-          if (!isUnknown) inputs.push({ kind: "datagram", datagram });
-        }
+        for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes))
+          inputs.push({ kind: "datagram", datagram });
       } else inputs.push(input);
     }
     return inputs;

@@ -5,9 +5,9 @@
  */
 
 import { must } from "../base/assert.ts";
-import { addToIndex, type FeatureLevel } from "../base/ids.ts";
+import { addToIndex, type FeatureLevel, featureLevel } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
+import { firstLevel, previousReleaseLevel } from "../machine/feature-level.ts";
 import { hasAuthor } from "../operations/author-header.ts";
 import type { Operation, StoreCommand } from "../operations/command.ts";
 import { decodeCommand, encodeCommand } from "../operations/encoding.ts";
@@ -30,8 +30,8 @@ type Recovery = {
 };
 
 /**
- * Returns the entries to append to a recovered log. They upgrade the cluster to the latest feature
- * level that is safe for its keys, assign a new store ID, register a session, and jump to a higher revision.
+ * Returns the entries to append to a recovered log. They set the feature level, assign a new store
+ * ID, register a session, and jump to a higher revision.
  *
  * If the cluster has ever had named keys, a final entry revokes them all. The lost log entries may
  * have contained revocations, and there is no way to tell which keys were affected.
@@ -90,11 +90,16 @@ export function recoveryJumpEntries(
   ];
 }
 
+/**
+ * Returns the level that the cluster would reach by itself, or its own level if that is higher. A
+ * recovery thus does not prevent a rollback to the previous release.
+ */
 function recoveredLevel(entries: readonly Entry[], { snapshot }: Recovery): FeatureLevel {
-  if (entries.some((entry) => entry.kind === "level" && entry.body >= cacheLevel))
-    return latestLevel;
+  const levels = entries.flatMap((entry) => (entry.kind === "level" ? [entry.body] : []));
   const commands = entries.flatMap((entry) => (entry.kind === "command" ? [entry.body] : []));
-  return highestSafeLevel(snapshot ?? createKeyspace(storeLimits), commands);
+  const safe = highestSafeLevel(snapshot ?? createKeyspace(storeLimits), commands);
+  const own = Math.max(snapshot?.level ?? firstLevel, ...levels);
+  return featureLevel(Math.max(own, Math.min(safe, previousReleaseLevel)));
 }
 
 /**

@@ -114,7 +114,7 @@ import {
   usageOf,
 } from "./queues/make-space.ts";
 import { reportedKeyBytes } from "./queues/payloads.ts";
-import { answerQueueQuery, listTurns } from "./queues/queries.ts";
+import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
   realTime,
@@ -606,10 +606,7 @@ export function readStore(
   if (operation.kind === "count") return countKeys(keys, view, operation);
   if (isReversedList(operation))
     return withTimesOfChanges(store, listKeysReversed(keys, view, operation));
-  const reply =
-    operation.kind === "get"
-      ? getKey(view, operation.key)
-      : (listTurns(store, operation) ?? listKeys(view, operation));
+  const reply = operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
   return withTimesOfChanges(store, reply);
 }
 

@@ -22,7 +22,6 @@
 import { must } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import { firstLevelLimits } from "../operations/command.ts";
 import { isLessUpToDate } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { EntryId, SnapshotId, SnapshotMetadata } from "../raft/types.ts";
@@ -42,7 +41,6 @@ import { detectFormat, filesOf, nodesInFolder } from "./detect-format.ts";
 import {
   cannotConvertAloneError,
   damagedStateError,
-  leaseTooLargeError,
   mixedClustersError,
   noMajorityError,
   outdatedStateError,
@@ -184,7 +182,6 @@ function computeState(options: ConversionOptions, journals: readonly NodeJournal
   const { metadata, store, salvage } = replayFormat1Journal(disk, node, (applied, count) =>
     report(`applied ${applied} of ${count} entries`),
   );
-  checkLeases(disk.folder, store);
   const { memberInfo, ...members } = metadata.configuration;
   const changed = memberInfo?.map(({ incarnation, ...member }) => ({
     ...member,
@@ -222,19 +219,6 @@ function selectLog(
   throw (
     copied ?? noMajorityError(disk.folder, { complete, configuration: best?.configuration ?? null })
   );
-}
-
-/**
- * Throws if a lease has too many keys to delete in one revision. When a lease ends, a watcher
- * receives the deletions of all the lease's keys in a single message. Format 1 did not limit the
- * total size of those keys, so an old lease may be too large for one message.
- */
-function checkLeases(folder: string, { leases }: Store): void {
-  const { changeBytesMax: bytesMax, changeHeaderBytes } = firstLevelLimits;
-  for (const { id, keys, keyBytes } of leases.byId.values()) {
-    const bytes = keyBytes + keys.size * changeHeaderBytes;
-    if (bytes > bytesMax) throw leaseTooLargeError(folder, { lease: id, bytes, bytesMax });
-  }
 }
 
 /**

@@ -157,20 +157,3 @@ export function withConversionErrors<T>(folder: string, act: () => T): T {
     });
   }
 }
-
-export const leaseTooLargeError = (
-  folder: string,
-  {
-    lease,
-    bytes,
-    bytesMax,
-  }: { readonly lease: number; readonly bytes: number; readonly bytesMax: number },
-): OperatorError =>
-  conversionError({
-    code: "lease-too-large",
-    message: `cannot convert ${folder} from format 1`,
-    reason: `the expiry of lease ${lease} would be a change of ${bytes} bytes, and the limit for one revision is ${bytesMax}`,
-    suggestions: [
-      `with the previous executable, move some keys of lease ${lease} to another lease, or revoke it`,
-    ],
-  });

@@ -4,7 +4,6 @@
  */
 import { describe, expect, spyOn, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
-import { firstLevel } from "../../src/machine/feature-level.ts";
 import { defaultRaftTiming } from "../../src/raft/state.ts";
 import { ReplicaTransport } from "../../src/replica/transport.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
@@ -164,15 +163,10 @@ describe("a killed leader", () => {
     expect(term()).toBe(termBefore + 1);
   });
 
-  test("is replaced only after the election timeout if its port does not refuse probes, or if older nodes do not probe", () => {
-    const oldRelease = (cluster) => {
-      for (const id of [1, 2]) cluster.server(id).changeRelease(firstLevel);
-    };
-    for (const options of [{ reportsClosedPorts: false }, { before: oldRelease }]) {
-      const { write, leader } = start(options);
-      leader().kill();
-      expect(write()).toBeGreaterThan(electionMsMin - heartbeatMs);
-    }
+  test("is replaced only after the election timeout if its port does not refuse probes", () => {
+    const { write, leader } = start({ reportsClosedPorts: false });
+    leader().kill();
+    expect(write()).toBeGreaterThan(electionMsMin - heartbeatMs);
   });
 });
 

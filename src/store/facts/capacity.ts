@@ -9,7 +9,7 @@
  * Otherwise, the disk of one stopped node could keep the whole store from growing.
  */
 import { addMs, type FeatureLevel, featureLevel, type NodeId } from "../../base/ids.ts";
-import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import {
   type Capacity,
   diskBytesOfMajority,
@@ -22,7 +22,6 @@ import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { fillsUpAt } from "../keys/level-room.ts";
 import { cacheBytes, type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
@@ -99,16 +98,14 @@ export function capacityFact(
       const capacity = store === undefined ? null : capacityFor(store);
       if (capacity === null || store === undefined) return {};
       const earlierBytes = ownCapacity(firstLevel)?.memoryBytes ?? capacity.memoryBytes;
-      const raise = { level: latestLevel, isAlone: host.members().length === 1 };
       const space = {
         usedBytes: reportedStoreBytes(store),
         quota: store.quota,
         capacity,
         droppedJobs: store.queues.droppable.dropped.jobs || undefined,
         breakdown: describeBreakdown(store),
-        // A restore and `cluster upgrade` need to know about the space at other levels.
+        // A restore needs to know how large a store these nodes could hold below level 6.
         earlierCapacityBytes: earlierBytes < capacity.memoryBytes ? earlierBytes : undefined,
-        fillsUpAt: fillsUpAt(store, raise, ownCapacity) ? latestLevel : undefined,
       };
       return { space };
     },

@@ -1,22 +1,14 @@
 /** Answers "queue-query" reads (operations/queues/queue-operations.ts). */
 
 import { ownSlice } from "../../base/bytes.ts";
-import { type Millis, noRevision } from "../../base/ids.ts";
-import {
-  type KeyVersion,
-  type ListOperation,
-  noLease,
-  type Reply,
-} from "../../operations/command.ts";
+import type { Millis } from "../../base/ids.ts";
+import type { KeyVersion, Reply } from "../../operations/command.ts";
 import { noGroup } from "../../operations/queues/indexed-keys.ts";
 import {
-  formatTurn,
   isGroupOfSchedule,
-  parseQueueKey,
   queueKeysOf,
   queueNameOf,
   queuePrefixOf,
-  turnPrefix,
 } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import {
@@ -27,13 +19,12 @@ import {
   totalBytes,
   type UsageReply,
 } from "../../operations/queues/queue-operations.ts";
-import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { formatDue, readClock } from "../../operations/queues/timed-steps.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
 import { createGroup, type Group, type GroupOutline } from "./group-table.ts";
-import { dueAtOf, type JobIndex } from "./job-index.ts";
+import type { JobIndex } from "./job-index.ts";
 import type { Queue } from "./queue-set.ts";
 import { selectJobs } from "./select-jobs.ts";
 
@@ -182,45 +173,6 @@ export function measureGroups(
       : [index?.group(wanted) ?? createGroup(wanted, "")];
   const items = groups.map((one) => ({ ...countJobs(index, one, time), bytes: bytesOf(one) }));
   return { kind: "groups-measured", items, hasLimit };
-}
-
-/**
- * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0. The `summary`
- * method of those clients lists these keys to find the groups with due jobs. However, the keys are
- * not stored at feature level 5 and above.
- *
- * `summary` sends a list request that specifies a revision and does not ask for values. This
- * function answers such a request from the in-memory index, returning the groups that have waited
- * longest. For any other list request, the function returns null.
- */
-export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
-  const { prefix, from, to, after, limit, revision } = list;
-  if (queueRulesAt(store.level).groupIndex === "stored") return null;
-  if (revision === noRevision || list.includeValues) return null;
-  const parsed = parseQueueKey(prefix);
-  const index = parsed?.kind === "turns" ? store.queues.indexOf(parsed.queue) : null;
-  if (index === null || from + to + after !== "") return null;
-  const state = (["open", "full"] as const).find((one) => turnPrefix(index.keys, one) === prefix);
-  if (state === undefined) return null;
-  index.refresh();
-  // Clients from release 0.4.0 do not know about paused groups. Report a paused group as full,
-  // since neither kind can start a job.
-  function* groupsOf(all: Iterable<Group>): Generator<Group> {
-    for (const group of all)
-      if (group.state !== "idle" && (group.state === "open") === (state === "open")) yield group;
-  }
-  const groups = groupsOf(index.namedGroups());
-  const oldest = firstOf(
-    () => groups,
-    limit,
-    (a, b) => dueAtOf(a) - dueAtOf(b) || byName(a, b),
-  );
-  const items = oldest.map((group) => {
-    const turn = dueAtOf(group);
-    const key = index.keys.turns + formatTurn({ state, order: 0, turn, group: group.name });
-    return { key, value: null, revision, created: revision, version: 1, lease: noLease };
-  });
-  return { kind: "listed", revision, items, continueAfter: null };
 }
 
 function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): GroupsReply {

@@ -53,6 +53,16 @@ const invariantsOf = (found: readonly SimulationFailure[]): readonly string[] =>
   found.map(({ invariant }) => invariant);
 
 describe("the checkers detect", () => {
+  test("a leader that serves clients below the floor (I28)", () => {
+    const original = Object.getOwnPropertyDescriptor(LevelKeeper.prototype, "holdsRequests")!;
+    Object.defineProperty(LevelKeeper.prototype, "holdsRequests", { get: () => false });
+    try {
+      expect(invariantsOf(failures(() => {}, "I28", 200))).toContain("I28");
+    } finally {
+      Object.defineProperty(LevelKeeper.prototype, "holdsRequests", original);
+    }
+  });
+
   test("a leader that proposes a level 2 command at level 1 (I28)", () => {
     const { admitsCommand } = LevelKeeper.prototype;
     const admits = spyOn(LevelKeeper.prototype, "admitsCommand");

@@ -82,6 +82,7 @@ export const coverageCounters = {
   upgrades: "servers that got the new release",
   rollbacks: "servers that got the old release",
   "levels-raised": "feature levels raised",
+  "levels-raised-to-floor": "clusters in use that were raised to the floor",
   "levels-raised-later": "feature levels raised after the first command",
   "release-too-old": "servers stopped because their release is too old",
   "history-retained": "commands before which revisions beyond the limits were kept for their age",

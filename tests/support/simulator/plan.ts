@@ -5,7 +5,7 @@
  * always present would hide behavior that occurs only without it.
  */
 
-import { logIndex, millis, term } from "../../../src/base/ids.ts";
+import { featureLevel, logIndex, millis, term } from "../../../src/base/ids.ts";
 import { between, type Random, seededRandom } from "../../../src/base/random.ts";
 import type { Capacity } from "../../../src/machine/quota.ts";
 import type { StoreLimits } from "../../../src/operations/command.ts";
@@ -259,7 +259,10 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
       faultRates["forged-refusal"] > 0 || seededRandom(seed + 2 ** 27).below(3) === 0,
     /** How often each fault occurs per ten election timeouts. 0 disables the fault. */
     faultRates,
-    /** The servers that start on an old release, which supports only the first feature level. */
+    /** The highest feature level of the earlier release on which `oldServers` start. */
+    oldLevel: featureLevel(
+      pick(seededRandom(seed + 2 ** 39 + 1), [1, 1, 2, 2, 3, 4, 5, 6, 7, 8, 9, 9]),
+    ),
     oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
     /**
      * Overrides for the store limits after the feature level is raised. Runs never reach the limits

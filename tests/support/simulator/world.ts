@@ -12,7 +12,6 @@ import type { NodeId } from "../../../src/base/ids.ts";
 import type { NodeEventCode } from "../../../src/base/node-event.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { symbolOrString, tagged } from "../../../src/base/sexpr.ts";
-import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
 import type { MachineDefinition } from "../../../src/replica/machine-definition.ts";
@@ -97,7 +96,7 @@ export class World<Model extends MachineModel = MachineModel> {
     this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
     this.servers = [...this.cluster.servers.values()];
     for (const server of this.servers)
-      if (plan.oldServers.includes(server.id)) server.changeRelease(firstLevel);
+      if (plan.oldServers.includes(server.id)) server.changeRelease(plan.oldLevel);
     this.delivery = new FaultyDelivery(
       plan.networkFaults,
       this.randomStream("network"),
@@ -308,6 +307,7 @@ export class World<Model extends MachineModel = MachineModel> {
           "a running server has a durable state",
         );
         this.messages.check(server, durableState, datagrams);
+        this.safety.levels.onSend(server, datagrams);
         for (const datagram of datagrams) {
           this.trace.addToHash(crc32(datagram.body) ^ datagram.to.port);
           this.trace.add(this.now, () => sentToSexp(server.id, datagram));

@@ -4,7 +4,6 @@ import {
   clusterLevel,
   formatLevelNote,
   heldBackBy,
-  stuckJobLines,
 } from "../../../src/diagnostics/cluster-level.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 
@@ -54,17 +53,3 @@ test.each([
 test("the members that hold back the feature level are sorted by ID", () => {
   expect(heldBackBy({ older: [{ id: 10 }, { id: 2 }], silent: [9] })).toEqual([2, 9, 10]);
 });
-
-test.each([
-  [6, 7, true, 300, "free space, or run `cluster upgrade`."],
-  [6, 6, true, 300, "free space, or upgrade all nodes and run `cluster upgrade`."],
-  [7, 7, true, 300, null],
-  [6, 7, false, 300, null],
-  [6, 7, true, 0, null],
-])(
-  "at level %d of %d, nearly full: %p, with an index of %d bytes, the note on stuck jobs ends with %p",
-  (level, possible, isNearlyFull, indexBytes, end) => {
-    const lines = stuckJobLines({ level, possible }, { isNearlyFull, breakdown: { indexBytes } });
-    expect(lines).toEqual(end === null ? [] : [expect.stringContaining(end)]);
-  },
-);

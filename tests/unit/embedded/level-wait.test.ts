@@ -9,7 +9,7 @@ import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-const stays = `/d stays at feature level 2 of ${latestLevel}, so newer calls fail with level-too-low`;
+const stays = `/d stays below feature level ${latestLevel}, so newer calls fail with level-too-low`;
 const heldBack = `${stays}: a process running an earlier release is using it. The level will be raised after that process exits`;
 const raised = `raised the feature level of /d from 2 to ${latestLevel}: earlier releases can no longer open it`;
 const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`;
@@ -17,7 +17,6 @@ const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while
 test.each([
   ["current", 0, "raised", [`1500 ${raised}`]],
   ["current", 0, "timed-out", [`1500 ${refused}`]],
-  ["current", 0, "no-space", [expect.stringContaining(`${stays}: the store would be nearly full`)]],
   ["unknown", 1990, "raised", [`2000 ${raised}`]],
   ["unknown", 4700, "raised", [`4000 ${heldBack}`, `5000 ${raised}`]],
   ["earlier", 700, "raised", [`0 ${heldBack}`, `1000 ${raised}`]],

@@ -25,7 +25,7 @@ const everyField =
   (space (used 100) (quota (memory 900) (disk 800)) (capacity (memory 1200) (disk 1100) (surcharge 9))
     (dropped-job-data 2)
     (breakdown (stored 80) (index 20) (droppable 8) (droppable-index 4) (savings 3))
-    (earlier-capacity 700) (fills-up-at 9))
+    (earlier-capacity 700))
   (fallback-capacity (memory 2000) (disk 1900)) (client-urls (1 "http://a" "http://b"))
   (clocks (1 -3500) (2 0)) (clock-jump -3600000 5000 1) (backup (revision 28) (age-ms 2500))
   (limits (leases (used 90) (max 100) (top (name "host db") (used 89))))

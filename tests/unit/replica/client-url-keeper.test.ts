@@ -3,18 +3,16 @@ import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
-import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 
-function startCluster(supportedLevel = latestLevel) {
+function startCluster() {
   const cluster = new SimCluster({ seed: 1, servers: 3 });
   const servers = [...cluster.servers.values()] as [SimServer, SimServer, SimServer];
   for (const server of servers) server.clientUrls = [`http://n${server.id}:1`];
-  servers[2].changeRelease(supportedLevel);
-  if (supportedLevel === firstLevel) servers[2].clientUrls = [];
   cluster.start();
   cluster.clock.advance(2500);
   const restart = (server: SimServer, urls = server.clientUrls): void => {
@@ -43,18 +41,12 @@ test("a changed or removed URL is written to the log, but an unchanged URL is no
   expect(replica!.state.log.lastIndex).toBe(lastIndex);
 });
 
-test("at feature level 1, URLs are not logged, but a restarted member quickly relearns them", () => {
-  const { cluster, servers, restart } = startCluster(firstLevel);
-  // Stop the old release, so that the leader is a node that supports the client-urls command.
-  servers[2].kill();
-  cluster.clock.advance(2500);
-  const [leader] = cluster.leaders();
-  const { log, commitIndex } = leader!.replica!.state;
-  expect([log.entryAt(commitIndex).kind, log.lastIndex]).toEqual(["noop", commitIndex]);
-  const follower = servers.slice(0, 2).find((server) => server !== leader)!;
+test("a restarted member lists the URLs of all members", () => {
+  const { cluster, servers, restart } = startCluster();
+  const follower = servers.find((server) => server !== cluster.leaders()[0])!;
   restart(follower);
   cluster.clock.advance(200);
-  expect(listedBy(follower)).toBe("http://n1:1 http://n2:1");
+  expect(listedBy(follower)).toBe("http://n1:1 http://n2:1 http://n3:1");
 });
 
 test("URLs are preserved in snapshots and cannot be set by clients", () => {

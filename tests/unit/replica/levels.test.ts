@@ -7,7 +7,11 @@ import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { clusterLevel, formatLevelNote } from "../../../src/diagnostics/cluster-level.ts";
-import { latestLevel } from "../../../src/machine/feature-level.ts";
+import {
+  floorLevel,
+  latestLevel,
+  previousReleaseLevel,
+} from "../../../src/machine/feature-level.ts";
 import { cachesPrefix } from "../../../src/operations/cache-keys.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
@@ -70,12 +74,11 @@ function answer(lone: LoneReplica, from: number, level: number): void {
   lone.handle(fromNode(nodeId(from), "level-exchange", body));
 }
 
-/**
- * Returns a leader that is at level 1 because the other initial members never announced a level.
- */
+/** Returns a leader that is at level 1, because the other initial members supported no more. */
 function leaderAtFirstLevel(): LoneReplica {
   const lone = new LoneReplica();
   lone.winElection();
+  for (const id of [2, 3]) answer(lone, id, 1);
   lead(lone, 2 * electionMsMax);
   return lone;
 }
@@ -94,7 +97,7 @@ const outcomeOfUpdate = (lone: LoneReplica) =>
 describe("a new cluster", () => {
   const levelsOf = (oldServers: readonly number[]) => {
     const simulated = new SimCluster({ seed: 1, servers: 3 });
-    for (const id of oldServers) simulated.server(id).changeRelease(featureLevel(1));
+    for (const id of oldServers) simulated.server(id).changeRelease(previousReleaseLevel);
     simulated.start();
     simulated.clock.advance(10_000);
     const levels = () =>
@@ -104,20 +107,20 @@ describe("a new cluster", () => {
 
   test("starts at the highest level that all its members support", () => {
     expect(levelsOf([]).levels()).toEqual([latestLevel, latestLevel, latestLevel]);
-    expect(levelsOf([3]).levels()).toEqual([1, 1, 1]);
+    expect(levelsOf([3]).levels()).toEqual([9, 9, 9]);
   });
 
   test("stays at its level after its last old member is upgraded, no matter which server is the leader [slow]", () => {
     const { simulated, levels } = levelsOf([3]);
     simulated.server(3).kill();
-    simulated.server(3).changeRelease(featureLevel(2));
+    simulated.server(3).changeRelease(latestLevel);
     simulated.server(3).start();
     for (const target of [one, two, three, one]) {
       simulated.clock.advance(5000);
       simulated.leaders()[0]!.push({ kind: "transfer-leadership", target });
     }
     simulated.clock.advance(5000);
-    expect(levels()).toEqual([1, 1, 1]);
+    expect(levels()).toEqual([9, 9, 9]);
   });
 
   test("of one server has its level even if that server is killed as soon as it leads", () => {
@@ -131,19 +134,13 @@ describe("a new cluster", () => {
     expect(server.replica?.machine.store.level).toBe(latestLevel);
   });
 
-  test("does not register sessions until its store has an ID", () => {
+  test("holds a registration until its store has an ID", () => {
     const lone = new LoneReplica({ supportedLevel: latestLevel });
-    const register = () => lone.request(writeRequest(1, { kind: "register", nonce: 1 })).responses;
-    const busy = [{ id: 1, outcome: { kind: "busy" } }];
     lone.winElection();
     commit(lone);
-    expect(register()).toEqual(busy);
+    expect(lone.request(writeRequest(1, { kind: "register", nonce: 1 })).responses).toEqual([]);
     for (const id of [2, 3]) answer(lone, id, latestLevel);
-    commit(lone);
-    expect(register()).toEqual(busy);
-    lead(lone, 2 * heartbeatMs);
-    expect(register()).toEqual([]);
-    commit(lone);
+    lead(lone, 3 * heartbeatMs);
     const { identity, sessions } = lone.replica.machine.store;
     expect([...sessions.byId.keys()]).toEqual([identity.id + 4]);
   });
@@ -187,12 +184,12 @@ describe("a new cluster whose third member is slow to report its level", () => {
     return { simulated, slow, leader, levelAfter, resume, write };
   }
 
-  test.each([latestLevel, featureLevel(5)])(
+  test.each([latestLevel, previousReleaseLevel])(
     "serves without that member, and rises to its level %d when it responds",
     (release) => {
       const { levelAfter, resume, write } = startWithSlowMember(release);
       write();
-      expect(levelAfter(3000)).toBe(1);
+      expect(levelAfter(3000)).toBe(floorLevel);
       resume();
       expect(levelAfter(2000)).toBe(release);
     },
@@ -218,23 +215,13 @@ describe("a new cluster whose third member is slow to report its level", () => {
     resume();
     expect(levelAfter(2000)).toBe(latestLevel);
   });
-
-  test("stays at level 1 if that member predates levels, and responds only after its upgrade", () => {
-    const { slow, levelAfter, resume } = startWithSlowMember(featureLevel(1));
-    levelAfter(2 * electionMsMax);
-    resume();
-    slow.kill();
-    slow.changeRelease(latestLevel);
-    slow.start();
-    expect(levelAfter(3000)).toBe(1);
-  });
 });
 
 test("a member that was down since before the first election does not raise a cluster in use", () => {
   const simulated = new SimCluster({ seed: 1, servers: 3 });
   const { clock } = simulated;
   const [absent, old] = [simulated.server(1), simulated.server(3)];
-  old.changeRelease(featureLevel(1));
+  old.changeRelease(previousReleaseLevel);
   simulated.start();
   clock.advance(2 * heartbeatMs);
   absent.kill();
@@ -249,7 +236,7 @@ test("a member that was down since before the first election does not raise a cl
   clock.advance(3000);
   expect(simulated.leaders().map(({ id }) => id)).toEqual([one]);
   const { keys, level } = absent.replica!.machine.store;
-  expect<number[]>([keys.revision, level]).toEqual([2, 1]);
+  expect<number[]>([keys.revision, level]).toEqual([2, previousReleaseLevel]);
 });
 
 describe("a level 2 command", () => {

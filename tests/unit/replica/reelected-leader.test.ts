@@ -30,9 +30,7 @@ class Leader extends LoneReplica {
   constructor(level: number) {
     super();
     this.winElection();
-    // Without an answer from the followers, the cluster starts at level 1.
-    if (level === 1) this.lead(2 * electionMsMax);
-    else this.confirmLevel();
+    this.confirmLevel(level);
     this.lead(heartbeatMs);
     this.session = this.commit(this.registration(1)).reply.session;
   }
@@ -81,10 +79,14 @@ class Leader extends LoneReplica {
     }
   }
 
-  confirmLevel(): void {
+  confirmLevel(level = 2): void {
     for (const from of followers) {
       const { askedAt } = this.levelMessages.findLast(({ to }) => to === from)!;
-      const body = levelMessageSchema.encode({ kind: "response", level: featureLevel(2), askedAt });
+      const body = levelMessageSchema.encode({
+        kind: "response",
+        level: featureLevel(level),
+        askedAt,
+      });
       this.handle(fromNode(from, "level-exchange", body));
     }
   }

@@ -1,4 +1,5 @@
 /** Tests the conversion of format 1 journals on the simulated disk. */
+
 import { describe, expect, test } from "bun:test";
 import { decodeUtf8 } from "../../../src/base/bytes.ts";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -6,6 +7,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import type { DiskFault, SimDisk } from "../../../src/simulator/disk.ts";
 import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
+import { applyCommand } from "../../../src/store/store.ts";
 import { acceptCopyOfAnyFormat, isFormat1 } from "../../../src/upgrade/detect-format.ts";
 import { describeFixture } from "../../support/harness/released-data.ts";
 import { sweep } from "../../support/harness/sweep.ts";
@@ -160,13 +162,19 @@ test("a lease keeps its remaining time", () => {
   expect(store.leases.byId.get(4)!.deadline - metadata.time).toBe(4998);
 });
 
-test("conversion fails if the deletion of a lease's keys would not fit in one revision", () => {
+test("a lease that exceeds the limits of level 1 is converted, and can expire at that level", () => {
   const puts = Array.from({ length: 1100 }, (_, n) => {
     const fields = [14, `${n}`.padEnd(1024, "k"), "", 4, 0, 0];
     return oldRequest(n + 3, ...fields);
   });
   const disk = diskOf(logOf(1).write([oldRequest(2, 15, 5000), ...puts]), logOf(2));
-  expect(refusalOf(disk, () => convertDisk(disk))).toBe("lease-too-large");
+  convertDisk(disk);
+  expect(stateOf(disk, 2).leases).toEqual([{ lease: 4, ttlMs: 5000, keys: 1100 }]);
+
+  const { content: store, metadata } = startNode(disk, 2).snapshot!;
+  const position = { index: metadata.last.index + 1, time: metadata.time + 5000 };
+  applyCommand(store, position, { kind: "expire", leases: [4] });
+  expect([[...store.keys].map(([key]) => key), store.leases.byId.size]).toEqual([["a"], 0]);
 });
 
 test("copied journals are converted only after the copies have been accepted", () => {

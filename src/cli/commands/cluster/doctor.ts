@@ -27,7 +27,7 @@ import { conflictJson, formatConflict } from "../../../client/stores/store-confl
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
-import { clusterLevel, stuckJobLines } from "../../../diagnostics/cluster-level.ts";
+import { clusterLevel } from "../../../diagnostics/cluster-level.ts";
 import { type Diagnosis, diagnoseCluster, loneNodeLines } from "../../../diagnostics/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../diagnostics/health-checks.ts";
 import { findHeldBackClients } from "../../../diagnostics/held-back-clients.ts";
@@ -141,7 +141,6 @@ export const doctorCommand = command({
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
           ...busyClients.map((one) => `  ${escapeControl(formatHeldBack(one))}`),
-          ...stuckJobLines(level, space),
           ...levelLines(level),
           ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
           ...(conflict === undefined ? loneNodeLines(status?.nodes ?? []) : []),

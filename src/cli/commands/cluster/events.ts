@@ -7,12 +7,7 @@ import { unreachable } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { ClusterReady } from "../../../devcluster/control.ts";
 import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
-import {
-  noSpaceReason,
-  noSpaceRemedy,
-  reservedKeysReason,
-  reservedKeysRemedy,
-} from "../../../diagnostics/cluster-level.ts";
+import { reservedKeysReason, reservedKeysRemedy } from "../../../diagnostics/cluster-level.ts";
 import { describeExit } from "../../../platform/child-process.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { BrokenPipe, type CommandResult, type Output } from "../../output/output.ts";
@@ -81,9 +76,7 @@ export function formatEvent(event: DisplayedEvent): string {
     case "etcd":
       return `etcd's API on ${event.address}`;
     case "level-held-back":
-      return event.lacksSpace
-        ? `the cluster stays at feature level ${event.level}: ${noSpaceReason}; ${noSpaceRemedy}`
-        : `the cluster stays at feature level ${event.level}: ${reservedKeysReason}; ${reservedKeysRemedy}`;
+      return `the cluster stays at feature level ${event.level}: ${reservedKeysReason}; ${reservedKeysRemedy}`;
     case "leader-lost":
       return `the cluster has no leader (term ${event.term})`;
     case "started":

@@ -404,7 +404,7 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
 
 /** The leader refuses a raise in the same way for each of these causes (replica/level-keeper.ts). */
 const heldBackReason =
-  "in the meantime, the store has filled up, a key was written under a reserved prefix, or a node has started an older release";
+  "a key was just written under a reserved prefix, a node has started an older release, or a leader of an older release finds the store too full";
 
 const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   started: "the change has started",

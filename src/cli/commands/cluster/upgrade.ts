@@ -10,8 +10,6 @@ import { queryPatiently } from "../../../connection/node-client.ts";
 import {
   type ClusterLevel,
   formatHeldBack,
-  noSpaceReason,
-  noSpaceRemedy,
   reservedKeysReason,
   reservedKeysRemedy,
 } from "../../../diagnostics/cluster-level.ts";
@@ -40,7 +38,6 @@ export const upgradeCommand = command({
     throwWithoutQuorum(status, target);
     const before = must(levelOf(status), "a leader is a member");
     const { level: from, possible: level, latest } = before;
-    if (before.lacksSpace) throw noSpaceError(before);
     if (level === from && before.hasReservedKeys) throw reservedKeysError(before);
     if (level === from && level < latest) throw heldBackError(before);
     call.patience.restart();
@@ -77,16 +74,6 @@ const heldBackError = (status: ClusterLevel): OperatorError =>
       "start each of these nodes with the new executable, or remove it from the cluster",
       { command: "cluster status" },
     ],
-    exitCode: exitCodes.negative,
-    effect: "nothing was changed",
-  });
-
-const noSpaceError = (status: ClusterLevel): OperatorError =>
-  new OperatorError({
-    code: "level-held-back",
-    message: `cannot raise the feature level from ${status.level} to ${status.latest}`,
-    reason: noSpaceReason,
-    suggestions: [noSpaceRemedy, { command: "client du" }],
     exitCode: exitCodes.negative,
     effect: "nothing was changed",
   });

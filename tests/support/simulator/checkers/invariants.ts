@@ -29,7 +29,7 @@ export const invariants = {
   I25: "a watch reports every committed change once and in order, and nothing else",
   I26: "cluster time does not advance faster than the clocks, so no lease expires early",
   I27: "a lock has at most one holder, and fencing tokens increase from holder to holder",
-  I28: "a command is appended only at its feature level, and a level only if all members have supported it; no server takes a level that it does not support; no existing key becomes a cache entry",
+  I28: "a command is appended only at its feature level, and a level only if all members have supported it, or a quorum for the floor; a leader serves no client below the floor; only an operator prevents a rollback; no server takes a level that it does not support; no existing key becomes a cache entry",
   I29: "transactions of the library are serializable, a job completes once, a mirror equals the store, and a rate limit holds",
   I30: "a named key reads and writes only within its rights, and not after its revocation or expiry; a version names its author",
   I31: "real time follows true time, also with one wrong clock, so no TTL, delay or window ends early or much too late",

@@ -3,8 +3,16 @@
  * command requires.
  */
 import type { FeatureLevel, NodeId } from "../../../../src/base/ids.ts";
-import { firstLevel } from "../../../../src/machine/feature-level.ts";
+import {
+  firstLevel,
+  floorLevel,
+  latestLevel,
+  previousReleaseLevel,
+} from "../../../../src/machine/feature-level.ts";
+import { storeCodec } from "../../../../src/operations/messages.ts";
+import type { DatagramToSend } from "../../../../src/protocol/datagram.ts";
 import { memberIds } from "../../../../src/raft/membership.ts";
+import { tallyVotes } from "../../../../src/raft/quorum.ts";
 import type { RaftState } from "../../../../src/raft/state.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
@@ -14,6 +22,8 @@ import { Violation } from "./invariants.ts";
 export class LevelChecker {
   /** The feature level at the end of the committed log. */
   level: FeatureLevel = firstLevel;
+  /** True once the operator has asked for the latest level. */
+  isUpgradeRequested = false;
   #hasCommands = false;
   #members: readonly NodeId[] = [];
   /**
@@ -40,6 +50,14 @@ export class LevelChecker {
       );
   }
 
+  /** Checks that a leader of this release serves no call below the floor, even through a follower. */
+  onSend({ id, supportedLevel, replica }: SimServer, datagrams: readonly DatagramToSend[]): void {
+    if (supportedLevel < latestLevel || replica?.state.role.kind !== "leader") return;
+    const { level } = replica.applier;
+    if (level < floorLevel && datagrams.some(servesCall))
+      throw new Violation("I28", `n${id} serves a client as the leader at level ${level}`);
+  }
+
   onCommitted(leader: RaftState, entry: Entry): void {
     if (entry.kind === "level") this.#onRaised(leader, entry.index, entry.body);
     if (entry.kind === "configuration") {
@@ -58,19 +76,39 @@ export class LevelChecker {
   #onRaised({ membership }: RaftState, index: Entry["index"], level: FeatureLevel): void {
     if (level <= this.level)
       throw new Violation("I28", `entry ${index} raises level ${this.level} to ${level}`);
+    if (this.level === previousReleaseLevel && !this.isUpgradeRequested)
+      throw new Violation(
+        "I28",
+        `entry ${index} prevents a rollback without an operator's request`,
+      );
     this.level = level;
     this.#coverage.add("levels-raised");
     if (this.#hasCommands) this.#coverage.add("levels-raised-later");
-    this.#members = memberIds(membership.configurationAt(index));
-    this.#checkSupport(this.#members, index);
+    const configuration = membership.configurationAt(index);
+    this.#members = memberIds(configuration);
+    if (level !== floorLevel) return this.#checkSupport(this.#members, index);
+    if (this.#hasCommands) this.#coverage.add("levels-raised-to-floor");
+    if (tallyVotes(configuration, (id) => this.#hasSupported(id)) !== "won")
+      throw new Violation("I28", `entry ${index} sets level ${level} without a quorum's support`);
+  }
+
+  #hasSupported(id: NodeId): boolean {
+    return (this.#highestSupported.get(id) ?? firstLevel) >= this.level;
   }
 
   #checkSupport(members: readonly NodeId[], index: number): void {
-    const old = members.find((id) => (this.#highestSupported.get(id) ?? firstLevel) < this.level);
+    const old = members.find((id) => !this.#hasSupported(id));
     if (old === undefined) return;
     throw new Violation(
       "I28",
       `n${old} is a member at entry ${index}, but has never supported level ${this.level}`,
     );
   }
+}
+
+function servesCall({ kind, body }: DatagramToSend): boolean {
+  if (kind !== "response-batch") return kind === "read-index-response";
+  return (
+    storeCodec.decodeResponses(body)?.some(({ outcome }) => outcome.kind === "replied") === true
+  );
 }

@@ -1,12 +1,13 @@
 /**
- * Simulates the operator of a cluster with mixed releases. It upgrades servers, rolls them back,
- * and requests a higher feature level, even before all servers support it. If a server stops
- * because its release is too old, or its peers refuse its handshake, it is upgraded.
+ * Simulates the operator of a cluster that began with an earlier release. It upgrades servers one at
+ * a time or all at once, directly or through the previous release. It also rolls them back, and
+ * requests a higher feature level, even before all servers support it. If a server stops because its
+ * release is too old, it is upgraded.
  */
 import type { Address } from "../../../../src/base/address.ts";
 import type { FeatureLevel } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { firstLevel, latestLevel } from "../../../../src/machine/feature-level.ts";
+import { latestLevel, previousReleaseLevel } from "../../../../src/machine/feature-level.ts";
 import { adminRequestSchema } from "../../../../src/protocol/admin-messages.ts";
 import { openSocket } from "../../../../src/simulator/client.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
@@ -33,28 +34,18 @@ export class Upgrader {
         onStop: ({ details }) => {
           if (details.code === "release-too-old") server.changeRelease(latestLevel);
         },
-        onNodeEvent: ({ text }) => {
-          if (text.endsWith("upgrade that node")) world.after(1, () => this.#upgradeRefused());
-        },
       });
     }
   }
 
-  /** Upgrades all old servers. The warning about them is rate limited, so it names only one. */
-  #upgradeRefused(): void {
-    const world = this.#world;
-    for (const server of world.servers) {
-      if (server.supportedLevel !== firstLevel || server.replica === null) continue;
-      this.#replaceRelease(server, latestLevel);
-    }
-  }
-
   inject(random: Random): void {
-    const { servers } = this.#world;
-    const old = servers.filter(({ supportedLevel }) => supportedLevel === firstLevel);
+    const { servers, plan } = this.#world;
+    const old = servers.filter(({ supportedLevel }) => supportedLevel < latestLevel);
     const drawn = random.below(20);
-    if (drawn === 0) this.#replaceRelease(pick(random, servers), firstLevel);
-    else if (drawn < 13 && old.length > 0) this.#replaceRelease(pick(random, old), latestLevel);
+    if (drawn === 0) this.#replaceRelease(pick(random, servers), plan.oldLevel);
+    else if (drawn < 4) this.#replaceRelease(pick(random, servers), previousReleaseLevel);
+    else if (drawn < 6) for (const server of old) this.#replaceRelease(server, latestLevel);
+    else if (drawn < 15 && old.length > 0) this.#replaceRelease(pick(random, old), latestLevel);
     else this.#requestUpgrade(attempts);
   }
 
@@ -63,15 +54,16 @@ export class Upgrader {
     if (world.isLostPermanently(server.id) || server.repairer !== null) return;
     if (server.supportedLevel === level) return;
     const wasRunning = server.isRunning;
+    world.coverage.add(level < server.supportedLevel ? "rollbacks" : "upgrades");
     world.kill(server);
     server.changeRelease(level);
-    world.coverage.add(level === firstLevel ? "rollbacks" : "upgrades");
     world.recordEvent("gets-release", `n${server.id}`, `level-${level}`);
     if (wasRunning) this.#restartLater(server);
   }
 
   #requestUpgrade(count: number): void {
-    const { cluster, plan } = this.#world;
+    const { cluster, plan, safety } = this.#world;
+    safety.levels.isUpgradeRequested = true;
     const body = adminRequestSchema.encode({
       id: 1,
       command: { kind: "upgrade", level: latestLevel },
