@@ -11,13 +11,7 @@ import {
   readMetric,
   unpackNearlyFull,
 } from "../../support/harness/nearly-full-data.ts";
-import {
-  buildExecutable,
-  eventually,
-  executable,
-  runProgram,
-  temporaryFolder,
-} from "../../support/harness/real-cluster.ts";
+import { eventually, temporaryFolder } from "../../support/harness/real-cluster.ts";
 import { lacksRelease } from "../../support/harness/skip.ts";
 
 const data = temporaryFolder();
@@ -75,9 +69,8 @@ test("a nearly full store keeps every record after the upgrade, until a write ne
 });
 
 test.skipIf(lacksRelease("ea85b51c"))(
-  "a store whose small queues would fill it at the new level keeps its level until it has more memory [soak]",
+  "a store whose small queues would fill it at the new level opens, and can be drained [soak]",
   async () => {
-    await buildExecutable();
     const lines = [];
     const log = ({ message }) =>
       /(stays at|raised the) feature level/.test(message) && lines.push(message);
@@ -93,13 +86,17 @@ test.skipIf(lacksRelease("ea85b51c"))(
     }
     {
       await using boat = await open(options);
-      expect(lines).toEqual([expect.stringMatching(/stays at feature level 5 .* nearly full/)]);
-      await boat.queue("q").add(0, { group: "one more" });
-      const upgrade = await runProgram(executable, ["cluster", "upgrade", "--data", groupsData]);
-      expect(upgrade).toMatchObject({ exit: 1, stderr: expect.stringContaining("nearly full") });
+      expect(lines).toEqual([expect.stringContaining(`from 5 to ${latestLevel}`)]);
+      expect(await boat.queue("user-19999").counts()).toMatchObject({ waiting: 1 });
+      const used = await readMetric(boat, "store_bytes");
+      expect(used / (await readMetric(boat, "quota_bytes"))).toBeGreaterThan(0.8);
+      expect(
+        await boat
+          .queue("user-7")
+          .cancel((await boat.queue("user-7").list({ state: "waiting" }))[0].id),
+      ).toBe(true);
     }
     await using boat = await open({ ...options, memoryBytes: 256 << 20 });
-    expect(lines.at(-1)).toContain(`from 5 to ${latestLevel}`);
-    expect(await boat.queue("user-7").counts()).toMatchObject({ waiting: 1 });
+    await boat.queue("q").add(0, { group: "one more" });
   },
 );

@@ -178,6 +178,30 @@ describe.each(oldestAndNewest(recordings))("the files written by $release", (sto
     });
   });
 
+  test("two of the three nodes open the data folder by themselves", async () => {
+    const folder = copyOf("cluster");
+    const secretFile = join(folder, "secret");
+    writeFileSync(secretFile, recordedSecret, { mode: 0o600 });
+    await commandRunner(executable, folder)("cluster up --accept-copied-data");
+    const { cluster: clusterId } = await Bun.file(join(folder, "cluster.json")).json();
+    const addresses = [0, 1, 2].map((at) => `127.0.0.1:${basePort + at}`);
+    const peers = addresses.map((address, at) => `${at + 1}=${address}`).join();
+    const nodes = [1, 3].map((id) => {
+      const flags = `--id ${id} --listen ${addresses[id - 1]} --peers ${peers} --cluster-id ${clusterId}`;
+      const words = ["node", ...flags.split(" "), "--data", folder, "--secret-file", secretFile];
+      return Bun.spawn([executable, ...words], { stderr: "ignore" });
+    });
+    try {
+      await using boat = await connect({ nodes: addresses.join(), secretFile, timeoutMs: 60_000 });
+      await expectApplicationData(boat, recorded, { hasRevisions: true });
+      await expectApplicationToContinue(boat, "first", level);
+    } finally {
+      for (const node of nodes) node.kill("SIGKILL");
+      await Promise.all(nodes.map(({ exited }) => exited));
+      rmSync(folder, { recursive: true });
+    }
+  });
+
   test("an embedded node's folder opens, and reopens after new writes", async () => {
     const data = copyOf("embedded");
     await acceptCopiedData({ data });

@@ -66,8 +66,8 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
     processes.set(id, Bun.spawn([program, ...nodeWords(id)], streams));
   }
 
-  async function stop(id: number): Promise<void> {
-    processes.get(id)?.kill("SIGTERM");
+  async function stop(id: number, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
+    processes.get(id)?.kill(signal);
     await processes.get(id)?.exited;
   }
 
@@ -98,7 +98,7 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
       return result.exit === 4 || result.stderr.includes("not respond") ? null : result;
     });
 
-  const stopAll = () => Promise.all([...processes.keys()].map(stop));
+  const stopAll = () => Promise.all([...processes.keys()].map((id) => stop(id)));
   return {
     ...{ ids, folder, secretFile, url, peers, dataOf, nodeWords, logOf },
     ...{ run, status, start, stop, stopAll, caughtUp, restart, upgrade },
