@@ -106,7 +106,7 @@ export type ErrorCode =
   | "backup-too-new"
   | "bootstrap-disabled"
   | "cannot-listen"
-  | "cluster-exists"
+  | "bootstrap-enabled"
   | "conversion-required"
   | "disk-failed"
   | "disk-full"

@@ -31,7 +31,8 @@
  * 10. "incr" gives its expiry to a key that has neither an expiry nor a lease (increment.ts). A
  *    coalesced job gets the new name, and replaces its key's failed jobs when it starts
  *    (queues/failed-runs.ts). Completed jobs have TTLs (queues/completed-ttls.ts). The details of
- *    errors give way to other writes (queues/droppable-parts.ts).
+ *    errors give way to other writes (queues/droppable-parts.ts). The lineage records whether an
+ *    operator has restored the store (lineage.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
