@@ -247,10 +247,9 @@ test("the library and the client do not use operating system processes or signal
 
 /**
  * Matches code that checks whether a stream exists. Only protocol/routes.ts chooses between a
- * stream and chunks, and other code must rely on the properties of a `Route`.
+ * stream and a datagram, and other code must rely on the properties of a `Route`.
  */
-const asksForStream =
-  /hasStream|streamTo(\?\.)?\(|\bstream [!=]==|stream\/streams\.ts|ReliableTransfer|\bstreamedAt/i;
+const asksForStream = /streamTo(\?\.)?\(|\bstream [!=]==|stream\/streams\.ts|\bstreamedAt/i;
 
 test("Raft, the store and the client never check whether a stream exists", () => {
   for (const file of filesIn("raft", "store", "client", "diagnostics")) {

@@ -15,7 +15,7 @@ import {
   sharedNetwork,
 } from "../shared/hosts.ts";
 import { buildExecutable, executable, machine, say, watchLoad } from "../shared/programs.ts";
-import { buildRelease } from "../shared/releases.ts";
+import { buildRelease, lastRelease } from "../shared/releases.ts";
 import { median } from "./statistics.ts";
 import { type BoatCluster, clientHostId, figuresOf, startBoat } from "./systems.ts";
 import { bytes, markdownTable } from "./table.ts";
@@ -29,7 +29,7 @@ in a network namespace with the packet size of Ethernet.`,
     megabytes: integer("size of the values", { default: 100 }),
     turns: integer("turns", { default: 3 }),
     loopback: toggle("use 127.0.0.1, and therefore large datagrams"),
-    released: text("FILE", "executable of release 0.1.0 (default: built from the history)"),
+    released: text("FILE", "executable of the last release (default: built from the history)"),
   },
 });
 
@@ -75,7 +75,7 @@ const problem = flags.loopback ? null : await namespaceProblem();
 if (problem !== null) say(`${problem}; measuring on loopback`);
 const isLoopback = flags.loopback || problem !== null;
 await buildExecutable();
-const released = flags.released ?? (await buildRelease("f6f3598a")).executable;
+const released = flags.released ?? (await buildRelease(lastRelease)).executable;
 const loadAverage = watchLoad();
 const folder = temporaryFolder();
 const input = join(folder, "input");

@@ -57,7 +57,7 @@ const warningCodes = [
   "clock-jumped",
   "node-removed",
   "commits-lost",
-  "legacy-refused",
+  "old-release",
   "join-refused",
 ] as const;
 type WarningCode = (typeof warningCodes)[number];

@@ -40,6 +40,5 @@ export function ownFailure(
  * cluster secret. Otherwise returns undefined.
  */
 export const findRejectedKey = (nodes: readonly NodeReport[]): NodeReport["rejectedKey"] =>
-  nodes.find(
-    ({ reachability }) => reachability.kind === "other-secret" && !reachability.lacksNamedKeys,
-  )?.rejectedKey;
+  nodes.find(({ reachability }) => reachability.kind === "other-secret" && !reachability.isTooOld)
+    ?.rejectedKey;

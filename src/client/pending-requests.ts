@@ -140,12 +140,9 @@ export class PendingRequests {
 
   addAttempt(
     pending: Call,
-    options: Pick<
-      Attempt,
-      "node" | "sentAt" | "epoch" | "store" | "storeId" | "mayArriveTwice" | "hasPredecessors"
-    >,
+    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "store" | "storeId" | "hasPredecessors">,
   ): Attempt {
-    const { node, sentAt, epoch, mayArriveTwice } = options;
+    const { node, sentAt, epoch } = options;
     const { requestId } = pending;
     const attempt: Attempt = {
       id: this.#nextAttemptId++,
@@ -155,7 +152,6 @@ export class PendingRequests {
       epoch,
       store: options.store,
       storeId: options.storeId,
-      mayArriveTwice,
       requestId,
       hasPredecessors: options.hasPredecessors,
     };

@@ -23,10 +23,6 @@ export const clientTiming = {
    * `Call.timeouts` is incremented.
    */
   retryMsMax: 1_000,
-  /** Extra response timeout per KiB of request size. */
-  timeoutMsPerKiB: 2,
-  /** Maximum time to postpone a retry while chunks of a large message keep arriving. */
-  chunksMsMax: 10_000,
   /**
    * How long the client avoids a node that did not respond. The time doubles up to
    * `suspicionMsMax`.

@@ -476,7 +476,7 @@ const openSocket = (
     },
     onDropped: (reason, from) => {
       if (reason === "wrong-key") core.onOtherSecret(from);
-      if (reason === "no-named-keys") core.onOtherSecret(from, true);
+      if (reason === "old-release") core.onOtherSecret(from, true);
     },
     onChannelLost: (address) => {
       core.onChannelLost(address);

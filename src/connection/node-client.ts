@@ -170,7 +170,7 @@ export class StatusPoller {
     if (node.refusal !== null) return { kind: "denied", reason: node.refusal };
     if (reachability.kind === "refused") return reachability;
     if (reachability.kind === "other-secret")
-      return reachability.lacksNamedKeys === true
+      return reachability.isTooOld === true
         ? { kind: "denied", reason: `it ${formatReachability(reachability)}` }
         : { kind: reachability.kind, keyName: keys.of("named")[0]?.keyInfo?.name };
     return { kind: "silent", ms: timeoutMs };

@@ -29,10 +29,8 @@ import {
   type ReceivedDatagram,
   type Sender,
 } from "../protocol/datagram.ts";
-import { ownFeatures } from "../protocol/peer-features.ts";
 import { streamLimits } from "../protocol/stream/packets.ts";
-import type { Route } from "../protocol/stream/status.ts";
-import { unusedStreams } from "../protocol/stream/streams.ts";
+import { type Route, unusedStreams } from "../protocol/stream/status.ts";
 import { DirectInbox } from "./direct-inbox.ts";
 
 /**
@@ -84,7 +82,7 @@ class Link {
     this.#receivedBytes = new Int32Array(counters);
     this.#side = sides[side];
     const get = (): number => this.#pendingBytes();
-    const route: Route = { ...unusedStreams.client, features: ownFeatures };
+    const route: Route = { ...unusedStreams.client };
     this.route = Object.defineProperty(route, "pendingBytes", {
       get,
     });

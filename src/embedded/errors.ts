@@ -21,7 +21,6 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   repair: "repair",
   bootstrap: "bootstrap",
   "no-bootstrap": "bootstrap: false",
-  "legacy-handshake": "legacyHandshake",
   "cluster-id": "clusterId",
   "secret-file": "secretFile",
   "memory-max": "memoryBytes",

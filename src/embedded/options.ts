@@ -94,11 +94,6 @@ export type OpenOptions = {
    */
   readonly repair?: boolean;
   /**
-   * Whether nodes and clients of older releases may connect. Their handshake has no forward
-   * secrecy. Defaults to true.
-   */
-  readonly legacyHandshake?: boolean;
-  /**
    * The amount of memory, in bytes, that the node may use in addition to the application's own
    * memory. This option also determines the store's quota. Defaults to a quarter of the container's
    * memory limit or the machine's memory. The minimum is 128 MiB.
@@ -216,7 +211,7 @@ const pathRules = { data: ["a path", isPath], secretFile: ["a path", isPath] } a
 
 const settingNames: readonly (keyof Settings)[] = [
   ...(["data", "id", "peers", "join", "learner", "replaces", "listen", "advertise"] as const),
-  ...(["secretFile", "insecure", "clusterId", "repair", "legacyHandshake", "memoryBytes"] as const),
+  ...(["secretFile", "insecure", "clusterId", "repair", "memoryBytes"] as const),
   ...(["heartbeatMs", "electionMs", "bootstrap"] as const),
 ];
 

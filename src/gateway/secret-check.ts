@@ -18,6 +18,7 @@ import {
   handshakeAt,
   hasValidMac,
   nonceBytes,
+  retiredCodes,
 } from "../protocol/channel/handshake.ts";
 import { type RoleKeys, roles, wellKnownKeys } from "../protocol/encryption.ts";
 
@@ -31,7 +32,7 @@ type SecretCheck = {
   readonly onMissingSecret: () => void;
 };
 
-const challengeCodes: readonly number[] = [codes.challenge, codes.challengeWithStream];
+const challengeCodes: readonly number[] = [codes.challenge, retiredCodes.challenge];
 
 const isChallenge = (bytes: Uint8Array): boolean =>
   bytes.length >= challengeBytes && challengeCodes.includes(bytes[handshakeAt - 1]!);
@@ -64,10 +65,7 @@ export function requireSecret({
       if (heldByNode.size >= clientLimits.nodesMax) heldByNode.clear();
       heldByNode.set(name, Uint8Array.from(bytes));
       const role = "reader";
-      sendToNode(
-        node,
-        encodeHello({ role, nonce, keys: wellKnownKeys.of(role), hasStream: false }),
-      );
+      sendToNode(node, encodeHello({ role, nonce, keys: wellKnownKeys.of(role) }));
     }
   };
 }

@@ -27,12 +27,6 @@ export const timeLevel: FeatureLevel = featureLevel(3);
  */
 export const momentsLevel: FeatureLevel = featureLevel(4);
 
-/**
- * Every release that supports this level also supports the Noise handshake. Starting at this level,
- * nodes do not accept the legacy handshake from each other.
- */
-export const noiseLevel: FeatureLevel = featureLevel(6);
-
 /** The first level at which a store records how it began, and where its members have run. */
 export const lineageLevel: FeatureLevel = featureLevel(7);
 

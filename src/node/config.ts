@@ -63,11 +63,6 @@ export type NodeConfig = {
    * node with a damaged journal does not start.
    */
   readonly repair: boolean;
-  /**
-   * If false, the node refuses the nodes and clients of older releases, whose handshake has no
-   * forward secrecy. The default is true.
-   */
-  readonly legacyHandshake?: boolean | undefined;
   readonly heartbeatMs: number;
   readonly electionMsMin: number;
   readonly segmentBytesMax: number;
@@ -366,7 +361,6 @@ export function nodeArguments(config: NodeConfig): string[] {
     "secret-file": config.secretFile,
     insecure: config.secretFile === null || null,
     repair: config.repair,
-    "legacy-handshake": config.legacyHandshake === false ? false : null,
     // If the node runs an etcd gateway, that gateway's flags already include any non-default
     // `--etcd-advertise`.
     "etcd-advertise": config.etcd === null ? config.clientUrls?.join(",") || null : null,

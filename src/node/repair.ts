@@ -7,7 +7,7 @@ import type { OperatorError } from "../base/error.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred } from "../platform/deferred.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
-import { systemClock, systemRandom } from "../platform/system.ts";
+import { systemClock } from "../platform/system.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { formatDamage, formatMissingEntries } from "../replica/describe.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
@@ -72,7 +72,6 @@ async function runRepair(
     ...damaged,
     definition: options.definition,
     settings: { ...transport, cluster, incarnation, streamTo },
-    random: systemRandom(),
     now: systemClock.now(),
   });
   options.onRepairStarted(() => repairing.describe());

@@ -9,8 +9,7 @@ import type { Progress, Steps } from "../base/steps.ts";
 import type { FileDisk } from "../platform/disk.ts";
 import type { ReplicaDriverOptions } from "../platform/replica-driver.ts";
 import type { Machine, SecureSocketOptions } from "../platform/secure-socket.ts";
-import { systemClock, systemRandom } from "../platform/system.ts";
-import type { LegacyPolicy } from "../protocol/channel/host.ts";
+import { systemClock } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
@@ -47,7 +46,6 @@ export type StandInOptions = {
    */
   readonly listen: Address;
   readonly isMtuFixed: boolean;
-  readonly legacyPolicy?: LegacyPolicy;
   /**
    * Transport settings, except for the cluster ID and incarnation, which are read from the journal.
    */
@@ -131,7 +129,6 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
     settings: { ...transport, cluster, incarnation, streamTo },
     codec: options.definition.codec,
     header,
-    random: systemRandom(),
     now: systemClock.now(),
   });
   const { socket, close } = await serveStandIn(options, identity, {
@@ -144,7 +141,7 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
 
 /** Serves a replica that answers on the node's port until the regular replica exists. */
 export function serveStandIn(
-  { machine, listen, log, disk, keys, transport, isMtuFixed, legacyPolicy }: StandInOptions,
+  { machine, listen, log, disk, keys, transport, isMtuFixed }: StandInOptions,
   me: SecureSocketOptions["me"],
   {
     onDropped,
@@ -157,7 +154,7 @@ export function serveStandIn(
     machine,
     listen,
     log,
-    socket: { me, keys, datagramBytesMax, isMtuFixed, legacyPolicy, onDropped },
+    socket: { me, keys, datagramBytesMax, isMtuFixed, onDropped },
     driver: { ...driver, disk },
   });
 }

@@ -37,7 +37,6 @@ export async function serveNode(node: OpenNode): Promise<ServingNode> {
     },
   });
   node.replica.channelUse = served.socket.limitUse;
-  node.replica.legacyClients = served.socket.legacyClients;
   return { ...node, served, keeper, locationRecorder };
 }
 
@@ -86,10 +85,9 @@ function listen(
       onConnectionRefused: (address) => {
         if (address !== undefined) push({ kind: "port-refused", address });
       },
-      onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
-      legacyPolicy: {
-        allows: replica.legacyPeers.allows,
-        onRefused: (peer) => push({ kind: "legacy-refused", peer }),
+      onDropped: (reason, address) => {
+        replica.counters.add(`dropped-${reason}`);
+        if (reason === "old-release") push({ kind: "old-handshake", address });
       },
     },
     driver: {

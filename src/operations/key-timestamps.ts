@@ -1,7 +1,4 @@
-/**
- * Adds and strips key timestamps, which were introduced in feature level 3. A client can decode
- * these timestamps only if it has announced `PeerFeatures.knowsTimes`.
- */
+/** Adds and strips the timestamps of keys. */
 import type { KeyTimes, Reply } from "./command.ts";
 
 export const hasTimes = ({ expiresAt, changedAt }: KeyTimes): boolean =>
@@ -26,12 +23,6 @@ export const withChangedAt = <Item extends object>(
   item: Item,
   changedAt: number | undefined,
 ): Item & KeyTimes => (changedAt === undefined ? item : { ...item, changedAt });
-
-export function replyHasTimes(reply: Reply): boolean {
-  if (reply.kind === "found") return hasTimes(reply);
-  if (reply.kind === "transacted") return reply.replies.some(replyHasTimes);
-  return (reply.kind === "listed" || reply.kind === "history") && reply.items.some(hasTimes);
-}
 
 export function replyWithoutTimes<One extends Reply>(reply: One): One {
   if (reply.kind === "found") return withoutTimes<One & KeyTimes>(reply);

@@ -16,17 +16,15 @@
  * item       revision, created, version, lease, key, value
  * ```
  *
- * `created` is the revision that created the key, and `version` counts its writes since then. If
- * the client supports timestamps, `changedAt` may follow the value (key-timestamps.ts).
+ * `created` is the revision that created the key, and `version` counts its writes since then.
+ * `changedAt` may follow the value (key-timestamps.ts).
  *
  * If the store has an ID, each batch of responses ends with the store tag: 0, the store ID, and
- * `unnamedUntil`. To older clients, this looks like a response to a request that they never sent.
+ * `unnamedUntil`. It has the form of a response to a request that no client sends.
  *
- * Any write can get a "store-full" reply, which first-release clients cannot decode. The reply is
- * therefore sent as a "stale-read" outcome with a "lease-limit" reply, a combination that occurs
- * nowhere else. First-release clients report it as a write that was rejected by a limit, and later
- * clients convert it back. `ageMs` carries the quota in bytes. `of` and the term identify the
- * quota:
+ * A node of release 0.11.0 sends a "store-full" reply as a "stale-read" outcome with a "lease-limit"
+ * reply, a combination that occurs nowhere else. The client converts it back. `ageMs` carries the
+ * quota in bytes. `of` and the term identify the quota:
  *
  * ```
  * quota        of        term
@@ -35,14 +33,11 @@
  * named key    "leases"  0
  * rate limits  "keys"    0
  * ```
- *
- * A client that does not know the last two quotas ignores the term, and still reports a full store.
  */
 
 import { noRevision, noStore, noTerm, type Revision, revision as toRevision } from "../base/ids.ts";
 import { type OnUnknown, packBatch } from "../protocol/batch.ts";
 import { packer, packValue, unpacker } from "../protocol/messagepack.ts";
-import { ownFeatures, type PeerFeatures } from "../protocol/peer-features.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../protocol/requests.ts";
 import { RequestCodec, writeCommandHeader, writeOnBehalfHeader } from "../protocol/requests.ts";
 import {
@@ -59,9 +54,8 @@ import {
 import { isReadOperation } from "./declarations.ts";
 import { type Denial, denialSchema } from "./denial.ts";
 import { keyVersion, operationSchema, replySchema } from "./encoding.ts";
-import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { noIdentity, type StoreTag, storeIdRange } from "./identity.ts";
-import { hasTimes, replyHasTimes, replyWithoutTimes } from "./key-timestamps.ts";
+import { hasTimes } from "./key-timestamps.ts";
 import { type PlainPut, writePut } from "./plain-put.ts";
 import { validateOperation } from "./validation.ts";
 
@@ -82,16 +76,6 @@ export type OutgoingRequest = {
 };
 
 class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
-  override packResponses(
-    responses: readonly ClientResponse[],
-    bodyBytes: number,
-    features: () => PeerFeatures = () => ownFeatures,
-    trailer: Uint8Array | null = null,
-  ) {
-    const adapted = responses.map((response) => adaptToClient(response, features));
-    return super.packResponses(adapted, bodyBytes, features, trailer);
-  }
-
   override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
     return this.decodeTagged(body, onUnknown)?.responses ?? null;
   }
@@ -113,21 +97,6 @@ function tagIn(last: ClientResponse | undefined): StoreTag | null {
   return index < storeIdRange.min ? null : { id: index, unnamedUntil: toRevision(term) };
 }
 
-/** Converts a response to a form that the client's release can decode. */
-function adaptToClient(original: ClientResponse, features: () => PeerFeatures): ClientResponse {
-  const response = withKnownTimes(original, features);
-  return mayNeedLaterRelease(response.outcome) && features().isFirstRelease
-    ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
-    : encodeStoreFull(response);
-}
-
-function withKnownTimes(response: ClientResponse, features: () => PeerFeatures): ClientResponse {
-  const { id, outcome } = response;
-  if (outcome.kind !== "replied" && outcome.kind !== "stale-read") return response;
-  if (!replyHasTimes(outcome.reply) || features().knowsTimes) return response;
-  return { id, outcome: { ...outcome, reply: replyWithoutTimes(outcome.reply) } };
-}
-
 export type TaggedResponses = {
   readonly responses: readonly ClientResponse[];
   readonly tag: StoreTag;
@@ -135,16 +104,6 @@ export type TaggedResponses = {
 
 export const encodeStoreTag = ({ id, unnamedUntil }: StoreTag): Uint8Array | null =>
   id === noStore ? null : packValue([0, id, unnamedUntil]);
-
-function encodeStoreFull(response: ClientResponse): ClientResponse {
-  const { id, outcome } = response;
-  if (outcome.kind !== "replied" || outcome.reply.kind !== "store-full") return response;
-  const { resource, quotaBytes } = outcome.reply;
-  const of = resource === "memory" || resource === "named-key" ? "leases" : "keys";
-  const term = resource === "memory" || resource === "disk" ? outcome.term : noTerm;
-  const reply = { kind: "lease-limit", of } as const;
-  return { id, outcome: { ...outcome, kind: "stale-read", reply, term, ageMs: quotaBytes } };
-}
 
 function decodeStoreFull(response: ClientResponse): ClientResponse {
   const { id, outcome } = response;

@@ -6,7 +6,6 @@
 import { assert } from "../base/assert.ts";
 import { idLimits, type Revision } from "../base/ids.ts";
 import { headerBytesMax } from "../protocol/messagepack.ts";
-import { transferLimits } from "../protocol/reliable-transfer.ts";
 import {
   array,
   boolean,
@@ -20,6 +19,7 @@ import {
   uint,
   type ValueOf,
 } from "../protocol/schema.ts";
+import { streamLimits } from "../protocol/stream/packets.ts";
 import { firstLevelLimits, type KeyVersion, storeLimits } from "./command.ts";
 import { denialSchema } from "./denial.ts";
 import { key, keyVersion } from "./encoding.ts";
@@ -120,8 +120,7 @@ const eventHeaderBytesMax =
 
 assert(
   eventHeaderBytesMax <= storeLimits.changeHeaderBytes &&
-    watchHeaderBytesMax + storeLimits.changeBytesMax <= transferLimits.messageBytesMax &&
-    watchHeaderBytesMax + firstLevelLimits.changeBytesMax <= transferLimits.firstReleaseBytesMax &&
+    watchHeaderBytesMax + storeLimits.changeBytesMax <= streamLimits.messageBytesMax &&
     storeLimits.rangeKeysMax * storeLimits.changeHeaderBytes + storeLimits.deletedKeyBytesMax <=
       firstLevelLimits.changeBytesMax,
   "the changes of an entry that is not unbounded fit into a message",
@@ -200,11 +199,6 @@ export const watcherLimits = {
    */
   resendMsMin: 200,
   resendMsMax: 2_000,
-  /**
-   * Resend timeout for a batch that is sent in chunks. It is slightly longer than the timeout of
-   * the chunked transfer itself.
-   */
-  chunkedResendMs: 12_000,
   /** Minimum and maximum interval between checks of all watchers for timeouts. */
   checkMsMin: 50,
   checkMsMax: 1_000,

@@ -75,7 +75,6 @@ function newEphemeralKey(): EphemeralKey {
 export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"> & {
   readonly streamTo: StreamTo;
   readonly limitUse: Channels["limitUse"];
-  readonly legacyClients: Channels["legacyClients"];
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
 };
 
@@ -143,7 +142,6 @@ export async function openSecureSocket<Socket extends Network>(
     ...socket,
     streamTo: channels.streamTo,
     limitUse: channels.limitUse,
-    legacyClients: channels.legacyClients,
     send: (datagrams) => {
       if (datagrams.length === 0) return;
       channels.send(clock.now(), datagrams);

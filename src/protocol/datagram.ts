@@ -49,15 +49,7 @@ export function nonceIn(datagram: Uint8Array, at = 0): Uint8Array {
   return sharedNonce;
 }
 
-/** Like `nonceIn`, for a channel from the legacy handshake. The nonce is header bytes 2 to 13. */
-export function legacyNonceIn(datagram: Uint8Array, at = 0): Uint8Array {
-  for (let byte = 0; byte < cipherNonceBytes; byte++)
-    sharedLegacyNonce[byte] = datagram[at + 2 + byte]!;
-  return sharedLegacyNonce;
-}
-
 const sharedNonce = new Uint8Array(cipherNonceBytes);
-const sharedLegacyNonce = new Uint8Array(cipherNonceBytes);
 
 export function writeHeader(bytes: Uint8Array, code: number, id: number, number: number): void {
   writeU16(bytes, 0, datagramMagic);
@@ -84,7 +76,7 @@ const firstClientCode = 0x80;
 
 /**
  * The wire code of each message kind. Codes are never reused in any version, so the code of a
- * removed kind must stay unassigned.
+ * removed kind must stay unassigned. These are 0x10, 0x11, 0x90 and 0x91.
  */
 const codes = {
   "pre-vote-request": 0x01,
@@ -102,8 +94,6 @@ const codes = {
   "read-index-response": 0x0d,
   "store-hash": 0x0e,
   "identity-exchange": 0x0f,
-  "peer-chunk": 0x10,
-  "peer-chunk-ack": 0x11,
   "repair-request": 0x12,
   "repair-response": 0x13,
   "link-probe": 0x14,
@@ -124,8 +114,6 @@ const codes = {
   "watch-filters": 0x8d,
   "backup-request": 0x8e,
   "backup-response": 0x8f,
-  "client-chunk": 0x90,
-  "client-chunk-ack": 0x91,
   "watch-part": 0x92,
   "stop-notice": 0x93,
 } as const;
@@ -196,6 +184,9 @@ export type ReceivedDatagram = {
   readonly isStreamed?: true;
 };
 
+/** A message without its sender. */
+export type EncodedMessage = Pick<ReceivedDatagram, "kind" | "body">;
+
 export type DatagramToSend = {
   readonly to: Address;
   /**
@@ -213,8 +204,7 @@ export type DatagramToSend = {
    * (stream/streams.ts). `Route.pendingSince` reports this time as long as the message is the
    * oldest undelivered message in the stream.
    *
-   * If the channel has no stream, the message is dropped. A streamed message may be larger than a
-   * datagram, and its body must never be modified.
+   * A streamed message may be larger than a datagram, and its body must never be modified.
    */
   readonly streamedAt?: Millis | undefined;
   /**

@@ -22,10 +22,9 @@
  *   responder derives the key (named-keys.ts).
  * - The hello lists the IDs of the initiator's role keys, and the responder picks one that both
  *   have. This allows the secret to be rotated while the cluster is running.
- * - The cookie proves that the initiator's address is not spoofed. It also tells the initiator
- *   whether the responder supports Noise (channel/cookies.ts). If either process is from an older
- *   release, a single `open` replaces `initiate`, `respond` and `confirm`.
- * - The initiator resends `confirm` or `open` before every datagram until the responder answers.
+ * - The cookie proves that the initiator's address is not spoofed.
+ * - The initiator resends `confirm` before every datagram until the responder answers.
+ * - Messages wait for the handshake, whatever their size (channel/waiting-messages.ts).
  * - A restarted process has lost its channels. It answers a datagram on an unknown channel with
  *   `unknown`, and the sender starts a new handshake. That answer is not authenticated, but a
  *   forged one costs only a handshake.
@@ -34,8 +33,8 @@
  *   address to which it sent the hello.
  * - A channel that is in use repeats its key exchange about every ten minutes
  *   (channel/re-exchange.ts).
- * - Datagrams can be lost. If both processes announce support in the handshake, a channel also has
- *   a reliable stream in each direction (stream/streams.ts).
+ * - Datagrams can be lost. A channel therefore also has a reliable stream in each direction
+ *   (stream/streams.ts).
  *
  * This file routes datagrams to and from channels. The handshakes, the ciphers and the table of
  * channels are in channel/, and the format of a datagram is in datagram.ts.
@@ -49,8 +48,14 @@ import { readU16, readU32, readU48, writeU32 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, splitSegments } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import type { MeasuredUse } from "../machine/shared-limits.ts";
-import { codes, encodeUnknown, handshakeAt, unknownBytes } from "./channel/handshake.ts";
-import type { HandshakeHost, LegacyPeer, LegacyPolicy } from "./channel/host.ts";
+import {
+  codes,
+  encodeUnknown,
+  handshakeAt,
+  retiredCodes,
+  unknownBytes,
+} from "./channel/handshake.ts";
+import type { HandshakeHost } from "./channel/host.ts";
 import { Initiator } from "./channel/initiator.ts";
 import type { ChannelKeys } from "./channel/keys.ts";
 import { channelLimits, type DropReason } from "./channel/limits.ts";
@@ -68,6 +73,7 @@ import {
   type Endpoint,
   groupOfKind,
   kindOfCode,
+  nonceIn,
   type ReceivedDatagram,
   SendBuffer,
   streamCodes,
@@ -76,6 +82,7 @@ import {
 import { keyKinds, type RoleKey, type RoleKeys } from "./encryption.ts";
 import { addSegments, joinedDatagramBytes } from "./joined-datagrams.ts";
 import { SourceBudget } from "./source-budget.ts";
+import { stopNoticeSchema } from "./status-messages.ts";
 import {
   BurstAssembler,
   burstBytesOf,
@@ -84,8 +91,8 @@ import {
   writeBurst,
 } from "./stream/bursts.ts";
 import type { DatagramSizes } from "./stream/path-mtu.ts";
-import type { StreamTo } from "./stream/status.ts";
-import { type Stream, Streams, unusedStreams } from "./stream/streams.ts";
+import { type StreamTo, unusedStreams } from "./stream/status.ts";
+import { type Stream, Streams } from "./stream/streams.ts";
 
 export type { DropReason };
 
@@ -101,14 +108,6 @@ export type SecureChannelsOptions = {
    * that a simulation can be repeated.
    */
   readonly newEphemeralKey?: () => EphemeralKey;
-  /** Restricts the legacy handshake. By default, every process may use it. */
-  readonly legacyPolicy?: LegacyPolicy | undefined;
-  /** If false, the process behaves like an older release that only has the legacy handshake. */
-  readonly supportsNoise?: boolean;
-  /** If false, the process behaves like release 0.5.0, which never repeats a key exchange. */
-  readonly supportsReExchange?: boolean;
-  /** Set to false to announce the features of a release up to 0.9.0 (`PeerFeatures.checksOrder`). */
-  readonly checksOrder?: boolean;
   /** Sends encrypted datagrams. Their bytes are valid only during the call. */
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
   /**
@@ -125,11 +124,7 @@ export type SecureChannelsOptions = {
   /** These override the values in `channelLimits`. Only tests set them. */
   readonly datagramsMax?: number;
   readonly channelsMax?: number;
-  /**
-   * Stream settings. If omitted, the process does not announce stream support, so it behaves like
-   * an older release without streams.
-   */
-  readonly streams?: {
+  readonly streams: {
     readonly sizes: DatagramSizes;
     /** Replaces `sizes` for the streams to addresses other than loopback. */
     readonly remoteSizes?: DatagramSizes | undefined;
@@ -145,10 +140,20 @@ export type SecureChannelsOptions = {
 
 export type Channels = Pick<
   SecureChannels,
-  "send" | "receive" | "streamTo" | "limitUse" | "legacyClients" | "nextDeadline" | "prepareClose"
+  "send" | "receive" | "streamTo" | "limitUse" | "nextDeadline" | "prepareClose"
 >;
 
-const encryptedHandshakeCodes: readonly number[] = [
+/**
+ * A client of release 0.11.0 splits a large request into chunks while its channel is not open yet,
+ * and would wait for up to 10 s for their acknowledgements. A stop notice makes it give them up, and
+ * resend the request on the stream.
+ */
+const clientChunkCode = 0x90;
+const chunkRefusal = stopNoticeSchema.encode({ leader: null, address: null }).slice();
+
+/** The codes of the encrypted datagrams that carry no message for the layers above. */
+const controlCodes: readonly number[] = [
+  clientChunkCode,
   codes.confirm,
   codes.confirmNamed,
   codes.accepted,
@@ -200,8 +205,8 @@ export class SecureChannels {
     });
     this.#sourceBudget = new SourceBudget(options.random.below(2 ** 32));
     this.#streams = new Streams({
-      sizes: options.streams?.sizes ?? { base: 0, max: 0 },
-      clientBytesMax: options.streams?.clientBytesMax,
+      sizes: options.streams.sizes,
+      clientBytesMax: options.streams.clientBytesMax,
       sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
       sendAck: (channel, ack) => this.#sendControl(channel, streamCodes["stream-ack"], ack),
       onFailed: (channel) => {
@@ -229,13 +234,9 @@ export class SecureChannels {
   }
 
   readonly streamTo: StreamTo = (to, receiver) => {
-    const channel = this.#table.links.get(to, receiver)?.channel ?? null;
-    if (channel === null || channel.isClosed || channel.opening !== null) return null;
-    if (!channel.hasStream) return "first-release";
-    if (channel.stream !== null) return channel.stream;
+    const link = this.#table.links.get(to, receiver);
     const unused = unusedStreams[receiver === 0 ? "client" : "peer"];
-    channel.idleRoute ??= { ...unused, features: channel.features };
-    return channel.idleRoute;
+    return link === undefined ? unused : (link.channel?.stream ?? link.waiting.routeLike(unused));
   };
 
   /**
@@ -278,10 +279,6 @@ export class SecureChannels {
     this.#transmit();
   }
 
-  /** Returns the clients that have used a channel from the legacy handshake since `since`. */
-  readonly legacyClients = (since: Millis): readonly LegacyPeer[] =>
-    this.#table.legacyClients(since);
-
   readonly limitUse = (now: Millis): MeasuredUse => this.#table.limitUse(now);
 
   #advanceTo(now: Millis): void {
@@ -290,31 +287,31 @@ export class SecureChannels {
   }
 
   /**
-   * Renews the channels' cipher keys. Closes the channels whose role key or handshake is no longer
-   * accepted.
+   * Renews the channels' cipher keys, closes the channels whose role key is no longer accepted, and
+   * frees the messages that have waited too long for a channel.
    */
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
-    const { keys, me, legacyPolicy } = this.#options;
+    const { keys, me } = this.#options;
     // A client checks only the keys for its own role, because all of its channels use that role.
     // Skipping the other roles saves `keys.of` calls, each of which may access the key file.
     const kinds = me.node === 0 ? [this.#initiator.keyKind] : keyKinds;
     const accepted = new Set(kinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
     const isAccepted = ({ id }: RoleKey): boolean => accepted.has(id);
     this.#responder.expire(this.#now, isAccepted);
+    for (const { waiting } of this.#table.links.values()) waiting.dropExpired(this.#now);
     for (const channel of this.#table.all()) {
-      const { previous, remote } = channel;
+      const { previous } = channel;
       const { cipher } = channel.keys;
       cipher.renew(this.#now);
       previous?.keys.cipher.renew(this.#now);
       if (previous !== null && this.#now >= previous.expiresAt)
         this.#table.erasePreviousKeys(channel);
-      const isRefused = cipher.handshake === "legacy" && legacyPolicy?.allows(remote) === false;
-      if (isAccepted(channel.roleKey) && !isRefused) continue;
+      if (isAccepted(channel.roleKey)) continue;
       this.#table.remove(channel);
       this.#stopSendingIn(channel);
       // Invalidate all cookies. If they stayed valid and the role key were accepted again later, a
-      // replayed `open` could recreate the channel that was just closed.
+      // replayed `initiate` could claim the ID of the channel that was just closed.
       this.#responder.invalidateCookies();
     }
   }
@@ -345,10 +342,7 @@ export class SecureChannels {
     if (link !== undefined && channel !== null) return this.#sendIn(channel, datagram);
     if (link === undefined || !mayInitiate)
       return this.#options.onDropped?.("unsent-no-channel", to);
-    if (datagram.streamedAt !== undefined) return this.#initiator.advance(this.#now, link);
-    if (link.waiting.length >= channelLimits.waitingMax) link.waiting.shift();
-    const copy = { ...datagram, body: datagram.body.slice() };
-    link.waiting.push({ datagram: copy, since: this.#now });
+    link.waiting.add(this.#now, datagram);
     this.#initiator.advance(this.#now, link);
   }
 
@@ -389,12 +383,10 @@ export class SecureChannels {
     // may have switched to a different channel.
     channel.address = to;
     const { opening } = channel;
-    if (opening?.kind === "open") this.#outgoing.push({ to, bytes: opening.bytes });
-    if (opening?.kind === "confirm")
+    if (opening !== null)
       this.#outgoing.push({ to, bytes: this.#encrypt(channel, opening.code, opening.body) });
     if (at === undefined)
       this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });
-    else if (!channel.hasStream) this.#options.onDropped?.("unsent-no-stream", to);
     else if (!this.#streams.enqueue(this.#streamOf(channel), { kind, body, at, usesReserve }))
       this.#options.onDropped?.("unsent-stream-full", to);
     this.#reExchanges.onTraffic(this.#now, channel, channel.keys.sentCount);
@@ -403,11 +395,10 @@ export class SecureChannels {
   #streamOf(channel: Channel): Stream<Channel> {
     const group = channel.remote.role === "peer" ? "peer" : "client";
     if (channel.stream === null) {
-      const { remoteSizes } = this.#options.streams ?? {};
+      const { remoteSizes } = this.#options.streams;
       const sizes = isLoopback(channel.address.host) ? undefined : remoteSizes;
       channel.stream = this.#streams.create(channel, group, sizes);
     }
-    channel.stream.features = channel.features;
     return channel.stream;
   }
 
@@ -427,7 +418,7 @@ export class SecureChannels {
     const to = channel.address;
     const burst = { to, bytes, segmentBytes: datagramBytes };
     if (isMtuProbe) this.#outgoing.push({ to, bytes, isMtuProbe });
-    else if (this.#options.streams?.acceptsSegments === true) addSegments(this.#outgoing, burst);
+    else if (this.#options.streams.acceptsSegments) addSegments(this.#outgoing, burst);
     else this.#outgoing.push(...splitSegments(burst));
   }
 
@@ -436,7 +427,7 @@ export class SecureChannels {
     const bytes = this.#buffer.allocate(headerBytes + body.length + tagBytes);
     assert(
       bytes.length <= datagramLimits.datagramBytesMax,
-      "a body that does not fit one datagram is streamed, or sent in chunks",
+      "a body that does not fit one datagram is streamed",
     );
     writeHeader(bytes, code, keys.id, keys.sentCount);
     const { ciphertext, tag } = keys.cipher.seal(bytes, body);
@@ -456,6 +447,8 @@ export class SecureChannels {
     if (code === streamCodes.stream) return this.#onPartOfBurst(from, range);
     const bytes =
       length === range.bytes.length ? range.bytes : range.bytes.subarray(range.from, range.to);
+    if (code === retiredCodes.open || code === retiredCodes.openNamed)
+      return this.#mayAnswer(from) ? "old-release" : "too-many-from-source";
     const handshakeBytes = handshakeBytesOf(code);
     if (handshakeBytes === undefined) return this.#onDatagram(from, bytes);
     return length === handshakeBytes ? this.#onHandshakeMessage(from, bytes) : "wrong-length";
@@ -468,7 +461,7 @@ export class SecureChannels {
         if (!this.#mayAnswer(from)) return "too-many-from-source";
         return this.#responder.onHello(now, from, bytes);
       case codes.challenge:
-      case codes.challengeWithStream:
+      case retiredCodes.challenge:
         return this.#initiator.onChallenge(now, from, bytes);
       case codes.initiate:
         if (!this.#mayAnswer(from)) return "too-many-from-source";
@@ -478,9 +471,6 @@ export class SecureChannels {
       case codes.confirm:
       case codes.confirmNamed:
         return this.#onConfirm(from, bytes);
-      case codes.open:
-      case codes.openNamed:
-        return this.#mayAnswer(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
       case codes.unknown:
         return this.#onUnknownChannel(readU48(bytes, handshakeAt));
       default:
@@ -527,7 +517,7 @@ export class SecureChannels {
     const code = bytes[3]!;
     const kind = kindOfCode(code);
     const isAck = code === streamCodes["stream-ack"];
-    if (kind === null && !isAck && !encryptedHandshakeCodes.includes(code)) return "unknown-kind";
+    if (kind === null && !isAck && !controlCodes.includes(code)) return "unknown-kind";
     const id = readU48(bytes, 4);
     const channel = this.#openChannel(id);
     if (channel === null) return this.#answerUnknown(source, id);
@@ -536,12 +526,14 @@ export class SecureChannels {
     const number = readU32(bytes, 10);
     if (keys.received.isRepeated(number)) return "repeated";
     const { cipher } = keys;
-    const body = cipher.unseal(this.#now, cipher.nonceOf(bytes, 0), bytes, headerBytes);
+    const body = cipher.unseal(this.#now, nonceIn(bytes), bytes, headerBytes);
     if (body === null) return this.#onWrongTag(keys, source);
     this.#onAuthentic(channel, keys, from, number);
     if (isAck && channel.stream !== null) this.#streams.onAck(this.#now, channel.stream, body);
     if (kind !== null)
       return this.#deliver({ from: sourceOf(channel, from), sender: channel.remote, kind, body });
+    if (code === clientChunkCode)
+      this.#sendControl(channel, codeOfKind("stop-notice"), chunkRefusal);
     // An exchange message with earlier keys is a late copy from an exchange that has finished.
     if (keys !== channel.keys) return null;
     if (code === codes.exchangeRequest)
@@ -558,14 +550,13 @@ export class SecureChannels {
     if (channel === null)
       return partIndexAt(bytes, at) === 0 ? this.#answerUnknown(origin, id) : "unknown-channel";
     const from = resolveAlias(channel, origin);
-    if (!channel.hasStream) return "unknown-kind";
     const number = readU32(bytes, at + 10);
     const keys = keysWithId(channel, id);
     if (keys.received.isRepeated(number)) return "repeated";
     const sealed = this.#bursts.add((keys.order % 2 ** 20) * 2 ** 32 + number, bytes, at);
     if (sealed === null) return null;
     const { cipher } = keys;
-    const packet = cipher.unseal(this.#now, cipher.nonceOf(bytes, at), sealed, 0);
+    const packet = cipher.unseal(this.#now, nonceIn(bytes, at), sealed, 0);
     if (packet === null) return this.#onWrongTag(keys, origin);
     this.#onAuthentic(channel, keys, from, number);
     const source = sourceOf(channel, from);
@@ -635,11 +626,7 @@ export class SecureChannels {
   #use(link: Link, channel: Channel): void {
     link.channel = channel;
     this.#initiator.stop(link);
-    const { waiting } = link;
-    link.waiting = [];
-    for (const { datagram, since } of waiting) {
-      if (this.#now < addMs(since, channelLimits.waitingMsMax)) this.#sendIn(channel, datagram);
-    }
+    for (const message of link.waiting.take(this.#now)) this.#sendIn(channel, message);
   }
 
   // The handshake.
@@ -652,13 +639,6 @@ export class SecureChannels {
     const channel = this.#openChannel(readU48(bytes, handshakeAt));
     if (channel === null) return "unknown-channel";
     return this.#onDatagram(from, bytes) ?? this.#sendAccepted(channel, from);
-  }
-
-  #onOpen(from: Address, bytes: Uint8Array): DropReason | null {
-    const channel = this.#responder.onOpen(this.#now, from, bytes);
-    if (typeof channel === "string") return channel;
-    if (channel.link === null) this.#bindToAddress(channel, from);
-    return this.#sendAccepted(channel, from);
   }
 
   #sendAccepted(channel: Channel, to: Address): DropReason | null {
@@ -704,15 +684,7 @@ function createHost(
   table: ChannelTable,
   send: HandshakeHost["send"],
 ): HandshakeHost {
-  const {
-    me,
-    keys,
-    random,
-    legacyPolicy,
-    supportsNoise = true,
-    supportsReExchange = true,
-    checksOrder = true,
-  } = options;
+  const { me, keys, random } = options;
   const randomBytes = (length: number): Uint8Array => {
     const bytes = new Uint8Array(length);
     for (let at = 0; at < length; at += 4) writeU32(bytes, at, random.below(2 ** 32));
@@ -725,16 +697,7 @@ function createHost(
     send,
     onDropped: (reason, address) => options.onDropped?.(reason, address),
     randomBytes,
-    supportsNoise,
-    supportsReExchange,
-    checksOrder,
-    supportsStreams: options.streams !== undefined,
     newEphemeralKey: options.newEphemeralKey ?? (() => ephemeralKeyOf(randomBytes(32))),
-    admitLegacy(peer) {
-      if (legacyPolicy === undefined || legacyPolicy.allows(peer.remote)) return true;
-      legacyPolicy.onRefused(peer);
-      return false;
-    },
   };
 }
 

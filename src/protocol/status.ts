@@ -311,9 +311,6 @@ const rows = {
     "limits",
     atom(limitUseToSexp, (item) => limitUseOfSexp(item) ?? undefined),
   ),
-  /** Some of the clients that have recently used the legacy handshake, or were refused for it. */
-  legacyClients: listField("legacy-clients", text),
-  refusedLegacyClients: listField("refused-legacy-clients", text),
   /** The clients that have recently had to wait for their turn for several seconds. */
   heldBackClients: listField("held-back", required("client", required("name", text))),
   /**

@@ -57,19 +57,8 @@ export const replicationLimits = {
 /** Properties of the network path to one follower, as reported by the transport. */
 export type FollowerRoute = {
   readonly appendBytesMax: number;
-  /**
-   * A higher size limit for appends whose first entry alone exceeds `appendBytesMax`. The transport
-   * has to split such an append anyway, so the leader may as well include more entries. A value at
-   * or below `appendBytesMax` has no effect.
-   */
-  readonly splitBytesMax: number;
   /** Maximum total size of unacknowledged appends. */
   readonly inflightBytesMax: number;
-  /**
-   * Whether the route delivers messages reliably and in order. If false, appends may be lost or
-   * reordered.
-   */
-  readonly keepsOrder: boolean;
   /**
    * Send time of the oldest message that the transport is still trying to deliver, or `noDeadline`
    * if it knows of no such message.
@@ -499,9 +488,7 @@ export const initialProgress = (state: RaftState): Progress => ({
   mode: "probing",
   route: {
     appendBytesMax: state.settings.appendBytesMax,
-    splitBytesMax: 0,
     inflightBytesMax: 1 << 20,
-    keepsOrder: false,
     pendingSince: noDeadline,
   },
   inflight: [],

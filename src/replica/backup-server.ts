@@ -49,7 +49,7 @@ type BackupServerOptions = {
   readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request" | "onUnpinned">;
   /** Returns true if the disk has enough free space for the next snapshot. */
   readonly hasDiskRoom: () => boolean;
-  readonly readChanges: (query: ChangesQuery, from: Address) => BackupAnswer;
+  readonly readChanges: (query: ChangesQuery) => BackupAnswer;
 };
 
 export class BackupServer {
@@ -66,11 +66,7 @@ export class BackupServer {
   onRequest(now: Millis, from: Address, { id, query }: BackupRequest): void {
     const { transport, snapshots, readChanges } = this.#options;
     const respond = (answer: BackupAnswer): void =>
-      void transport.clients.send(
-        from,
-        "backup-response",
-        backupResponseSchema.encode({ id, answer }),
-      );
+      transport.clients.send(from, "backup-response", backupResponseSchema.encode({ id, answer }));
     for (const [index, { until }] of this.#kept) if (until <= now) this.#kept.delete(index);
     if (this.#turn.at !== now) this.#turn = { at: now, reads: 0 };
     if (query.kind !== "snapshot" && ++this.#turn.reads > backupServerLimits.readsPerTurn) return;
@@ -89,7 +85,7 @@ export class BackupServer {
       case "changes":
       case "changes-without-caches":
       case "ttls":
-        return respond(readChanges(query, from));
+        return respond(readChanges(query));
       case "stored":
         if (this.#stored === null || now - query.ageMs >= this.#stored.at)
           this.#stored = { revision: query.revision, at: now - query.ageMs };

@@ -3,7 +3,6 @@ import type { Address } from "../base/address.ts";
 import type { OperatorError } from "../base/error.ts";
 import { type LogIndex, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
-import type { LegacyPeer } from "../protocol/channel/host.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
 import type { DiskSpaceChanged } from "../storage/disk-queue.ts";
@@ -36,8 +35,8 @@ export type ReplicaInput =
    * address.
    */
   | { readonly kind: "port-refused"; readonly address: Address }
-  /** The channels have refused a process, because `legacyPeers` does not allow its handshake. */
-  | { readonly kind: "legacy-refused"; readonly peer: LegacyPeer }
+  /** The process at this address has no handshake in common with this server. */
+  | { readonly kind: "old-handshake"; readonly address: Address }
   /**
    * Asks the server to take a snapshot before shutting down, which speeds up the next start. This
    * input is sent only if `snapshots.hasWorkBeforeStop` is true. The server keeps serving requests

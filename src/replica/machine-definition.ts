@@ -8,8 +8,7 @@ import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { BackupAnswer, ChangesQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
-import type { PeerFeatures } from "../protocol/peer-features.ts";
-import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { EncodedMessage } from "../protocol/datagram.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import type { Routes } from "../protocol/routes.ts";
 import type { MachineDetails, MachineStatus } from "../protocol/status.ts";
@@ -35,7 +34,7 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    * Returns the state machine's recent changes for an incremental backup. If omitted, no changes
    * are available.
    */
-  readChanges?(machine: Machine, query: ChangesQuery, features: PeerFeatures): BackupAnswer;
+  readChanges?(machine: Machine, query: ChangesQuery): BackupAnswer;
   /**
    * Summarizes a command for the list of recent entries in a node's activity report. Returns null
    * if the command is not recognized.
@@ -92,11 +91,6 @@ export type ServerCodec = {
   packResponses(
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
-    /**
-     * Returns the features that the client supports. This is a function so that the features are
-     * looked up only for the few responses that depend on them.
-     */
-    features: () => PeerFeatures,
     trailer: Uint8Array | null,
   ): readonly Uint8Array[];
 };
@@ -113,7 +107,7 @@ export type MachineService = {
   onMessage(
     now: Millis,
     from: Address,
-    message: TransferMessage,
+    message: EncodedMessage,
     caller: Caller,
   ): "malformed" | "not-for-servers" | null;
   /**
@@ -151,6 +145,6 @@ export type ServiceHost<Machine> = {
     caller: Caller,
     check: (unixMs: number) => Denial | null,
   ) => Verdict<Denial>;
-  readonly clients: Pick<Routes<Address, string>, "send" | "routeTo" | "pendingBytesTo">;
+  readonly clients: Pick<Routes<Address>, "send" | "routeTo" | "pendingBytesTo">;
   readonly counters: Counters;
 };

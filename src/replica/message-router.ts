@@ -8,14 +8,13 @@ import type { NodeId } from "../base/ids.ts";
 import { type Caller, isRestricted } from "../machine/access.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { isChangesQuery } from "../protocol/backup-messages.ts";
-import type { ReceivedDatagram } from "../protocol/datagram.ts";
+import type { EncodedMessage, ReceivedDatagram } from "../protocol/datagram.ts";
 import type {
   IdentityMessage,
   LevelMessage,
   LinkProbe,
   RepairRequest,
 } from "../protocol/peer-messages.ts";
-import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { membersRequestId } from "../protocol/status-messages.ts";
 import type { Message } from "../raft/message.ts";
 import type { ReplicaComponents } from "./components.ts";
@@ -173,8 +172,10 @@ export class MessageRouter<Machine extends StateMachine> {
 
   #onLevelMessage(from: NodeId, message: LevelMessage): void {
     const { now, levels, snapshots, removal, lostCommitCheck, facts } = this.#components;
-    if (message.kind === "request" || message.kind === "response")
+    if (message.kind === "request" || message.kind === "response") {
+      this.#components.oldReleases.onSupportedLevel(now, from, message.level);
       return levels.onMessage(from, message);
+    }
     if (message.kind === "slow-writes") return snapshots.backlog.onRequest(from, message.step);
     if (message.kind === "not-a-member") return removal.onNotice(from, message.index);
     if (message.kind === "term-start") return lostCommitCheck.onTermStart(from, message);
@@ -186,6 +187,7 @@ export class MessageRouter<Machine extends StateMachine> {
     const { plausibilityCheck, lostCommitCheck, clientService, snapshots } = this.#components;
     const { heldAppends, step } = this.#components;
     const { message } = input;
+    this.#components.oldReleases.onContact(now, message.from);
     if (lifeCycle.has("disk-full")) return counters.add("ignored-while-disk-full");
     if (!identityHandshake.mayReceive(message)) return counters.add("dropped-wrong-incarnation");
     // Drop the message before it reaches Raft if it has a term or index that no healthy server
@@ -222,7 +224,7 @@ export class MessageRouter<Machine extends StateMachine> {
     repairServer.onRequest(from, request);
   }
 
-  #onServiceMessage(from: Address, caller: Caller, message: TransferMessage): void {
+  #onServiceMessage(from: Address, caller: Caller, message: EncodedMessage): void {
     const { now, service, counters } = this.#components;
     const problem =
       service === null ? "not-for-servers" : service.onMessage(now, from, message, caller);

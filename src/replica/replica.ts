@@ -32,7 +32,6 @@ import {
 import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
-import type { LegacyPeer } from "../protocol/channel/host.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { drainEffects, nextDeadline } from "../raft/raft.ts";
 import { type RaftEffects, type RaftState, reportEvent } from "../raft/state.ts";
@@ -47,7 +46,6 @@ import { ReplicaComponents } from "./components.ts";
 import type { Counters } from "./counters.ts";
 import { diskFailedError, storeDivergedError, unknownCommandError } from "./errors.ts";
 import { type ReplicaEffects, type ReplicaInput, stopEffects } from "./inputs-and-effects.ts";
-import type { LegacyPeers } from "./legacy-peers.ts";
 import { MessageRouter } from "./message-router.ts";
 import type { Persister } from "./persister.ts";
 import type { RepairServer } from "./repair/server.ts";
@@ -95,8 +93,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    * later.
    */
   channelUse: (now: Millis) => MeasuredUse | null = () => null;
-  /** Lists the clients that use the legacy handshake. It is assigned later, like `channelUse`. */
-  legacyClients: (since: Millis) => readonly LegacyPeer[] = () => [];
   readonly #components: ReplicaComponents<Machine>;
   readonly #status: StatusReporter<Machine>;
   readonly #router: MessageRouter<Machine>;
@@ -159,7 +155,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #handleInput(input: ReplicaInput): void {
     const { now, state, lifeCycle, snapshots, leaderMonitor } = this.#components;
-    const { legacyPeers, timerProposer, plannedStop } = this.#components;
+    const { oldReleases, timerProposer, plannedStop } = this.#components;
     switch (input.kind) {
       case "datagram":
         return lifeCycle.isRunning ? this.#router.onDatagram(input.datagram) : undefined;
@@ -179,8 +175,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#transferLeadership(input.target);
       case "port-refused":
         return leaderMonitor.onRefused(now, input.address);
-      case "legacy-refused":
-        return legacyPeers.onRefused(now, input.peer);
+      case "old-handshake":
+        return oldReleases.onOldHandshake(now, input.address);
       case "snapshot-before-stop":
         return snapshots.prepareStop();
       case "snapshot-needed":
@@ -548,10 +544,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   get backupServer(): BackupServer {
     return this.#components.backupServer;
-  }
-
-  get legacyPeers(): LegacyPeers {
-    return this.#components.legacyPeers;
   }
 
   get applied(): LogIndex {

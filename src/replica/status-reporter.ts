@@ -58,7 +58,7 @@ export class StatusReporter<Machine extends StateMachine> {
   ): string {
     const { now, state, applier, counters, clientService, persister, journal } = this.#components;
     const { snapshots, settings, definition, facts, backupServer, limitMonitor } = this.#components;
-    const { legacyPeers, lostCommitCheck, pace, lifeCycle, catchUp, removal } = this.#components;
+    const { lostCommitCheck, pace, lifeCycle, catchUp, removal } = this.#components;
     const { identityHandshake } = this.#components;
     const { admission, pendingReadCount } = clientService;
     const own = settings.addresses.get(settings.me);
@@ -88,7 +88,6 @@ export class StatusReporter<Machine extends StateMachine> {
       ...machine,
       backup: backupServer.describe(now),
       limits: limitMonitor.describe(now, { showsUsers }),
-      ...(showsUsers ? legacyPeers.describe(now) : { legacyClients: [], refusedLegacyClients: [] }),
       heldBackClients: showsUsers ? admission.heldBack.describe(now) : [],
       lostCommits: lostCommitCheck.reports,
       slowFollowers: pace.slowFollowers,

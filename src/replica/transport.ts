@@ -11,12 +11,10 @@ import {
   distantPast,
   type FeatureLevel,
   type Millis,
-  minTime,
   type NodeId,
   noDeadline,
 } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
-import type { Random } from "../base/random.ts";
 import {
   type ActivityRequest,
   activityRequestSchema,
@@ -34,10 +32,10 @@ import {
   bodyBytesMax,
   type DatagramKind,
   type DatagramToSend,
+  type EncodedMessage,
   groupOfKind,
   type ReceivedDatagram,
 } from "../protocol/datagram.ts";
-import type { PeerFeatures } from "../protocol/peer-features.ts";
 import {
   AppendCache,
   clientAddressSchema,
@@ -57,15 +55,14 @@ import {
   type StoreHash,
   storeHashSchema,
 } from "../protocol/peer-messages.ts";
-import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
-import { Routes, splitMessageBytes } from "../protocol/routes.ts";
+import { largeBatchBytes, Routes } from "../protocol/routes.ts";
 import {
   statusRequestSchema,
   statusResponseSchema,
   stopNoticeSchema,
 } from "../protocol/status-messages.ts";
-import { type Route, type StreamTo, smallFirst } from "../protocol/stream/status.ts";
+import { type Route, type StreamTo, smallFirst, unusedStreams } from "../protocol/stream/status.ts";
 import type { Message } from "../raft/message.ts";
 import type { FollowerRoute } from "../raft/state.ts";
 import type { Configuration, MemberInfo } from "../raft/types.ts";
@@ -78,10 +75,7 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly cluster: number;
   readonly incarnation: number;
   readonly datagramBytesMax: number;
-  /**
-   * Looks up the stream to another process. If omitted, the transport assumes that all other
-   * processes run an early release without stream support.
-   */
+  /** Looks up the route to another process. If omitted, every stream counts as idle. */
   readonly streamTo?: StreamTo;
   /**
    * Returns the IDs of the cluster secrets that this server accepts. They appear in its status, so
@@ -93,8 +87,6 @@ export type ReplicaTransportSettings = AddressSettings & {
    * included in the server's status.
    */
   readonly gatewayProblems?: (() => readonly string[]) | undefined;
-  /** Whether older releases may connect with the legacy handshake. The default is true. */
-  readonly legacyHandshake?: boolean | undefined;
   /** The software version to report in the status. */
   readonly release?: string;
   /**
@@ -118,7 +110,7 @@ export type ClientMessage =
   | { readonly kind: "admin-request"; readonly request: AdminRequest }
   | { readonly kind: "backup-request"; readonly request: BackupRequest }
   /** Any other client message. It is passed on to the state machine's service. */
-  | { readonly kind: "service"; readonly message: TransferMessage };
+  | { readonly kind: "service"; readonly message: EncodedMessage };
 
 export type IncomingMessage = ClientMessage | PeerMessage;
 
@@ -141,17 +133,7 @@ export type PeerMessage =
 const nothing: readonly never[] = [];
 
 /** The kinds of client messages that a server still handles while it is repairing its journal. */
-const kindsWhileRepairing: readonly DatagramKind[] = [
-  "status-request",
-  "activity-request",
-  "client-chunk-ack",
-];
-
-/**
- * Maximum number of chunked messages in flight to one peer. Additional messages are dropped like
- * lost datagrams, and are resent after a timeout.
- */
-const chunkedMessagesMax = 4;
+const kindsWhileRepairing: readonly DatagramKind[] = ["status-request", "activity-request"];
 
 /**
  * Message kinds that use ordered delivery regardless of their size, either because their order
@@ -183,8 +165,8 @@ export class ReplicaTransport {
   readonly peers: Peers;
   /** Maximum size of a message body that fits in one datagram. */
   readonly bodyBytesMax: number;
-  readonly #peerRoutes: Routes<NodeId, NodeId>;
-  readonly clients: Routes<Address, string>;
+  readonly #peerRoutes: Routes<NodeId>;
+  readonly clients: Routes<Address>;
   /**
    * Encoded response to append to every batch of responses. See
    * `MachineDefinition.responseTrailer`.
@@ -210,18 +192,16 @@ export class ReplicaTransport {
     /** Peer incarnations recovered from the journal. */
     incarnations: ReadonlyMap<NodeId, number>;
     configuration: Configuration;
-    random: Random;
     counters: Counters;
     /** Called for each event that the operator should see. */
     report: (event: NodeEvent) => void;
     /**
      * False while the journal is being repaired. Clients can then request only the status and the
-     * activity report. The server does not acknowledge chunks of any other request, so the client
-     * moves on to another node.
+     * activity report. The server ignores other requests, so the client moves on to another node.
      */
     servesClients: boolean;
   }) {
-    const { settings, incarnations, configuration, random, counters, report } = options;
+    const { settings, incarnations, configuration, counters, report } = options;
     this.#settings = settings;
     this.#codec = options.codec;
     this.#counters = counters;
@@ -231,35 +211,25 @@ export class ReplicaTransport {
     this.bodyBytesMax = bodyBytesMax(settings.datagramBytesMax);
     this.appendBytesMax = entriesBytesMax(this.bodyBytesMax);
     this.peers = new Peers({ ...settings, configuration, incarnations, report });
-    const { streamTo = () => "first-release" } = settings;
-    const common = { bodyBytesMax: this.bodyBytesMax, random };
+    const { streamTo } = settings;
     this.#peerRoutes = new Routes({
-      ...common,
-      group: "peer",
-      keyOf: (peer) => peer,
-      destinationOf: (peer) => peer,
-      streamTo: (peer) => {
+      bodyBytesMax: this.bodyBytesMax,
+      routeTo: (peer) => {
         const address = this.peers.addresses.streamTargetOf(peer);
-        return address && streamTo(address, peer);
+        return (address && streamTo?.(address, peer)) ?? unusedStreams.peer;
       },
       emit: (receiver, kind, body, streamedAt) => {
-        if (streamedAt === undefined) return this.#sendPeerDatagram(receiver, kind, body);
-        const to = this.peers.addresses.streamTargetOf(receiver);
-        if (to !== null) this.#outgoing.push({ to, receiver, kind, body, streamedAt });
+        // Until the peer has responded, a streamed message also goes to each of its addresses.
+        const to = streamedAt === undefined ? null : this.peers.addresses.streamTargetOf(receiver);
+        if (to === null) this.#sendToAllTargets({ receiver, kind, body, streamedAt });
+        else this.#outgoing.push({ to, receiver, kind, body, streamedAt });
       },
-      splitMessagesMax: chunkedMessagesMax,
-      onSplit: (isAccepted) =>
-        counters.add(isAccepted ? "chunked-appends" : "chunked-appends-dropped"),
     });
     this.clients = new Routes({
-      ...common,
-      group: "client",
-      keyOf: clientKey,
-      destinationOf: addressOfClientKey,
-      streamTo: (client) => streamTo(client, 0),
+      bodyBytesMax: this.bodyBytesMax,
+      routeTo: (client) => streamTo?.(client, 0) ?? unusedStreams.client,
       emit: (to, kind, body, streamedAt, usesReserve) =>
         this.#outgoing.push({ to, receiver: 0, kind, body, streamedAt, usesReserve }),
-      onSplit: (isAccepted) => isAccepted || counters.add("chunked-responses-refused"),
     });
   }
 
@@ -282,13 +252,10 @@ export class ReplicaTransport {
   readonly streamTo = (peer: NodeId): Route => this.#peerRoutes.routeTo(peer);
 
   readonly routeTo = (follower: NodeId): FollowerRoute => {
-    const { wholeBytesMax, windowBytes, keepsOrder, pendingSince } =
-      this.#peerRoutes.routeTo(follower);
+    const { windowBytes, pendingSince } = this.#peerRoutes.routeTo(follower);
     return {
-      appendBytesMax: Math.min(entriesBytesMax(wholeBytesMax), splitMessageBytes),
-      splitBytesMax: splitMessageBytes,
+      appendBytesMax: largeBatchBytes,
       inflightBytesMax: Math.min(windowBytes, (this.#settings.pendingBytesMax ?? Infinity) / 2),
-      keepsOrder,
       pendingSince,
     };
   };
@@ -303,7 +270,7 @@ export class ReplicaTransport {
 
   receiveFromPeer(now: Millis, datagram: ReceivedDatagram): readonly PeerMessage[] {
     this.peers.addresses.advanceTo(now);
-    const { from, sender, kind, body } = datagram;
+    const { from, sender } = datagram;
     // A node ID of 0 would mean a client, but only servers can send peer messages.
     const peer = sender.node as NodeId;
     const check = this.peers.validateSender(peer, sender.incarnation, from);
@@ -312,9 +279,7 @@ export class ReplicaTransport {
       this.#reportWrongIncarnation(peer);
       return this.#decodeIdentityRequest(datagram, peer);
     }
-    const received = this.#peerRoutes.receive(peer, { kind, body }, now);
-    const messages =
-      received.kind === "message" ? this.#decodePeerMessage(received.message, peer) : nothing;
+    const messages = this.#decodePeerMessage(datagram, peer);
     return check.kind === "new-peer" ? [check, ...messages] : messages;
   }
 
@@ -340,7 +305,7 @@ export class ReplicaTransport {
     return identity?.kind === "request" ? [{ kind: "identity", from, identity }] : nothing;
   }
 
-  #decodePeerMessage({ kind, body }: TransferMessage, from: NodeId): readonly PeerMessage[] {
+  #decodePeerMessage({ kind, body }: EncodedMessage, from: NodeId): readonly PeerMessage[] {
     if (kind === "identity-exchange") {
       const identity = identityMessageSchema.decode(body);
       return identity === null ? this.#drop("malformed") : [{ kind: "identity", from, identity }];
@@ -384,16 +349,14 @@ export class ReplicaTransport {
       this.#counters.add("ignored-while-repairing");
       return nothing;
     }
-    const received = this.clients.receive(from, datagram, now);
-    if (received.kind !== "message") return nothing;
-    return this.#decodeClientMessage(received.message, from);
+    return this.#decodeClientMessage(datagram, from);
   }
 
   /**
    * Decodes a message from a client. An unrecognized request, such as one from a later release, is
    * rejected explicitly so that the client does not have to wait for a timeout.
    */
-  #decodeClientMessage({ kind, body }: TransferMessage, from: Address): readonly ClientMessage[] {
+  #decodeClientMessage({ kind, body }: EncodedMessage, from: Address): readonly ClientMessage[] {
     if (kind === "request-batch") {
       const requests = this.#codec.decodeRequests(body, (id) => {
         this.#counters.add("requests-unknown");
@@ -447,19 +410,18 @@ export class ReplicaTransport {
   }
 
   #sendPeerDatagram(to: NodeId, kind: DatagramKind, body: Uint8Array): void {
-    const addresses = this.peers.addresses.targetsOf(to);
+    this.#sendToAllTargets({ receiver: to, kind, body, streamedAt: undefined });
+  }
+
+  #sendToAllTargets(message: Omit<DatagramToSend, "to"> & { readonly receiver: NodeId }): void {
+    const { receiver, kind, body, streamedAt } = message;
+    const addresses = this.peers.addresses.targetsOf(receiver);
     if (addresses.length === 0) this.#counters.add("unsent-unknown-address");
-    for (const address of addresses)
-      this.#outgoing.push({ to: address, receiver: to, kind, body, streamedAt: undefined });
+    for (const to of addresses) this.#outgoing.push({ to, receiver, kind, body, streamedAt });
   }
 
   sendIdentityMessage(to: NodeId, identity: IdentityMessage): void {
     this.#sendToPeer(to, "identity-exchange", identityMessageSchema.encode(identity));
-  }
-
-  /** Returns true if the peer is connected and lacks streams, which came with feature levels. */
-  predatesLevels(peer: NodeId): boolean {
-    return this.#peerRoutes.isFirstRelease(peer);
   }
 
   sendLevelMessage(to: NodeId, message: LevelMessage): void {
@@ -503,19 +465,7 @@ export class ReplicaTransport {
   #sendAll(byClient: ResponsesByClient, usesReserve: boolean): ResponsesByClient {
     for (const [to, responses] of byClient) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
-      // Encoding some replies, such as those to lists and transactions, requires knowing which
-      // features the client supports. Caching the features avoids a lookup for every such reply.
-      let known: PeerFeatures | null = null;
-      const features = (): PeerFeatures => {
-        known ??= this.clients.routeTo(to).features;
-        return known;
-      };
-      const bodies = this.#codec.packResponses(
-        responses,
-        batchBytes,
-        features,
-        this.responseTrailer,
-      );
+      const bodies = this.#codec.packResponses(responses, batchBytes, this.responseTrailer);
       for (const body of smallFirst(bodies))
         this.clients.send(to, "response-batch", body, false, usesReserve);
     }
@@ -561,20 +511,6 @@ export class ReplicaTransport {
   }
 
   nextDeadline(): Millis {
-    const transfers = minTime(this.#peerRoutes.nextDeadline(), this.clients.nextDeadline());
-    return minTime(transfers, this.#clientAddressDueAt);
+    return this.#clientAddressDueAt;
   }
-}
-
-/**
- * Returns a string that identifies a client in chunked transfers. `addressOfClientKey` converts the
- * string back into an address, so no lookup table is needed. If a table were used, a client's entry
- * could be evicted in the middle of a transfer.
- */
-export const clientKey = ({ host, port, holder = "" }: Address): string =>
-  `${port} ${host} ${holder}`;
-
-function addressOfClientKey(key: string): Address {
-  const [port, host = "", holder = ""] = key.split(" ");
-  return holder === "" ? { host, port: Number(port) } : { host, port: Number(port), holder };
 }

@@ -47,8 +47,6 @@ export type SimClientOptions = {
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   readonly storeLimits: StoreLimits;
-  /** Whether to behave like a client from an older release that does not support streams. */
-  readonly isOld?: boolean;
   readonly mayFollow?: (cluster: number) => boolean;
 };
 
@@ -60,7 +58,7 @@ type SimSocket = {
 };
 
 export function openSocket(
-  options: Pick<SimClientOptions, "clock" | "network" | "keys" | "isOld"> & {
+  options: Pick<SimClientOptions, "clock" | "network" | "keys"> & {
     readonly datagramBytesMax?: number;
   },
   address: Address,
@@ -74,7 +72,7 @@ export function openSocket(
     random: seededRandom(address.port * 2 ** 32 + Math.floor(clock.now())),
     transmit: (datagrams) => socket.send(datagrams),
     onChannelLost: (to) => hints?.onChannelLost(to),
-    ...(options.isOld === true ? { supportsNoise: false } : simStreams(datagramBytesMax)),
+    ...simStreams(datagramBytesMax),
   });
   let alarmAt = noDeadline;
   let cancelAlarm = (): void => {};
@@ -160,11 +158,10 @@ export class SimClient {
     // margin is needed because simulated server clocks may run twice as fast as the client's.
     const session = { sessionWindow, sessionIdleMsMax: sessionIdleMs / 4 };
     const streamTo: StreamTo = (to, receiver) => this.#socket.streamTo(to, receiver);
-    const isOld = options.isOld === true;
-    const probePort = isOld ? undefined : (to: Address) => this.#socket.probePort(to);
+    const probePort = (to: Address) => this.#socket.probePort(to);
     this.#core = new ClientCore({ ...options, ...session, streamTo, probePort }, clock.now());
     const onDatagram = (datagram: ReceivedDatagram): void => {
-      if (this.#isClosed || (isOld && datagram.kind === "stop-notice")) return;
+      if (this.#isClosed) return;
       this.#core.receive(datagram, clock.now());
       this.#flush();
     };
@@ -174,7 +171,6 @@ export class SimClient {
         this.#flushSoon();
       },
       onChannelLost: (to) => {
-        if (isOld) return;
         this.#core.onChannelLost(to);
         this.#flushSoon();
       },

@@ -43,8 +43,6 @@ export type SimClusterOptions = {
   /** The last entry in the initial members' logs. By default, the logs are empty. */
   readonly start?: LogStart;
   readonly settings?: Partial<SharedSettings>;
-  /** If true, every other client simulates an older release that does not support streams. */
-  readonly hasOldClients?: boolean;
 };
 
 const firstPort = 7101;
@@ -74,13 +72,11 @@ export class SimCluster {
   readonly #initialMembers: readonly NodeId[];
   readonly #host: string;
   readonly #settings: SharedSettings;
-  readonly #hasOldClients: boolean;
   #clientCount = 0;
 
   constructor(options: SimClusterOptions) {
     const { seed, servers, spares = 0, host = "127.0.0.1", start = newLog } = options;
     this.#host = host;
-    this.#hasOldClients = options.hasOldClients ?? false;
     this.random = seededRandom(seed);
     this.network = new SimNetwork(this.clock);
     this.#settings = { ...defaultSettings, ...options.settings };
@@ -201,7 +197,7 @@ export class SimCluster {
    */
   client(keys?: RoleKeys): SimClient {
     const options = this.#newClientOptions();
-    return new SimClient(keys === undefined ? options : { ...options, keys, isOld: false });
+    return new SimClient(keys === undefined ? options : { ...options, keys });
   }
 
   /**
@@ -228,7 +224,6 @@ export class SimCluster {
     const nodes = [...this.#knownMembers()].map((id) => ({ id, address: this.addressOf(id) }));
     const { clock, network, random } = this;
     const { cluster, keys, datagramBytesMax, storeLimits } = this.#settings;
-    const isOld = this.#hasOldClients && this.#clientCount % 2 === 1;
     return {
       clock,
       network,
@@ -239,7 +234,6 @@ export class SimCluster {
       keys,
       datagramBytesMax,
       storeLimits,
-      isOld,
     };
   }
 }

@@ -11,7 +11,7 @@ import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "
 import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import { firstLevel, latestLevel, noiseLevel } from "../machine/feature-level.ts";
+import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { StoreLimits } from "../operations/command.ts";
@@ -19,7 +19,7 @@ import { chooseStoreId } from "../operations/revision-jump.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type DropReason, SecureChannels } from "../protocol/secure-channels.ts";
-import type { StreamTo } from "../protocol/stream/status.ts";
+import { type StreamTo, unusedStreams } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
@@ -61,7 +61,6 @@ export type SimServerSettings = Pick<
   | "snapshots"
   | "packing"
   | "supportedLevel"
-  | "legacyHandshake"
   | keyof AddressFlags
 > & {
   readonly id: NodeId;
@@ -302,13 +301,7 @@ export class SimServer {
       // recreated.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
-      // Releases that only support feature level 1 do not have streams.
-      ...(this.supportedLevel === firstLevel ? {} : simStreams(this.#settings.datagramBytesMax)),
-      supportsNoise: this.supportedLevel >= noiseLevel,
-      legacyPolicy: {
-        allows: (remote) => this.replica?.legacyPeers.allows(remote) ?? true,
-        onRefused: (peer) => this.push({ kind: "legacy-refused", peer }),
-      },
+      ...simStreams(this.#settings.datagramBytesMax),
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };
@@ -398,7 +391,7 @@ export class SimServer {
     const now = this.localClock.now();
     const random = this.#random;
     const streamTo: StreamTo = (to, receiver) =>
-      this.#running?.channels.streamTo(to, receiver) ?? null;
+      this.#running?.channels.streamTo(to, receiver) ?? unusedStreams.peer;
     const own = { ...this.#settings, me: this.id, streamTo };
     const { definition } = this;
     if (opening.kind === "damaged") {
@@ -409,7 +402,6 @@ export class SimServer {
         definition,
         salvage,
         openError,
-        random,
         now,
       });
       return { kind: "repairer", repairer } as const;
@@ -429,7 +421,6 @@ export class SimServer {
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
     replica.channelUse = (at) => this.#running?.channels.limitUse(at) ?? null;
-    replica.legacyClients = (since) => this.#running?.channels.legacyClients(since) ?? [];
     return { kind: "replica", replica, journal } as const;
   }
 

@@ -10,38 +10,32 @@ import { type Address, formatAddress } from "../../src/base/address.ts";
 import { addMs } from "../../src/base/ids.ts";
 import type { OutgoingDatagram } from "../../src/base/network.ts";
 import type { Random } from "../../src/base/random.ts";
-import {
-  type DatagramKind,
-  groupOfKind,
-  kindOfDatagram,
-  type VisibleKind,
-} from "../../src/protocol/datagram.ts";
+import { groupOfKind, kindOfDatagram, type VisibleKind } from "../../src/protocol/datagram.ts";
 import type { SimClock } from "../../src/simulator/clock.ts";
 import type { SimNetwork } from "../../src/simulator/network.ts";
 
 export type Reliability = "reliable" | "unreliable" | "unreliable-long-reordering";
 
-const answers: ReadonlySet<DatagramKind> = new Set([
+const answers: ReadonlySet<VisibleKind> = new Set([
   "pre-vote-response",
   "vote-response",
   "append-response",
   "heartbeat-response",
   "snapshot-response",
-  "peer-chunk-ack",
+  "stream-ack",
   "response-batch",
   "status-response",
 ]);
 
-export const isAnswer = (kind: DatagramKind): boolean => answers.has(kind);
+export const isAnswer = (kind: VisibleKind): boolean => answers.has(kind);
 
 /**
  * Returns the kind to count a datagram as. A stream hides the kinds of its messages, but between
  * servers nearly all of them are appends.
  */
-function kindOnLink(kind: VisibleKind | null, from: Address, to: Address): DatagramKind | null {
+function kindOnLink(kind: VisibleKind | null, from: Address, to: Address): VisibleKind | null {
   const isBetweenServers = Math.max(from.port, to.port) < 20_000;
-  if (kind === "stream") return isBetweenServers ? "append-request" : "client-chunk";
-  if (kind === "stream-ack") return isBetweenServers ? "peer-chunk-ack" : "client-chunk-ack";
+  if (kind === "stream") return isBetweenServers ? "append-request" : "stream";
   return kind;
 }
 
@@ -56,10 +50,10 @@ export class Wiretap {
   sides = new Map<string, number>();
   /** All addresses that have been opened, in order. */
   readonly opened: string[] = [];
-  onSend: (kind: DatagramKind, bytes: Uint8Array) => void = () => {};
+  onSend: (kind: VisibleKind, bytes: Uint8Array) => void = () => {};
   readonly #random: Random;
   readonly #clock: SimClock;
-  #counted = new Map<DatagramKind, { datagrams: number; bytes: number }>();
+  #counted = new Map<VisibleKind, { datagrams: number; bytes: number }>();
 
   constructor(network: SimNetwork, clock: SimClock, random: Random) {
     this.#clock = clock;
@@ -98,7 +92,7 @@ export class Wiretap {
     else this.#clock.scheduleAt(addMs(this.#clock.now(), delayMs), send);
   }
 
-  #count(kind: DatagramKind, bytes: Uint8Array): void {
+  #count(kind: VisibleKind, bytes: Uint8Array): void {
     this.onSend(kind, bytes);
     const counted = this.#counted.get(kind) ?? { datagrams: 0, bytes: 0 };
     counted.datagrams += 1;
@@ -112,7 +106,7 @@ export class Wiretap {
     return a !== undefined && b !== undefined && a !== b;
   }
 
-  #delayOf(kind: DatagramKind): number | "lost" {
+  #delayOf(kind: VisibleKind): number | "lost" {
     if (this.reliability === "reliable") return 0;
     if (this.#random.below(10) === 0) return "lost";
     const isLate = this.reliability === "unreliable-long-reordering" && this.#random.below(3) > 0;
@@ -124,9 +118,9 @@ export class Wiretap {
 }
 
 export class Traffic {
-  readonly #counts: ReadonlyMap<DatagramKind, { datagrams: number; bytes: number }>;
+  readonly #counts: ReadonlyMap<VisibleKind, { datagrams: number; bytes: number }>;
 
-  constructor(counts: ReadonlyMap<DatagramKind, { datagrams: number; bytes: number }>) {
+  constructor(counts: ReadonlyMap<VisibleKind, { datagrams: number; bytes: number }>) {
     this.#counts = counts;
   }
 
@@ -146,13 +140,13 @@ export class Traffic {
     return this.#sum(({ bytes }) => bytes);
   }
 
-  of(kind: DatagramKind): number {
+  of(kind: VisibleKind): number {
     return this.#counts.get(kind)?.datagrams ?? 0;
   }
 
   /** Sums `value` over the traffic between servers. Client traffic is not counted. */
   #sum(
-    value: (counted: { datagrams: number; bytes: number }, kind: DatagramKind) => number,
+    value: (counted: { datagrams: number; bytes: number }, kind: VisibleKind) => number,
   ): number {
     let sum = 0;
     for (const [kind, counted] of this.#counts) {

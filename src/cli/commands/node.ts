@@ -94,10 +94,6 @@ export const tuningArgs = {
       `${datagramBytesDefault.network} on a network, and more if the network path supports it)`,
     sizeIn({ min: nodeLimits.datagramBytesMin, max: nodeLimits.datagramBytesMax }),
   ),
-  "legacy-handshake": flag(
-    "Accept clients and nodes of older releases, whose handshake has no forward secrecy",
-    { default: true, negativeDescription: "Refuse clients and nodes of older releases" },
-  ),
   "log-level": {
     type: "enum",
     options: [...logLevels],
@@ -136,7 +132,6 @@ export const parseTuning = (
   snapshotEntries: args["snapshot-every"],
   datagramBytesMax: args.mtu ?? defaultDatagramBytes(addresses),
   isMtuFixed: args.mtu !== undefined,
-  legacyHandshake: args["legacy-handshake"],
   logLevel: args["log-level"],
 });
 

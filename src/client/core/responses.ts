@@ -94,7 +94,7 @@ export class Responses {
   }
 
   #onMessage(node: Node, store: NodeStore, message: ServerMessage): void {
-    const { clock, watches, storeChanges } = this.#options;
+    const { clock, storeChanges } = this.#options;
     switch (message.kind) {
       case "responses":
         for (let at = 0; at < message.responses.length; at++)
@@ -102,9 +102,6 @@ export class Responses {
         return;
       case "node-response":
         return this.#onNodeResponse(node, store, message);
-      case "chunk":
-        node.lastChunkAt = clock.now;
-        return watches.onMessage(node, message, clock.now);
       case "watch-events":
       case "watch-part":
       case "watch-end":
@@ -265,14 +262,6 @@ export class Responses {
   #onFailedAttempt(node: Node, attempt: Attempt, outcome: Exclude<RequestOutcome, Replied>): void {
     const { retries, requests, busyLeader, clock, transport } = this.#options;
     const { pending, epoch } = attempt;
-    // Each of these outcomes means that the node did not apply the request. However, a large
-    // request can be delivered twice (see `Attempt.mayArriveTwice`), and the node could still apply
-    // the duplicate. Only a permanent rejection guarantees that the duplicate will fail too.
-    // "Feature level too low" is not permanent, because the cluster's level can be raised before
-    // the duplicate arrives.
-    const isAlwaysRefused =
-      outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
-    if (!isAlwaysRefused && attempt.mayArriveTwice) pending.mayHaveApplied = true;
     // Only a response to the most recent attempt triggers a retry.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "sent";
     const isForLeader = requiresLeader(pending.spec);
@@ -398,8 +387,8 @@ export class Responses {
 }
 
 /** The reads that depend on a marker need not fail just because the session has expired. */
-const isUnappliedMarker = ({ pending, mayArriveTwice }: Attempt): boolean =>
-  pending.link?.isMarker === true && !hasUnknownOutcome(pending) && !mayArriveTwice;
+const isUnappliedMarker = ({ pending }: Attempt): boolean =>
+  pending.link?.isMarker === true && !hasUnknownOutcome(pending);
 
 const isUnknownKey = (outcome: RequestOutcome): boolean =>
   outcome.kind === "denied" && outcome.denial.kind === "unknown";

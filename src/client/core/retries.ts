@@ -7,7 +7,8 @@ import { exponentialBackoff } from "../../base/duration.ts";
 import { addMs, type Millis, millis } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { RoundTrip } from "../../protocol/round-trip.ts";
-import { smallBatchBytes } from "../../protocol/stream/status.ts";
+import { largeBatchBytes } from "../../protocol/routes.ts";
+import { type Route, smallBatchBytes } from "../../protocol/stream/status.ts";
 import type { Attempt, Call } from "../call.ts";
 import { isSuspect, type LeaderFinder, type Node, type Nodes, type ReadTarget } from "../nodes.ts";
 import {
@@ -50,23 +51,41 @@ export class Retries {
 
   /** Retries a request whose response timed out or whose backoff has ended. */
   retry(pending: Call): void {
-    const { requests, clock, leaderFinder, readTarget } = this.#options;
+    const { requests, clock, leaderFinder, readTarget, transport } = this.#options;
     const { lastAttempt } = pending;
     if (lastAttempt === null || !pending.openAttempts.includes(lastAttempt))
       return requests.enqueue(pending);
+    const { node, sentAt } = lastAttempt;
+    if (this.isStalled(node)) {
+      requests.enqueue(pending);
+      return this.onStalled(node);
+    }
+    const isInTransfer = this.isInTransfer(lastAttempt);
+    if (!isInTransfer && node.lastResponseAt < sentAt) transport.probePort(node, clock.now);
     const mayWait = !this.#hasCanceledWrites || pending.writeLane !== undefined;
-    if (mayWait && this.isInTransfer(lastAttempt)) {
+    if (mayWait && (isInTransfer || this.#isTooEarlyToCopy(lastAttempt))) {
       const retryAt = addMs(clock.now, clientTiming.timeoutMsMin);
       return requests.scheduleRetry(pending, retryAt);
     }
     requests.enqueue(pending);
-    const { node, sentAt } = lastAttempt;
-    if (node.lastResponseAt < sentAt) return this.#onSilence(lastAttempt);
-    // The node is responding to other requests, but not to this one.
+    if (this.#heardAt(node) < sentAt) return this.#onSilence(lastAttempt);
+    // The node is alive, but has not responded to this request.
     pending.timeouts++;
     if (pending.timeouts % clientLimits.attemptsPerNode !== 0) return;
     if (requiresLeader(pending.spec)) leaderFinder.onTimeout(node, clock.now);
     else readTarget.leave(node, clock.now);
+  }
+
+  /** Returns true if a second copy of the request would probably only take up the link. */
+  #isTooEarlyToCopy({ node, sentAt, pending }: Attempt): boolean {
+    const { transport, clock } = this.#options;
+    const { pendingSince, pendingBytes } = transport.routes.routeTo(node);
+    // The stream itself resends what is lost, and `isStalled` notices if it gets nowhere.
+    if (pendingSince <= sentAt) return pendingBytes > smallBatchBytes;
+    // The node has the request. A slow commit is more likely than a lost response.
+    const deliveredAt = Math.max(sentAt, pending.inTransferAt);
+    const isExpensive = commandBytes(pending) > largeBatchBytes;
+    return isExpensive && clock.now - deliveredAt < clientTiming.retryMsMax;
   }
 
   /**
@@ -78,16 +97,49 @@ export class Retries {
    */
   onTimedOut(lastAttempt: Attempt): void {
     const { clock, rtt } = this.#options;
-    const since = lastAttempt.node.waitingSince;
-    if (since !== null && clock.now - since >= rtt.timeoutMs(responseTimeoutBounds))
-      this.#onSilence(lastAttempt);
+    const { node } = lastAttempt;
+    if (node.waitingSince === null) return;
+    const since = Math.max(node.waitingSince, this.#heardAt(node));
+    if (clock.now - since >= rtt.timeoutMs(responseTimeoutBounds)) this.#onSilence(lastAttempt);
+  }
+
+  /** Returns when the node last sent a message, or acknowledged a part of the stream. */
+  #heardAt(node: Node): number {
+    const { acknowledgedAt } = this.#options.transport.routes.routeTo(node);
+    return Math.max(node.lastResponseAt, acknowledgedAt);
+  }
+
+  /** Returns for how long a lost packet can interrupt a stream, which is two round trips. */
+  #pauseMs({ timeoutMs }: Route): number {
+    return 2 * Math.max(timeoutMs, this.#options.rtt.timeoutMs(responseTimeoutBounds));
+  }
+
+  /**
+   * Returns true if the node has neither acknowledged anything on its stream nor sent a message for
+   * longer than two losses in a row would explain. A slow link still acknowledges every packet, so
+   * the time does not depend on the size of the requests.
+   */
+  isStalled(node: Node): boolean {
+    const { transport, clock } = this.#options;
+    const route = transport.routes.routeTo(node);
+    const since = Math.max(route.unacknowledgedSince, node.lastResponseAt, route.receivedAt);
+    return clock.now - since >= 2 * this.#pauseMs(route) + clientTiming.timeoutMsMin;
+  }
+
+  /** Suspects a node for which `isStalled` is true, and moves on to other nodes. */
+  onStalled(node: Node): void {
+    const { nodes, clock } = this.#options;
+    // The other requests to this node find it stalled as well, but that is the same timeout.
+    if (isSuspect(node, clock.now)) return this.abandonNode(node);
+    nodes.markSuspect(node, clock.now);
+    this.#onSilence({ node, sentAt: clock.now });
   }
 
   /**
    * Handles a node that has sent nothing since the given attempt. The client probes the node's
    * port. If the node appears to be down, the client moves on to other nodes.
    */
-  #onSilence({ node, sentAt }: Attempt): void {
+  #onSilence({ node, sentAt }: Pick<Attempt, "node" | "sentAt">): void {
     const { transport, clock, nodes } = this.#options;
     transport.probePort(node, clock.now);
     if (!nodes.onTimeout(node, sentAt, clock.now)) return;
@@ -102,13 +154,10 @@ export class Retries {
    * progress. A retry would then only add traffic.
    */
   isInTransfer({ id, node, sentAt, pending }: Attempt): boolean {
-    const { clock, transport, rtt } = this.#options;
+    const { clock, transport } = this.#options;
     const isRecent = (at: Millis, ms: number): boolean => at >= sentAt && clock.now - at < ms;
-    const isTooLong = clock.now - sentAt >= clientTiming.chunksMsMax;
-    if (!isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin)) return true;
     const route = transport.routes.routeTo(node);
-    // Allow for a lost packet, which stalls the stream for two round trips.
-    const pauseMs = 2 * Math.max(route.timeoutMs, rtt.timeoutMs(responseTimeoutBounds));
+    const pauseMs = this.#pauseMs(route);
     if (route.pendingSince <= sentAt && isRecent(route.acknowledgedAt, pauseMs))
       pending.inTransferAt = clock.now;
     // Once the request has arrived, allow the node some time to respond.

@@ -4,7 +4,7 @@
  * level or space on the stream. A write with predecessors (link.ts) is only sent right behind them.
  */
 
-import { must } from "../../base/assert.ts";
+import { must, unreachable } from "../../base/assert.ts";
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import { slowedWrites } from "../../machine/slowdown.ts";
@@ -14,7 +14,7 @@ import type { Attempt, Call, Link } from "../call.ts";
 import { noLinks, predecessorsOf, requestOf } from "../link.ts";
 import type { LeaderFinder, Node, Nodes, ReadTarget } from "../nodes.ts";
 import { bodyOf, commandBytes, type PendingRequests, requiresLeader } from "../pending-requests.ts";
-import type { NodeQuery } from "../request.ts";
+import type { NodeQuery, Rejection } from "../request.ts";
 import type { ClientSession } from "../session.ts";
 import type { StoreTracker } from "../stores/known-store.ts";
 import type { SplitCheck } from "../stores/split-check.ts";
@@ -47,9 +47,26 @@ type SenderOptions = {
   readonly stores: Pick<StoreTracker, "current">;
   readonly storeChanges: Pick<StoreChanges, "canTakeToken" | "rejectIfOutdated">;
   readonly splitCheck: Pick<SplitCheck, "beforeRequest" | "holds" | "resumeAt">;
-  readonly retries: Pick<Retries, "responseTimeoutMs">;
+  readonly retries: Pick<Retries, "responseTimeoutMs" | "isStalled" | "onStalled">;
   readonly results: Pick<Results, "reject">;
 };
+
+/** Why a request cannot be sent now. `#onObstacle` acts on it. */
+type Obstacle =
+  | { readonly kind: "reject"; readonly rejection: Rejection }
+  /** With `noDeadline`, the request waits for a response to another request. */
+  | { readonly kind: "wait"; readonly until: Millis }
+  /** The predecessor is not in flight. */
+  | { readonly kind: "follow"; readonly earlier: Call }
+  | { readonly kind: "needs-internal"; readonly request: InternalKind }
+  /** The leader must first report the cluster's feature level, or the level that it supports. */
+  | { readonly kind: "needs-level" | "needs-supported-level" }
+  /** The send window of the leader's stream is full. */
+  | { readonly kind: "needs-space" };
+
+type Decision = { readonly kind: "send"; readonly node: Node } | Obstacle;
+
+const waitForResponse: Obstacle = { kind: "wait", until: noDeadline };
 
 export class Sender {
   /** The earliest time at which the backoff of a queued request ends. */
@@ -68,7 +85,7 @@ export class Sender {
 
   /** Sends every queued request that can be sent now. The rest stay in the queue. */
   sendQueued(): void {
-    const { requests, random, transport, storeChanges } = this.#options;
+    const { requests, random, transport, storeChanges, statusWaits } = this.#options;
     this.resumeAt = noDeadline;
     const { queue } = requests;
     if (queue.length === 0) return;
@@ -78,23 +95,24 @@ export class Sender {
     const jitter = 1 + random.below(100) / 400;
     const batch = new SendBatch(transport, jitter, this.#isSmallNext);
     const blocked: Call[] = [];
-    // #nextNode can append an internal request to `queue`. This loop then sends that request too.
+    // #onObstacle can append an internal request to `queue`. This loop then sends that request too.
     for (let at = 0; at < queue.length; at++) {
       const pending = queue[at]!;
       if (pending.state !== "queued" || storeChanges.rejectIfOutdated(pending)) continue;
       const { link } = pending;
       const after = link !== null && link.after.length > 0 ? predecessorsOf(link) : noLinks;
       const isHeldBack = blocked.length > 0 && batch.holdsBack(pending);
-      if (isHeldBack || (after.length > 0 && !this.#canFollow(pending, after))) {
-        blocked.push(pending);
+      const orderObstacle = isHeldBack ? waitForResponse : this.#checkPredecessors(pending, after);
+      if (orderObstacle === null && pending.settings.levelMin !== undefined)
+        statusWaits.forget(pending);
+      const decision = orderObstacle ?? this.#prepare(pending, batch);
+      if (decision.kind === "send") {
+        this.#send(decision.node, pending, batch, after);
         continue;
       }
-      const node = this.#nextNode(pending, batch);
-      if (node !== null) this.#send(node, pending, batch, after);
-      else {
-        blocked.push(pending);
-        batch.onBlocked(pending);
-      }
+      this.#onObstacle(pending, decision);
+      blocked.push(pending);
+      if (orderObstacle === null) batch.onBlocked(pending);
     }
     requests.queue = blocked;
     this.#isSmallNext = batch.isSmallNext;
@@ -108,104 +126,128 @@ export class Sender {
     this.#lastStreamed = null;
   }
 
-  /** Returns whether `time` has passed. If it has not, schedules a wake-up for that time. */
-  hasPassed(time: Millis): boolean {
-    if (time <= this.#options.clock.now) return true;
-    this.resumeAt = minTime(this.resumeAt, time);
-    return false;
+  /** Asks for another turn at `time`, unless that time has passed. */
+  wakeAt(time: Millis): void {
+    if (time > this.#options.clock.now) this.resumeAt = minTime(this.resumeAt, time);
+  }
+
+  #onObstacle(pending: Call, obstacle: Obstacle): void {
+    const { clock, results, internal, transport, retries, leaderFinder } = this.#options;
+    const { target } = leaderFinder;
+    switch (obstacle.kind) {
+      case "reject":
+        return results.reject(pending, obstacle.rejection);
+      case "wait":
+        this.resumeAt = minTime(this.resumeAt, obstacle.until);
+        return;
+      case "follow":
+        // If the write times out, the reason is the same as for its predecessor.
+        pending.wasBusy ||= obstacle.earlier.wasBusy;
+        return;
+      case "needs-internal":
+        return internal.start(obstacle.request, pending.deadline);
+      case "needs-level":
+        return this.#askForLevel(pending);
+      case "needs-supported-level":
+        transport.requestMembers(target);
+        return this.wakeAt(addMs(clock.now, clientTiming.timeoutMsMin));
+      case "needs-space":
+        // The requests that fill the stream may have ended, and then none of them times out.
+        if (retries.isStalled(target)) retries.onStalled(target);
+        // Poll for free space, because stream acknowledgements do not wake the client.
+        return this.wakeAt(addMs(clock.now, clientTiming.timeoutCheckMsMin));
+      default:
+        return unreachable(obstacle);
+    }
+  }
+
+  /** Holds the request until a status arrives, while a probe makes sure that the leader is found. */
+  #askForLevel(pending: Call): void {
+    const { leaderFinder, statusWaits, transport, clock, internal } = this.#options;
+    const { target } = leaderFinder;
+    statusWaits.hold(pending);
+    const askedAt = target.membersRequestedAt ?? distantPast;
+    const dueAt = addMs(askedAt, clientTiming.timeoutMsMin);
+    if (askedAt >= pending.submittedAt && clock.now < dueAt) return this.wakeAt(dueAt);
+    transport.refreshMembers(target, clock.now);
+    internal.start("probe", pending.deadline);
+    this.wakeAt(addMs(clock.now, clientTiming.timeoutMsMin));
   }
 
   /**
-   * Returns whether a write can be sent behind its unanswered predecessors. Each of them must be in
+   * Checks that a write can be sent behind its unanswered predecessors. Each of them must be in
    * flight in the same session, and must have been sent since the write's own last attempt.
    * Otherwise, the leader would only refuse the write as too early.
    */
-  #canFollow(pending: Call, after: readonly Link[]): boolean {
-    const { transport, leaderFinder, sessions, clock, statusWaits } = this.#options;
-    // Until a channel is open, it is unknown whether the leader checks the order.
-    const route = transport.routes.routeTo(leaderFinder.target);
-    if (!route.keepsOrder && !route.features.isFirstRelease) return false;
+  #checkPredecessors(pending: Call, after: readonly Link[]): Obstacle | null {
+    if (after.length === 0) return null;
+    const { sessions, clock, statusWaits } = this.#options;
     const session = pending.session ?? sessions.sessionFor(pending, clock.now);
-    return after.every((link) => {
+    for (const link of after) {
       const earlier = requestOf(link);
       const { state, lastAttempt, openAttempts } = earlier;
-      if (state !== "sent" || lastAttempt === null || !openAttempts.includes(lastAttempt)) {
-        // If the write times out, the reason is the same as for its predecessor.
-        pending.wasBusy ||= earlier.wasBusy;
-        return false;
-      }
-      if (earlier.session !== session || statusWaits.held.has(earlier)) return false;
-      return lastAttempt.id > (pending.lastAttempt?.id ?? 0);
-    });
+      if (state !== "sent" || lastAttempt === null || !openAttempts.includes(lastAttempt))
+        return { kind: "follow", earlier };
+      if (earlier.session !== session || statusWaits.held.has(earlier)) return waitForResponse;
+      if (lastAttempt.id <= (pending.lastAttempt?.id ?? 0)) return waitForResponse;
+    }
+    return null;
   }
 
-  /** Returns the node to send the request to now, or null if the request must wait. */
-  #nextNode(pending: Call, batch: SendBatch): Node | null {
+  /** Gets the request ready as far as possible, and decides whether it can be sent now. */
+  #prepare(pending: Call, batch: SendBatch): Decision {
     const { splitCheck, clock, readTarget, leaderFinder } = this.#options;
     const { spec } = pending;
-    if (spec.kind === "node-query") return spec.node;
-    if (splitCheck.holds(pending, clock.now)) {
-      this.resumeAt = minTime(this.resumeAt, splitCheck.resumeAt(clock.now));
-      return null;
-    }
+    if (spec.kind === "node-query") return { kind: "send", node: spec.node };
+    if (splitCheck.holds(pending, clock.now))
+      return { kind: "wait", until: splitCheck.resumeAt(clock.now) };
     if (!requiresLeader(spec)) {
       const node = readTarget.pick(clock.now);
       // If no process is listening, "connection refused" arrives immediately. Without a delay, the
       // client would retry in a busy loop.
       const resumeAt = addMs(node.refusedAt, clientTiming.suspicionMsMin);
-      return this.hasPassed(resumeAt) ? node : null;
+      return this.#checkTime(resumeAt) ?? { kind: "send", node };
     }
-    if (!this.hasPassed(leaderFinder.resumeAt)) return null;
-    if (pending.settings.levelMin !== undefined && !this.#hasLevelMin(pending)) return null;
-    if (spec.kind === "command" && !this.#prepareCommand(pending, batch)) return null;
-    return leaderFinder.target;
+    const obstacle =
+      this.#checkTime(leaderFinder.resumeAt) ??
+      this.#checkLevelMin(pending) ??
+      (spec.kind === "command" ? this.#prepareCommand(pending, batch) : null);
+    return obstacle ?? { kind: "send", node: leaderFinder.target };
+  }
+
+  #checkTime(until: Millis): Obstacle | null {
+    return until <= this.#options.clock.now ? null : { kind: "wait", until };
+  }
+
+  /** Checks that the cluster is known to have the request's `levelMin`. */
+  #checkLevelMin(pending: Call): Obstacle | null {
+    if (pending.settings.levelMin === undefined) return null;
+    const verdict = checkLevelMin(this.#options.leaderFinder.target, pending);
+    if (verdict === "ask-status") return { kind: "needs-level" };
+    return verdict === "send" ? null : { kind: "reject", rejection: verdict };
   }
 
   /**
-   * Returns whether the cluster is known to have the request's `levelMin`. Otherwise the request is
-   * rejected or waits for the leader's status, while a probe makes sure that the leader is found.
-   */
-  #hasLevelMin(pending: Call): boolean {
-    const { leaderFinder, statusWaits, results, transport, clock, internal } = this.#options;
-    const { target } = leaderFinder;
-    const verdict = checkLevelMin(target, pending);
-    if (verdict !== "ask-status") {
-      statusWaits.forget(pending);
-      if (verdict !== "send") results.reject(pending, verdict);
-      return verdict === "send";
-    }
-    statusWaits.hold(pending);
-    const askedAt = target.membersRequestedAt ?? distantPast;
-    if (
-      askedAt < pending.submittedAt ||
-      this.hasPassed(addMs(askedAt, clientTiming.timeoutMsMin))
-    ) {
-      transport.refreshMembers(target, clock.now);
-      internal.start("probe", pending.deadline);
-    }
-    return this.hasPassed(addMs(clock.now, clientTiming.timeoutMsMin));
-  }
-
-  /**
-   * Assigns the command a request ID and a body when possible. Returns whether the command can be
+   * Assigns the command a request ID and a body when possible. Returns null if the command can be
    * sent to the leader now.
    *
    * The client only sends commands to a confirmed leader (`LeaderFinder.isConfirmed`). During an
    * outage a write therefore usually stays unsent, so the client can report the write as rejected
    * rather than unknown.
    */
-  #prepareCommand(pending: Call, batch: SendBatch): boolean {
+  #prepareCommand(pending: Call, batch: SendBatch): Obstacle | null {
     const { storeChanges, clock, sessions, leaderFinder, rtt, internal, stores } = this.#options;
     const { nodes, random, transport } = this.#options;
     let session: ClientSession | null = null;
     if (pending.requestId === null) {
-      if (pending.takesToken && !storeChanges.canTakeToken(pending, clock.now)) return false;
+      if (pending.takesToken && !storeChanges.canTakeToken(pending, clock.now))
+        return waitForResponse;
       session = sessions.sessionFor(pending, clock.now);
       const state = session?.state(clock.now) ?? "exhausted";
-      if (state === "exhausted") return this.#waitForInternal("register", pending);
-      if (state === "full") return false;
+      if (state === "exhausted") return { kind: "needs-internal", request: "register" };
+      if (state === "full") return waitForResponse;
     }
-    if (!leaderFinder.isConfirmed) return this.#waitForInternal("probe", pending);
+    if (!leaderFinder.isConfirmed) return { kind: "needs-internal", request: "probe" };
     // If commits take seconds, a renewal has no time to wait for the spare session's registration as
     // well as for its own commit.
     if (sessions.mayNeedSpare(clock.now) && (rtt.meanMs ?? 0) >= clientTiming.timeoutMsMin)
@@ -224,45 +266,23 @@ export class Sender {
     pending.body ??= bodyOf(pending, random);
     const bytes = commandBytes(pending);
     if (session !== null && bytes > slowedWrites.smallBytesMax) session.markLarge();
-    return !transport.isLarge(bytes) || this.#admitLargeCommand(pending, batch);
+    return transport.isLarge(bytes) ? this.#admitLargeCommand(pending, batch) : null;
   }
 
-  /**
-   * Decides whether a large command (one that needs several datagrams) can be sent now. If so, the
-   * method adds the command's size to the batch's total and returns true.
-   */
-  #admitLargeCommand(pending: Call, batch: SendBatch): boolean {
+  /** Adds a command that needs several datagrams to the batch's total, if it can be sent now. */
+  #admitLargeCommand(pending: Call, batch: SendBatch): Obstacle | null {
     const { leaderFinder, clock, busyLeader } = this.#options;
-    const bytes = commandBytes(pending);
-    if (bytes > entryLimits.firstLevelBytesMax && !this.#canLeaderDecode(pending)) return false;
     const { target } = leaderFinder;
-    if (!batch.hasSpace(target, pending))
-      // The send window is full. Poll for free space, because stream acknowledgements do not wake
-      // the client.
-      return this.hasPassed(addMs(clock.now, clientTiming.timeoutCheckMsMin));
-    const isSlowed = target.slowdown !== null;
-    if (!this.hasPassed(busyLeader.pace(pending, isSlowed, clock.now))) return false;
-    batch.admit(pending);
-    return true;
-  }
-
-  #canLeaderDecode(pending: Call): boolean {
-    const { leaderFinder, results, transport, clock } = this.#options;
-    const { target } = leaderFinder;
-    const verdict = checkLargeCommand(target, pending);
-    if (verdict === "send") return true;
-    if (verdict !== "ask-status") {
-      results.reject(pending, verdict);
-      return false;
+    if (commandBytes(pending) > entryLimits.firstLevelBytesMax) {
+      const verdict = checkLargeCommand(target, pending);
+      if (verdict === "ask-status") return { kind: "needs-supported-level" };
+      if (verdict !== "send") return { kind: "reject", rejection: verdict };
     }
-    transport.requestMembers(target);
-    return this.hasPassed(addMs(clock.now, clientTiming.timeoutMsMin));
-  }
-
-  /** Always returns false, which `#prepareCommand` passes on to mean "cannot send yet". */
-  #waitForInternal(kind: InternalKind, { deadline }: Call): false {
-    this.#options.internal.start(kind, deadline);
-    return false;
+    if (!batch.hasSpace(target, pending)) return { kind: "needs-space" };
+    const isSlowed = target.slowdown !== null;
+    const obstacle = this.#checkTime(busyLeader.pace(pending, isSlowed, clock.now));
+    if (obstacle === null) batch.admit(pending);
+    return obstacle;
   }
 
   #send(node: Node, pending: Call, batch: SendBatch, after: readonly Link[]): void {
@@ -276,19 +296,16 @@ export class Sender {
     if (pending.attemptCount > 0) this.counters.retries++;
     const timeoutMs = retries.responseTimeoutMs(pending) * batch.jitter;
     const bytes = commandBytes(pending);
-    const sizeMs = (bytes / 1024) * clientTiming.timeoutMsPerKiB;
-    requests.scheduleRetry(pending, addMs(clock.now, timeoutMs + sizeMs));
+    requests.scheduleRetry(pending, addMs(clock.now, timeoutMs));
     nodes.onRequestSent(node, clock.now);
     const { epoch } = leaderFinder;
     const isLarge = transport.isLarge(bytes);
-    const mayArriveTwice = isLarge && !transport.routes.routeTo(node).keepsOrder;
     const attempt = requests.addAttempt(pending, {
       node,
       sentAt: clock.now,
       epoch,
       store: stores.current,
       storeId: stores.current?.id ?? noStore,
-      mayArriveTwice,
       hasPredecessors: after.length > 0,
     });
     if (spec.kind === "node-query") this.#sendNodeQuery(node, attempt, spec.query);
@@ -299,14 +316,8 @@ export class Sender {
       return transport.requestMembers(node);
     }
     const onBehalfOf = verdict === "send-without-user" ? undefined : pending.onBehalfOf;
-    const sequences = after.length > 0 ? this.#sequencesFor(node, after) : undefined;
+    const sequences = after.length > 0 ? after.map(sequenceOf) : undefined;
     batch.add(attempt, { id: attempt.id, body, onBehalfOf, after: sequences }, isLarge);
-  }
-
-  /** An earlier release cannot decode the predecessors, so its writes only travel in order. */
-  #sequencesFor(node: Node, after: readonly Link[]): readonly number[] | undefined {
-    if (!this.#options.transport.routes.routeTo(node).features.checksOrder) return undefined;
-    return after.map((link) => must(requestOf(link).requestId, "a predecessor was sent").sequence);
   }
 
   #sendNodeQuery(
@@ -321,3 +332,6 @@ export class Sender {
     transport.refreshMembers(node, clock.now);
   }
 }
+
+const sequenceOf = (link: Link): number =>
+  must(requestOf(link).requestId, "a predecessor was sent").sequence;

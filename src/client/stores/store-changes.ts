@@ -190,12 +190,12 @@ export class StoreChanges {
    * reply and returns true. Otherwise returns false, which means that the session has simply
    * expired.
    */
-  onSessionUnknown({ pending, mayArriveTwice }: Attempt): boolean {
+  onSessionUnknown({ pending }: Attempt): boolean {
     if (pending.session === null || pending.store?.isReplaced !== true) return false;
     const { core } = this.#options;
     // The new store has applied nothing from this session. The write can only have taken effect if
-    // another attempt, or a duplicate of this attempt, reached the old store.
-    if (hasUnknownOutcome(pending) || mayArriveTwice) core.onReplyLost(pending);
+    // another attempt reached the old store.
+    if (hasUnknownOutcome(pending)) core.onReplyLost(pending);
     else core.restart(pending);
     return true;
   }

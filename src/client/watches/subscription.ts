@@ -251,7 +251,7 @@ export class Subscription implements Progress {
    * Records that part of a large message has arrived, which shows that the node is still
    * responding.
    */
-  onChunk(node: Node, now: Millis): void {
+  #onProgress(node: Node, now: Millis): void {
     if (!this.#isOwn(node)) return;
     this.#connection.lastResponseAt = now;
     this.servedAt = now;
@@ -341,7 +341,7 @@ export class Subscription implements Progress {
       (route.mayBeReceiving("watch-events") || route.mayBeReceiving("watch-part")) &&
       route.receivedAt > (lastResponseAt ?? connectedAt)
     )
-      this.onChunk(node, route.receivedAt);
+      this.#onProgress(node, route.receivedAt);
   }
 
   sendIfDue(now: Millis): void {
@@ -393,7 +393,7 @@ export class Subscription implements Progress {
     this.#noteResponder(node);
     if (!this.#isOwn(node)) return;
     const connection = this.#connection;
-    this.onChunk(node, now);
+    this.#onProgress(node, now);
     this.#nextRequestAt = now;
     if (position === 0) connection.parts = { revision, next: 0, events: [] };
     const { parts } = connection;

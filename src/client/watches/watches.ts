@@ -145,8 +145,6 @@ export class Watches {
       this.#running(message.part.batch.id)?.onPart(node, message.part, now);
     else if (message.kind === "watch-end")
       this.#running(message.end.id)?.onEnd(node, message.end, now);
-    else if (message.kind === "chunk")
-      for (const subscription of this.#subscriptions.values()) subscription.onChunk(node, now);
     else if (message.kind === "node-response")
       for (const subscription of this.#subscriptions.values())
         subscription.onStatus(node, message, now);

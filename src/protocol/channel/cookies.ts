@@ -3,13 +3,9 @@
  * nonce. It lets the responder stay stateless until the initiator returns the cookie, which proves
  * that its address is not spoofed.
  *
- * A cookie also protects against downgrades, like the marker in a TLS 1.3 server's random value
- * (RFC 8446, section 4.1.3). A responder that supports Noise ends every cookie with a fixed marker,
- * whatever the hello contains. Older initiators treat the cookie as opaque. Newer initiators use
- * the legacy handshake only if the marker is missing. The challenge's MAC covers both the cookie
- * and the initiator's fresh nonce. An attacker without the key can therefore neither remove the
- * marker nor substitute a challenge from the time before an upgrade. Neither side has to remember
- * anything about the other, so a node can be rolled back.
+ * Every cookie ends with a fixed marker, which announces the Noise handshake. Without it, an
+ * initiator of release 0.11.0 would fall back to a handshake without forward secrecy. The challenge's
+ * MAC covers the cookie, so an attacker without the key cannot remove the marker.
  */
 
 import { type Address, formatAddress } from "../../base/address.ts";
@@ -29,13 +25,11 @@ export const announcesNoise = (cookie: Uint8Array): boolean =>
 
 export class Cookies {
   readonly #newKey: () => Uint8Array;
-  readonly #supportsNoise: boolean;
   #keys: readonly [current: Uint8Array, previous: Uint8Array] | null = null;
   #keysAt: Millis = distantPast;
 
-  constructor(options: { readonly newKey: () => Uint8Array; readonly supportsNoise: boolean }) {
-    this.#newKey = options.newKey;
-    this.#supportsNoise = options.supportsNoise;
+  constructor(newKey: () => Uint8Array) {
+    this.#newKey = newKey;
   }
 
   issue(now: Millis, from: Address, nonce: Uint8Array): Uint8Array {
@@ -56,7 +50,7 @@ export class Cookies {
 
   #compute(key: Uint8Array, from: Address, nonce: Uint8Array): Uint8Array {
     const cookie = computeMac(key, nonce, encodeUtf8(formatAddress(from)));
-    if (this.#supportsNoise) cookie.set(noiseMarker, markerAt);
+    cookie.set(noiseMarker, markerAt);
     return cookie;
   }
 

@@ -1,29 +1,19 @@
 /**
  * The first round trip of a handshake, and the fields that its later messages share. The handshake
- * then continues with noise-handshake.ts or, with an older release, with legacy-handshake.ts.
+ * then continues with noise-handshake.ts.
  *
  * Each message starts with the magic and version from datagram.ts and a u8 code, followed by the
  * fields below. A bare number is a length in bytes.
  *
  *    f0 hello      u8 role, 16 nonce, u32 IDs of up to two keys (0 if unused), u8 features,
  *                  32 ticket or zeros, zero padding up to 68 bytes
- *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation,
+ *    f5 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation,
  *                  16 MAC over all preceding bytes
- *    f5            Like f1. Used if the hello announced streams and the responder supports them.
  *    f3 accepted   an ordinary datagram on the channel, with an empty body
  *    f4 unknown    u48 channel ID
  *
- * The feature bits are:
- *
- * - Bit 0 announces support for streams. A release without streams sends 0 and ignores the field.
- * - Bit 1 announces the ticket of a named key (named-keys.ts). The role is then "reader", so that a
- *   release without named keys still answers and the client can report that they are unsupported.
- * - Bit 2, in a client's `confirm` or `open`, announces that the client can decode key timestamps
- *   (`PeerFeatures.knowsTimes`).
- * - Bit 3, in a `respond`, announces that the responder can repeat the key exchange
- *   (re-exchange.ts).
- * - Bit 4, in a `respond`, announces that the responder checks the order of writes
- *   (`PeerFeatures.checksOrder`).
+ * Bit 1 of the features announces the ticket of a named key (named-keys.ts). The role is then
+ * "reader". The other bits are constants (`fixedFeatures`).
  */
 
 import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../../base/bytes.ts";
@@ -52,12 +42,9 @@ import { cookieBytes } from "./cookies.ts";
 
 export const codes = {
   hello: 0xf0,
-  challenge: 0xf1,
-  open: 0xf2,
   accepted: 0xf3,
   unknown: 0xf4,
-  challengeWithStream: 0xf5,
-  openNamed: 0xf8,
+  challenge: 0xf5,
   initiate: 0xf9,
   respond: 0xfa,
   confirm: 0xfb,
@@ -66,7 +53,26 @@ export const codes = {
   exchangeResponse: 0xfe,
 } as const;
 
-export const featureBits = { stream: 1, namedKey: 2, times: 4, reExchange: 8, order: 16 } as const;
+/**
+ * The codes of an earlier handshake, which had no forward secrecy. They only serve to recognize a
+ * process that is too old.
+ */
+export const retiredCodes = { challenge: 0xf1, open: 0xf2, openNamed: 0xf8 } as const;
+
+export const namedKeyBit = 2;
+
+const featureBits = { streams: 1, keyTimes: 4, reExchange: 8, writeOrder: 16 } as const;
+
+/**
+ * The features that each message announces. This release does not read them, but release 0.11.0 uses
+ * a feature only if the other process has announced it.
+ */
+export const fixedFeatures = {
+  hello: featureBits.streams,
+  respond: featureBits.streams | featureBits.reExchange | featureBits.writeOrder,
+  nodeConfirm: featureBits.streams,
+  clientConfirm: featureBits.streams | featureBits.keyTimes,
+} as const;
 
 /** The role that a handshake names if the initiator uses a named key. */
 export const roleOfNamedKeys: Role = "reader";
@@ -117,17 +123,16 @@ export function encodeHello(hello: {
   readonly role: Role;
   readonly nonce: Uint8Array;
   readonly keys: readonly RoleKey[];
-  readonly hasStream: boolean;
 }): Uint8Array {
   const bytes = handshakeMessage(codes.hello, helloBytes);
   bytes[handshakeAt] = roles.indexOf(hello.role);
   bytes.set(hello.nonce, handshakeAt + 1);
   const keys = hello.keys.slice(0, acceptedSecretsMax);
   for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
-  if (hello.hasStream) bytes[helloFeaturesAt] = featureBits.stream;
+  bytes[helloFeaturesAt] = fixedFeatures.hello;
   const keyInfo = keys[0]?.keyInfo;
   if (keyInfo !== undefined) {
-    bytes[helloFeaturesAt]! |= featureBits.namedKey;
+    bytes[helloFeaturesAt]! |= namedKeyBit;
     bytes.set(ticketOf(keyInfo), helloTicketAt);
   }
   return bytes;
@@ -136,18 +141,16 @@ export function encodeHello(hello: {
 export type Hello = Credential & {
   readonly nonce: Uint8Array;
   readonly keyIds: readonly number[];
-  readonly hasStream: boolean;
 };
 
 export function decodeHello(bytes: Uint8Array): Hello {
   const features = bytes[helloFeaturesAt]!;
-  const hasTicket = (features & featureBits.namedKey) !== 0;
+  const hasTicket = (features & namedKeyBit) !== 0;
   return {
     role: roles[bytes[handshakeAt]!],
     ticket: hasTicket ? bytes.subarray(helloTicketAt, helloTicketAt + ticketBytes) : null,
     nonce: bytes.subarray(handshakeAt + 1, keyIdsAt),
     keyIds: [readU32(bytes, keyIdsAt), readU32(bytes, keyIdsAt + 4)],
-    hasStream: (features & featureBits.stream) !== 0,
   };
 }
 
@@ -155,12 +158,10 @@ export type Challenge = {
   readonly nonce: Uint8Array;
   readonly cookie: Uint8Array;
   readonly responder: Endpoint;
-  readonly hasStream: boolean;
 };
 
 export function encodeChallenge(key: RoleKey, challenge: Challenge): Uint8Array {
-  const code = challenge.hasStream ? codes.challengeWithStream : codes.challenge;
-  const bytes = handshakeMessage(code, challengeBytes);
+  const bytes = handshakeMessage(codes.challenge, challengeBytes);
   bytes.set(challenge.nonce, handshakeAt);
   bytes.set(challenge.cookie, challengeCookieAt);
   writeEndpoint(bytes, challengeEndpointAt, challenge.responder);
@@ -176,7 +177,6 @@ export const decodeChallenge = (bytes: Uint8Array): Challenge => ({
     node: readU16(bytes, challengeEndpointAt + 6) as NodeId | 0,
     incarnation: readU48(bytes, challengeEndpointAt + 8),
   },
-  hasStream: bytes[3] === codes.challengeWithStream,
 });
 
 export function encodeUnknown(channelId: number): Uint8Array {
@@ -195,18 +195,8 @@ export function writeEndpoint(bytes: Uint8Array, at: number, endpoint: Endpoint)
 export type Introduction = {
   readonly node: NodeId | 0;
   readonly incarnation: number;
-  readonly hasStream: boolean;
-  readonly knowsTimes: boolean;
   readonly keyInfo: KeyInfo | null;
 };
-
-export const encodeFeatures = ({ hasStream, knowsTimes }: Introduction): number =>
-  (hasStream ? featureBits.stream : 0) | (knowsTimes ? featureBits.times : 0);
-
-export const decodeFeatures = (bits: number): Pick<Introduction, "hasStream" | "knowsTimes"> => ({
-  hasStream: (bits & featureBits.stream) !== 0,
-  knowsTimes: (bits & featureBits.times) !== 0,
-});
 
 const keyInfoNameAt = 3;
 const keyInfoChildAt = keyInfoNameAt + namedKeyLimits.nameBytesMax;

@@ -13,19 +13,17 @@ export const dropReasons = [
   "repeated",
   "wrong-tag",
   "wrong-key",
-  "no-named-keys",
   "wrong-cookie",
   "wrong-cluster",
   "wrong-sender",
   "wrong-receiver",
   "late-challenge",
-  "legacy-handshake",
+  "old-release",
   "too-many-channels",
   "too-many-from-source",
   "unsent-no-channel",
   "unsent-other-cluster",
   "unsent-other-key",
-  "unsent-no-stream",
   "unsent-stream-full",
   "stream-failed",
 ] as const;
@@ -49,11 +47,12 @@ export const channelLimits = {
    */
   halfOpenMax: 8192,
   /**
-   * Maximum number of datagrams queued per destination while a handshake is in progress. On
-   * overflow, the oldest is dropped.
+   * Maximum number and total size of the messages queued per destination while a handshake is in
+   * progress. On overflow, the oldest is dropped.
    */
   waitingMax: 32,
-  /** A datagram that has waited this long for one step of a handshake is dropped. */
+  waitingBytesMax: 8 << 20,
+  /** A message that has waited this long for one step of a handshake is dropped. */
   waitingMsMax: 1000,
   /**
    * Minimum time before an unanswered `hello` or `initiate` is resent. The resend is triggered by
@@ -61,13 +60,12 @@ export const channelLimits = {
    */
   helloMs: 100,
   /**
-   * If the responder has not answered an `initiate`, a `confirm` or an `open` within this time, the
+   * If the responder has not answered an `initiate` or a `confirm` within this time, the
    * handshake starts over.
    */
   openMs: 500,
   /**
-   * Lifetime of the nonce in a `hello`. It limits how long an attacker can hold back a challenge,
-   * for example until its sender has been upgraded.
+   * Lifetime of the nonce in a `hello`. It limits how long an attacker can hold back a challenge.
    */
   nonceMs: 10_000,
   /** Rotation interval for the cookie key. The previous key stays valid for one more interval. */
@@ -92,8 +90,8 @@ export const channelLimits = {
   wrongTagsMax: 3,
   /**
    * Maximum number of datagrams in one direction between two key exchanges, because datagram
-   * numbers must never repeat. The next exchange starts halfway at the latest. A channel to a
-   * release that cannot repeat the exchange is closed at this limit.
+   * numbers must never repeat. The next exchange starts halfway at the latest. If it has not
+   * finished at this limit, the channel is closed.
    */
   datagramsMax: 2 ** 32 - 1,
 } as const;

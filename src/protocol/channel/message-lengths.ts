@@ -1,7 +1,6 @@
-/** The lengths of the messages of both handshakes. Each message has a fixed length. */
+/** The lengths of the handshake's messages. Each message has a fixed length. */
 
-import { challengeBytes, codes, helloBytes, unknownBytes } from "./handshake.ts";
-import { openBytes, openNamedBytes } from "./legacy-handshake.ts";
+import { challengeBytes, codes, helloBytes, retiredCodes, unknownBytes } from "./handshake.ts";
 import { confirmBytes, confirmNamedBytes, initiateBytes, respondBytes } from "./noise-handshake.ts";
 
 /**
@@ -13,12 +12,10 @@ export const handshakeBytesOf = (code: number): number | undefined => lengthsByC
 const lengthsByCode: ReadonlyMap<number, number> = new Map([
   [codes.hello, helloBytes],
   [codes.challenge, challengeBytes],
-  [codes.challengeWithStream, challengeBytes],
+  [retiredCodes.challenge, challengeBytes],
   [codes.initiate, initiateBytes],
   [codes.respond, respondBytes],
   [codes.confirm, confirmBytes],
   [codes.confirmNamed, confirmNamedBytes],
-  [codes.open, openBytes],
-  [codes.openNamed, openNamedBytes],
   [codes.unknown, unknownBytes],
 ]);

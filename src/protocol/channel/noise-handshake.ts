@@ -39,17 +39,16 @@ import {
   type Challenge,
   type Credential,
   codes,
-  decodeFeatures,
   decodeKeyInfo,
-  encodeFeatures,
   encodeKeyInfo,
   endpointBytes,
-  featureBits,
+  fixedFeatures,
   handshakeAt,
   handshakeMessage,
   hasValidMac,
   type Introduction,
   keyInfoBytes,
+  namedKeyBit,
   nonceBytes,
   writeEndpoint,
 } from "./handshake.ts";
@@ -93,19 +92,11 @@ export function reExchangeSecretsOf(key: RoleKey, channelId: number): NoiseSecre
 const preSharedKeyOf = (key: RoleKey): Uint8Array =>
   deriveSubkey(key.bytes, encodeUtf8("rusty-boat noise key, version 1"));
 
-type ResponderFeatures = {
-  readonly hasStream: boolean;
-  readonly hasReExchange: boolean;
-  readonly checksOrder: boolean;
-};
-
 export type Initiation = {
   /** The `initiate` message. */
   readonly bytes: Uint8Array;
   /** Reads a `respond` message. Returns null if the message is not authentic. */
-  readonly finish: (
-    respond: Uint8Array,
-  ) => ({ readonly session: NoiseSession } & ResponderFeatures) | null;
+  readonly finish: (respond: Uint8Array) => NoiseSession | null;
 };
 
 /** Answers a challenge with an `initiate` message. */
@@ -119,7 +110,7 @@ export function writeInitiate(
   bytes.set(nonce, nonceAt);
   bytes.set(cookie, cookieAt);
   if (key.keyInfo !== undefined) {
-    bytes[handshakeAt + 1] = featureBits.namedKey;
+    bytes[handshakeAt + 1] = namedKeyBit;
     bytes.set(ticketOf(key.keyInfo), ticketAt);
   }
   const noise = initiateNoise(secretsOf(key, responder, bytes), ephemeral, emptyBytes);
@@ -128,16 +119,7 @@ export function writeInitiate(
     bytes,
     finish(respond) {
       if (!hasValidMac(key, respond)) return null;
-      const finished = noise.finish(respond.subarray(secondMessageAt, -macBytes));
-      if (finished === null) return null;
-      const bits = finished.payload[0]!;
-      const hasReExchange = (bits & featureBits.reExchange) !== 0;
-      return {
-        session: finished.session,
-        hasStream: decodeFeatures(bits).hasStream,
-        hasReExchange,
-        checksOrder: (bits & featureBits.order) !== 0,
-      };
+      return noise.finish(respond.subarray(secondMessageAt, -macBytes))?.session ?? null;
     },
   };
 }
@@ -146,7 +128,7 @@ export function writeInitiate(
 export function decodeInitiate(
   bytes: Uint8Array,
 ): Credential & Pick<Challenge, "nonce" | "cookie"> {
-  const hasTicket = (bytes[handshakeAt + 1]! & featureBits.namedKey) !== 0;
+  const hasTicket = (bytes[handshakeAt + 1]! & namedKeyBit) !== 0;
   return {
     role: roles[bytes[handshakeAt]!],
     ticket: hasTicket ? bytes.slice(ticketAt, firstMessageAt) : null,
@@ -161,20 +143,13 @@ export function decodeInitiate(
  */
 export function writeRespond(
   initiate: Uint8Array,
-  responder: { readonly me: Endpoint; readonly key: RoleKey } & ResponderFeatures,
+  responder: { readonly me: Endpoint; readonly key: RoleKey },
   newEphemeralKey: () => EphemeralKey,
 ): { readonly bytes: Uint8Array; readonly session: NoiseSession } | null {
-  const { me, key, hasStream, hasReExchange, checksOrder } = responder;
+  const { me, key } = responder;
   const noise = respondToNoise(secretsOf(key, me, initiate), initiate.subarray(firstMessageAt));
   if (noise === null) return null;
-  const finished = noise.finish(
-    newEphemeralKey(),
-    Uint8Array.of(
-      (hasStream ? featureBits.stream : 0) |
-        (hasReExchange ? featureBits.reExchange : 0) |
-        (checksOrder ? featureBits.order : 0),
-    ),
-  );
+  const finished = noise.finish(newEphemeralKey(), Uint8Array.of(fixedFeatures.respond));
   if (finished === null) return null;
   const bytes = handshakeMessage(codes.respond, respondBytes);
   writeU48(bytes, handshakeAt, channelIdOf(initiate.subarray(cookieAt)));
@@ -188,7 +163,7 @@ export function encodeConfirm(introduction: Introduction): {
   readonly body: Uint8Array;
 } {
   const body = new Uint8Array(keyInfoAt);
-  body[0] = encodeFeatures(introduction);
+  body[0] = introduction.node === 0 ? fixedFeatures.clientConfirm : fixedFeatures.nodeConfirm;
   writeU16(body, 1, introduction.node);
   writeU48(body, 3, introduction.incarnation);
   const { keyInfo } = introduction;
@@ -206,5 +181,5 @@ export function decodeConfirm(body: Uint8Array, ticket: Uint8Array | null): Intr
   const keyInfo = ticket === null ? null : decodeKeyInfo(body.subarray(keyInfoAt), ticket);
   if (ticket !== null && keyInfo === null) return null;
   const node = readU16(body, 1) as NodeId | 0;
-  return { node, incarnation: readU48(body, 3), keyInfo, ...decodeFeatures(body[0]!) };
+  return { node, incarnation: readU48(body, 3), keyInfo };
 }

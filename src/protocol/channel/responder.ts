@@ -16,10 +16,9 @@ import type { Address } from "../../base/address.ts";
 import { toHex } from "../../base/bytes.ts";
 import type { Millis } from "../../base/ids.ts";
 import { readU48 } from "../../base/little-endian.ts";
-import { datagramLimits } from "../datagram.ts";
+import { datagramLimits, nonceIn } from "../datagram.ts";
 import type { Role, RoleKey } from "../encryption.ts";
 import { keyOfTicket } from "../named-keys.ts";
-import { basicFeatures } from "../peer-features.ts";
 import { ChannelCipher } from "./cipher.ts";
 import { Cookies } from "./cookies.ts";
 import {
@@ -31,10 +30,9 @@ import {
   roleOfNamedKeys,
 } from "./handshake.ts";
 import type { HandshakeHost } from "./host.ts";
-import { decodeOpen, deriveLegacyKeys, verifyOpen } from "./legacy-handshake.ts";
 import { channelLimits, type DropReason } from "./limits.ts";
 import { channelIdOf, decodeConfirm, decodeInitiate, writeRespond } from "./noise-handshake.ts";
-import type { Channel, NewChannel } from "./table.ts";
+import type { NewChannel } from "./table.ts";
 
 /** A channel whose initiator has proved which key it holds. */
 type Authenticated = Pick<NewChannel, "id" | "roleKey" | "cipher"> & {
@@ -42,7 +40,7 @@ type Authenticated = Pick<NewChannel, "id" | "roleKey" | "cipher"> & {
   readonly ticket: Uint8Array | null;
 };
 
-/** A Noise channel that is waiting for its `confirm`. */
+/** A channel that is waiting for its `confirm`. */
 type HalfOpen = Authenticated & { readonly respond: Uint8Array; readonly createdAt: Millis };
 
 /** An `initiate` message with a valid cookie. */
@@ -71,12 +69,11 @@ export class Responder {
 
   constructor(host: HandshakeHost) {
     this.#host = host;
-    const { randomBytes, supportsNoise } = host;
-    this.#cookies = new Cookies({ newKey: () => randomBytes(32), supportsNoise });
+    this.#cookies = new Cookies(() => host.randomBytes(32));
   }
 
   onHello(now: Millis, from: Address, bytes: Uint8Array): DropReason | null {
-    const { me, supportsStreams } = this.#host;
+    const { me } = this.#host;
     const hello = decodeHello(bytes);
     const known = this.#candidateKeys(hello).map(({ key }) => key);
     // If the two sides have no key in common, authenticate the answer with any of our keys. The
@@ -87,7 +84,6 @@ export class Responder {
       nonce: hello.nonce,
       cookie: this.#cookies.issue(now, from, hello.nonce),
       responder: me,
-      hasStream: supportsStreams && hello.hasStream,
     });
     this.#host.send({ to: from, bytes: answer, isForUnauthenticated: true });
     return null;
@@ -141,14 +137,12 @@ export class Responder {
   }
 
   #exchangeKeys(now: Millis, { from, bytes, ...claimed }: Initiate): DropReason | null {
-    const { me, newEphemeralKey, checksOrder } = this.#host;
-    const { supportsStreams: hasStream, supportsReExchange: hasReExchange } = this.#host;
+    const { me, newEphemeralKey } = this.#host;
     for (const { key, roleKey } of this.#candidateKeys(claimed)) {
-      const responder = { me, key, hasStream, hasReExchange, checksOrder };
-      const answer = writeRespond(bytes, responder, newEphemeralKey);
+      const answer = writeRespond(bytes, { me, key }, newEphemeralKey);
       if (answer === null) continue;
       const { toInitiator: send, toResponder: receive } = answer.session;
-      const cipher = new ChannelCipher("noise", { send, receive }, now);
+      const cipher = new ChannelCipher({ send, receive }, now);
       const halfOpen = { ...claimed, roleKey, cipher, respond: answer.bytes, createdAt: now };
       if (this.#halfOpen.size >= channelLimits.halfOpenMax)
         this.#halfOpen.delete(this.#halfOpen.keys().next().value!);
@@ -165,36 +159,16 @@ export class Responder {
     const halfOpen = this.#halfOpen.get(readU48(bytes, handshakeAt));
     if (halfOpen === undefined) return "unknown-channel";
     const { cipher, role, ticket } = halfOpen;
-    const body = cipher.unseal(now, cipher.nonceOf(bytes, 0), bytes, datagramLimits.headerBytes);
+    const body = cipher.unseal(now, nonceIn(bytes), bytes, datagramLimits.headerBytes);
     if (body === null) return "wrong-tag";
     const introduction = decodeConfirm(body, ticket);
     if (introduction === null) return "wrong-key";
     if (!this.#mayHaveRole(introduction, role)) return "wrong-sender";
-    const channel = this.#add(now, this.#describe(halfOpen, introduction, from));
-    if (typeof channel === "string") return channel;
+    const { table } = this.#host;
+    if (role !== "peer" && !table.makeRoom(now)) return "too-many-channels";
+    table.add(now, this.#describe(halfOpen, introduction, from));
     this.#halfOpen.delete(halfOpen.id);
     return null;
-  }
-
-  /** Handles a legacy `open`. Returns its channel, which may have been in the table already. */
-  onOpen(now: Millis, from: Address, bytes: Uint8Array): Channel | DropReason {
-    const { me, table, admitLegacy } = this.#host;
-    const open = decodeOpen(bytes);
-    const { role, ticket } = open;
-    if (me.node === 0 || role === undefined) return "wrong-receiver";
-    if (!this.#mayHaveRole(open, role)) return "wrong-sender";
-    if (!this.#cookies.isValid(now, from, open)) return "wrong-cookie";
-    for (const { key, roleKey } of this.#candidateKeys(open)) {
-      const keys = deriveLegacyKeys(key, { ...open, responder: me }, open);
-      const introduction = verifyOpen(keys, bytes);
-      if (introduction === null) continue;
-      const { id, toInitiator: send, toResponder: receive } = keys;
-      const cipher = new ChannelCipher("legacy", { send, receive }, now);
-      const channel = this.#describe({ id, role, ticket, roleKey, cipher }, introduction, from);
-      if (!admitLegacy(channel)) return "legacy-handshake";
-      return table.get(id) ?? this.#add(now, channel);
-    }
-    return "wrong-key";
   }
 
   /** Discards the half-open channels whose cookie has expired or whose role key was retired. */
@@ -215,7 +189,7 @@ export class Responder {
 
   #describe(
     { id, role, ticket, roleKey, cipher }: Authenticated,
-    { node, incarnation, keyInfo, hasStream, knowsTimes }: Introduction,
+    { node, incarnation, keyInfo }: Introduction,
     address: Address,
   ): NewChannel {
     const initiator = { cluster: this.#host.me.cluster, node, incarnation };
@@ -225,21 +199,11 @@ export class Responder {
       roleKey,
       holder: role === "peer" ? null : ticket === null ? role : toHex(ticket),
       cipher,
-      exchange: {
-        kind: this.#host.supportsReExchange && cipher.handshake === "noise" ? "listening" : "never",
-      },
+      exchange: { kind: "listening" },
       opening: null,
       address,
       alias: null,
-      hasStream: hasStream && this.#host.supportsStreams,
-      features: { ...basicFeatures, knowsTimes },
     };
-  }
-
-  #add(now: Millis, channel: NewChannel): Channel | DropReason {
-    const { table } = this.#host;
-    if (channel.remote.role !== "peer" && !table.makeRoom(now)) return "too-many-channels";
-    return table.add(now, channel);
   }
 
   /**

@@ -8,27 +8,24 @@ import { AddressMap } from "../../base/address-map.ts";
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, type NodeId } from "../../base/ids.ts";
 import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
-import type { DatagramToSend, Sender } from "../datagram.ts";
+import type { Sender } from "../datagram.ts";
 import type { RoleKey } from "../encryption.ts";
-import type { PeerFeatures } from "../peer-features.ts";
-import type { Route } from "../stream/status.ts";
 import type { Stream } from "../stream/streams.ts";
 import type { ChannelCipher } from "./cipher.ts";
 import { ChannelKeys } from "./keys.ts";
 import { channelLimits } from "./limits.ts";
 import type { NoiseInitiator } from "./noise.ts";
+import { WaitingMessages } from "./waiting-messages.ts";
 
-/** The message that opens a channel: a complete legacy `open`, or the body of a `confirm`. */
-export type Opening =
-  | { readonly kind: "open"; readonly bytes: Uint8Array }
-  | { readonly kind: "confirm"; readonly code: number; readonly body: Uint8Array };
+/** The `confirm` message that opens a channel, before it is encrypted. */
+export type Opening = { readonly code: number; readonly body: Uint8Array };
 
 /**
  * The state of a channel's next key exchange (re-exchange.ts). The initiator alternates between
  * "scheduled" and "requested", and the responder between "listening" and "responded".
  */
 export type ExchangeState =
-  /** The channel is closed, or one of its processes cannot repeat the exchange. */
+  /** The channel is closed. */
   | { readonly kind: "never" }
   | { readonly kind: "scheduled"; readonly dueAt: Millis }
   /** The request is sent again after `dueAt`. */
@@ -75,8 +72,6 @@ export type NewChannel = {
    * challenge came from.
    */
   readonly alias: { readonly source: Address; readonly asked: Address } | null;
-  readonly hasStream: boolean;
-  readonly features: PeerFeatures;
 };
 
 export type Channel = Omit<NewChannel, "id" | "cipher"> & {
@@ -92,8 +87,6 @@ export type Channel = Omit<NewChannel, "id" | "cipher"> & {
   usedAt: Millis;
   /** The `Link` entry for the address from which this channel's most recent datagram arrived. */
   link: Link | null;
-  /** A placeholder route that is reported while `stream` is null. Created on demand. */
-  idleRoute: Route | null;
   /** The channel's stream. Null until its first use. */
   stream: Stream<Channel> | null;
   /**
@@ -112,8 +105,7 @@ export type Link = {
    */
   readonly receiver: NodeId | 0;
   channel: Channel | null;
-  /** The datagrams to send once the handshake is complete. */
-  waiting: { readonly datagram: DatagramToSend; readonly since: Millis }[];
+  readonly waiting: WaitingMessages;
 };
 
 type TableOptions = {
@@ -160,14 +152,11 @@ export class ChannelTable {
       opening: parts.opening,
       address: parts.address,
       alias: parts.alias,
-      hasStream: parts.hasStream,
-      features: parts.features,
       order: keys.order,
       openedAt: now,
       usedAt: now,
       link: null,
       source: null,
-      idleRoute: null,
       stream: null,
       isClosed: false,
     };
@@ -214,8 +203,7 @@ export class ChannelTable {
    * is space for a new channel.
    *
    * A channel is never evicted while its handshake cookie may still be valid. If it were, a
-   * replayed `open` could recreate the channel with the same keys and an empty `ReplayWindow`. The
-   * channel would then accept recorded datagrams a second time.
+   * replayed `initiate` could claim the channel's ID again.
    */
   makeRoom(now: Millis): boolean {
     if (this.#channels.size < this.#options.channelsMax) return true;
@@ -239,16 +227,6 @@ export class ChannelTable {
     return { limit: "channels", used: busy.length, max: this.#options.channelsMax, findTop };
   }
 
-  /** Returns the channels of the clients that have used the legacy handshake since `since`. */
-  legacyClients(since: Millis): readonly Channel[] {
-    return [...this.#channels.values()].filter(
-      (channel) =>
-        channel.keys.cipher.handshake === "legacy" &&
-        channel.usedAt >= since &&
-        this.isClient(channel),
-    );
-  }
-
   /** Returns true if this process is a server and the other end of the channel is a client. */
   isClient({ remote }: Channel): boolean {
     return this.#options.isServer && remote.role !== "peer";
@@ -258,7 +236,7 @@ export class ChannelTable {
   linkTo(to: Address, receiver: NodeId | 0): Link {
     const known = this.links.get(to, receiver);
     if (known !== undefined) return known;
-    const link: Link = { to, receiver, channel: null, waiting: [] };
+    const link: Link = { to, receiver, channel: null, waiting: new WaitingMessages() };
     this.links.set(to, receiver, link);
     return link;
   }

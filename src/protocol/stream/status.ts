@@ -6,29 +6,14 @@
 import type { Address } from "../../base/address.ts";
 import { distantPast, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
 import type { DatagramKind } from "../datagram.ts";
-import { basicFeatures, type PeerFeatures } from "../peer-features.ts";
 import { streamLimits } from "./packets.ts";
 
 export type Route = {
-  readonly features: PeerFeatures;
-  /**
-   * Whether messages arrive in order. On a route that does not preserve order, a message larger
-   * than `wholeBytesMax` may also be delivered twice.
-   */
-  readonly keepsOrder: boolean;
-  /** Size of the largest message that the other process accepts. */
-  readonly messageBytesMax: number;
-  /**
-   * Size of the largest message that can be sent whole. Larger ones are split into chunks, which is
-   * slow.
-   */
-  readonly wholeBytesMax: number;
   /** The maximum number of undelivered bytes that a sender should have outstanding. */
   readonly windowBytes: number;
   /**
    * The number of bytes that have not been delivered yet. `unsentBytes` counts the undelivered
-   * bytes that have not even been sent. This field and the fields below cover only the stream, not
-   * chunked transfers.
+   * bytes that have not even been sent.
    */
   readonly pendingBytes: number;
   readonly unsentBytes: number;
@@ -37,6 +22,11 @@ export type Route = {
    * delivered.
    */
   readonly pendingSince: Millis;
+  /**
+   * Since when the stream has waited for an acknowledgement without getting any, or `noDeadline` if
+   * it has nothing to deliver.
+   */
+  readonly unacknowledgedSince: Millis;
   /**
    * When the other process last acknowledged new bytes. `receivedAt` is when new bytes last arrived
    * from it.
@@ -62,22 +52,16 @@ export type Route = {
   cancelUnsent(): void;
 };
 
-/**
- * Returns the `Route` for the stream to a destination. Returns "first-release" if the destination
- * does not support streams, or null if there is no open channel to it.
- */
-export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-release" | null;
+/** Returns the `Route` to a destination, whether or not a channel to it is open. */
+export type StreamTo = (to: Address, receiver: NodeId | 0) => Route;
 
 /** Returns the route state of a stream that has not been used yet. */
 export const idleRoute = (windowBytes: number): Route => ({
-  features: basicFeatures,
-  keepsOrder: true,
-  messageBytesMax: streamLimits.messageBytesMax,
-  wholeBytesMax: streamLimits.messageBytesMax,
   windowBytes,
   pendingBytes: 0,
   unsentBytes: 0,
   pendingSince: noDeadline,
+  unacknowledgedSince: noDeadline,
   acknowledgedAt: distantPast,
   receivedAt: distantPast,
   timeoutMs: 0,
@@ -85,6 +69,16 @@ export const idleRoute = (windowBytes: number): Route => ({
   mayBeReceiving: () => false,
   cancelUnsent: () => {},
 });
+
+/**
+ * The initial route state of peer and client streams, before their first use. The send window is
+ * only half of `pendingBytesMax`. The other half is headroom, because the last message sent may
+ * overshoot the window, and some messages ignore the window altogether.
+ */
+export const unusedStreams = {
+  peer: idleRoute(streamLimits.pendingBytesMax.peer / 2),
+  client: idleRoute(streamLimits.pendingBytesMax.client / 2),
+} as const;
 
 export const smallBatchBytes = 16 << 10;
 

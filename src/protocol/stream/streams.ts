@@ -6,12 +6,11 @@
 
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
 import { codeOfKind, type DatagramKind, type DatagramToSend } from "../datagram.ts";
-import { basicFeatures, type PeerFeatures } from "../peer-features.ts";
 import { decodeAck, encodeAck, readPacketHeader, streamLimits } from "./packets.ts";
 import type { DatagramSizes } from "./path-mtu.ts";
 import { type OnMessage, StreamReceiver } from "./receiver.ts";
 import { StreamSender } from "./sender.ts";
-import { idleRoute, type Route, smallBatchBytes } from "./status.ts";
+import { type Route, smallBatchBytes, unusedStreams } from "./status.ts";
 
 export const streamBudgets = {
   /**
@@ -53,21 +52,7 @@ export type StreamHost<Channel> = {
   readonly onFailed: (channel: Channel) => void;
 };
 
-/**
- * The initial route state of peer and client streams, before their first use. The send window is
- * only half of `pendingBytesMax`. The other half is headroom, because the last message sent may
- * overshoot the window, and some messages ignore the window altogether.
- */
-export const unusedStreams = {
-  peer: idleRoute(streamLimits.pendingBytesMax.peer / 2),
-  client: idleRoute(streamLimits.pendingBytesMax.client / 2),
-} as const;
-
 export class Stream<Channel> implements Route {
-  features: PeerFeatures = basicFeatures;
-  readonly keepsOrder = true;
-  readonly messageBytesMax = streamLimits.messageBytesMax;
-  readonly wholeBytesMax = streamLimits.messageBytesMax;
   readonly windowBytes: number;
   readonly channel: Channel;
   readonly group: "peer" | "client";
@@ -94,6 +79,10 @@ export class Stream<Channel> implements Route {
 
   get pendingSince(): Millis {
     return this.sender.pendingSince;
+  }
+
+  get unacknowledgedSince(): Millis {
+    return this.sender.waitingSince;
   }
 
   get acknowledgedAt(): Millis {

@@ -23,7 +23,6 @@ import {
   noTerm,
 } from "../../base/ids.ts";
 import type { NodeEvent } from "../../base/node-event.ts";
-import type { Random } from "../../base/random.ts";
 import { latestLevel } from "../../machine/feature-level.ts";
 import type { Restore } from "../../machine/state-machine.ts";
 import type {
@@ -130,10 +129,9 @@ export class RepairingReplica {
     readonly definition: Pick<MachineDefinition, "codec" | "restore">;
     readonly salvage: SalvagedJournal;
     readonly openError: OperatorError;
-    readonly random: Random;
     readonly now: Millis;
   }) {
-    const { settings, salvage, openError, random, now } = options;
+    const { settings, salvage, openError, now } = options;
     this.#settings = settings;
     this.#restore = options.definition.restore;
     this.#salvage = salvage;
@@ -149,7 +147,6 @@ export class RepairingReplica {
       incarnations: this.#peers,
       configuration: salvage.state.configuration,
       servesClients: false,
-      random,
       counters: this.counters,
       report: (event) => this.#events.push(event),
     });
@@ -217,7 +214,7 @@ export class RepairingReplica {
       case "transfer-leadership":
       case "port-refused":
       case "flooded":
-      case "legacy-refused":
+      case "old-handshake":
       case "snapshot-before-stop":
       case "snapshot-needed":
       case "hand-over":

@@ -269,9 +269,8 @@ export class SnapshotSender {
   nextMessages(
     now: Millis,
     { from, term, contactAt }: { from: NodeId; term: Term; contactAt: Millis },
-    { keepsOrder, pendingSince }: Pick<FollowerRoute, "keepsOrder" | "pendingSince">,
+    { pendingSince }: Pick<FollowerRoute, "pendingSince">,
   ): readonly SnapshotRequest[] {
-    if (!keepsOrder) this.#chunksMax = 1;
     const lastSentAt = this.#chunks.findLast(({ sentAt }) => sentAt !== null)?.sentAt ?? null;
     const isDelivering = lastSentAt !== null && pendingSince <= lastSentAt;
     if (isDelivering) this.#waitingSince = now;

@@ -6,10 +6,8 @@
 
 import { minRevision, noRevision, previousRevision } from "../../base/ids.ts";
 import { type KeyVersion, noLease, storeLimits } from "../../operations/command.ts";
-import { withoutTimes } from "../../operations/key-timestamps.ts";
 import { changePageSchema } from "../../operations/watch-messages.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
-import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
 
@@ -19,11 +17,7 @@ import { ttlsOf } from "../leases/leases.ts";
  */
 const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
 
-export function readChangePage(
-  { keys, leases }: Keyspace,
-  query: ChangesQuery,
-  { knowsTimes }: PeerFeatures = ownFeatures,
-): BackupAnswer {
+export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery): BackupAnswer {
   if (query.kind === "ttls") {
     const page = { to: keys.revision, leases: ttlsOf(leases, query.leases), items: [] };
     return { kind: "data", bytes: changePageSchema.encode(page) };
@@ -51,7 +45,7 @@ export function readChangePage(
       to = previousRevision(change.revision);
       break;
     }
-    items.push(knowsTimes ? change : withoutTimes(change));
+    items.push(change);
   }
   const ttls = ttlsOf(
     leases,

@@ -13,18 +13,14 @@ import {
   type Millis,
   millis,
   minTime,
-  nextRevision,
   noDeadline,
   noRevision,
   previousRevision,
-  type Revision,
 } from "../../base/ids.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
 import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
 import type { KeyVersion } from "../../operations/command.ts";
-import { isLargeVersion, withoutTag } from "../../operations/first-release.ts";
 import { filterBytesOf, filterInterval, type KeyFilter } from "../../operations/key-filter.ts";
-import { withoutTimes } from "../../operations/key-timestamps.ts";
 import {
   type WatchEnd,
   type WatchEvents,
@@ -33,13 +29,11 @@ import {
   watchEndSchema,
   watchEventsSchema,
   watcherLimits,
-  watchHeaderBytesMax,
   watchPartSchema,
   watchRequestSchema,
 } from "../../operations/watch-messages.ts";
-import type { TransferMessage } from "../../protocol/reliable-transfer.ts";
+import type { EncodedMessage } from "../../protocol/datagram.ts";
 import type { StatusValues } from "../../protocol/status.ts";
-import type { Route } from "../../protocol/stream/status.ts";
 import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
 import type { StoreAccess } from "../access/store-access.ts";
 import type { KeyTable } from "../keys/key-table.ts";
@@ -141,7 +135,7 @@ export class WatcherGroup implements MachineService {
   onMessage(
     now: Millis,
     from: Address,
-    { kind, body }: TransferMessage,
+    { kind, body }: EncodedMessage,
     caller: Caller,
   ): "malformed" | "not-for-servers" | null {
     if (kind === "watch-request") {
@@ -290,20 +284,13 @@ export class WatcherGroup implements MachineService {
       this.#end(watcher, "compacted");
       return false;
     }
-    const { clients, counters } = this.#host;
-    const route = clients.routeTo(watcher.address);
-    const batch = this.#readBatch(scans, watcher, route);
-    if (batch === "large" && route.features.isFirstRelease && watcher.isWindowEmpty) {
-      // Clients of the earliest releases cannot receive a revision this large, so end the watch. Of
-      // the reasons that those clients understand, "compacted" fits best. The application reacts to
-      // "compacted" by listing the keys again. If the keys are too large, that list request fails
-      // with an error.
-      this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
-      return false;
-    }
+    const { clients } = this.#host;
+    const batch = this.#readBatch(scans, watcher);
     // A large revision is sent in parts. The client's response to each part triggers the next one.
-    const isInParts = batch === "large" && !route.features.isFirstRelease;
-    if (isInParts && clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax) {
+    if (
+      batch === "large" &&
+      clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax
+    ) {
       this.#sendPart(now, scans, watcher);
       return false;
     }
@@ -314,13 +301,9 @@ export class WatcherGroup implements MachineService {
     const body = watchEventsSchema.encode(message);
     // A batch without events serves as a heartbeat for the client, so it must not wait behind other
     // messages.
-    const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
+    clients.send(watcher.address, "watch-events", body, count > 0);
     scans.share.onBatchSent(body.length);
-    // If the batch cannot be sent, the node tries again when the client's next request arrives.
-    if (!isSent) return false;
-    const isSplit = body.length > route.wholeBytesMax;
-    if (isSplit) counters.add("watch-batches-chunked");
-    watcher.onSent({ lastRevision, bytes, isSplit }, count, now);
+    watcher.onSent({ lastRevision, bytes }, count, now);
     this.#checkBy(watcher.resendAt);
     return isFull;
   }
@@ -332,14 +315,11 @@ export class WatcherGroup implements MachineService {
     watcher: Watcher,
     { events, count }: Pick<WatchEvents, "events"> & { readonly count: number },
   ): WatchEvents {
-    const { knowsTimes } = this.#host.clients.routeTo(watcher.address).features;
     return {
       id: watcher.id,
       from: watcher.nextToSend,
       to: previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher)),
-      events: events.map((event) =>
-        knowsTimes ? withTimeOfChange(this.#host.machine().store, event) : withoutTimes(event),
-      ),
+      events: events.map((event) => withTimeOfChange(this.#host.machine().store, event)),
       current: this.#table.revision,
       ageMs: this.#host.ageMs(now),
     };
@@ -363,62 +343,41 @@ export class WatcherGroup implements MachineService {
     watcher.isResponseDue = false;
     watcher.part = next === null ? null : { revision, position: next };
     if (next !== null) return;
-    watcher.onSent({ lastRevision: batch.to, bytes, isSplit: false }, 1, now);
+    watcher.onSent({ lastRevision: batch.to, bytes }, 1, now);
     this.#checkBy(watcher.resendAt);
   }
 
   /**
    * Reads the next batch for a watcher. Returns "large" if the first unsent revision is too large
-   * to fit in a batch, or too large for the client to decode.
+   * to fit in a batch.
    */
-  #readBatch(scans: WatcherScans, watcher: Watcher, route: Route): Batch | "large" {
-    const { isFirstRelease } = route.features;
-    const wholeBytesMax = route.wholeBytesMax - watchHeaderBytesMax;
-    const bytesMax = Math.min(watcherLimits.batchBytesMax, wholeBytesMax);
-    // Clients of the earliest releases cannot receive a revision in parts, so they get the whole
-    // revision at once.
-    const part = isFirstRelease
-      ? {
-          position: 0,
-          changesMax: Number.POSITIVE_INFINITY,
-          bytesMax: route.messageBytesMax - watchHeaderBytesMax,
-        }
-      : this.#firstPart;
+  #readBatch(scans: WatcherScans, watcher: Watcher): Batch | "large" {
     const batch = emptyBatch();
-    for (; batch.bytes < watcher.sendWindowBytes(route.keepsOrder); batch.count++) {
+    for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
       const revision = watcher.unsent(batch.count);
       if (revision === undefined) break;
-      if (!isFirstRelease && batch.count === 0 && watcher.part?.revision === revision)
-        return "large";
+      if (batch.count === 0 && watcher.part?.revision === revision) return "large";
       if (scans.share.isUsedUp) return { ...batch, isFull: true };
       const { changes, bytes, next } = scans.changesFor(
         watcher,
         revision,
-        part,
+        this.#firstPart,
         scans.share.onChangeRead,
       );
-      const isLarge =
-        next !== null ||
-        (isFirstRelease && (bytes > part.bytesMax || changes.some(isLargeVersion)));
-      if (batch.count > 0 && (isLarge || batch.bytes + bytes > bytesMax))
+      const isLarge = next !== null;
+      if (batch.count > 0 && (isLarge || batch.bytes + bytes > watcherLimits.batchBytesMax))
         return { ...batch, isFull: true };
       if (isLarge) return "large";
-      // A batch that has to be split into chunks is sent only when no other batch is in flight.
-      if (bytes > wholeBytesMax && !watcher.isWindowEmpty) break;
-      for (const change of changes) batch.events.push(isFirstRelease ? withoutTag(change) : change);
+      for (const change of changes) batch.events.push(change);
       batch.bytes += bytes;
     }
     return batch;
   }
 
-  #end(
-    watcher: Watcher,
-    reason: WatchEnd["reason"],
-    first: Revision = this.#table.firstKnownRevision,
-  ): void {
+  #end(watcher: Watcher, reason: WatchEnd["reason"]): void {
     const { counters, clients } = this.#host;
     counters.add(reason === "busy" ? "watchers-refused" : "watches-compacted");
-    const firstAvailable = reason === "busy" ? noRevision : first;
+    const firstAvailable = reason === "busy" ? noRevision : this.#table.firstKnownRevision;
     const body = watchEndSchema.encode({ id: watcher.id, reason, firstAvailable });
     clients.send(watcher.address, "watch-end", body);
     this.#remove(watcher);

@@ -7,7 +7,6 @@
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "bun:test";
 import { copyFileSync, readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
 import type { Client } from "../../../src/connection/client.ts";
 import { joinPages, readPages } from "../../../src/connection/pages.ts";
@@ -28,7 +27,7 @@ import {
   runExecutable,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
-import { lacks, lacksRelease } from "../../support/harness/skip.ts";
+import { lacks } from "../../support/harness/skip.ts";
 
 const basePort = await freePorts();
 const ports = {
@@ -410,30 +409,6 @@ test("an export completes even if its revision is compacted repeatedly", async (
   expect(withoutFile.stderr).toContain("cannot use a temporary file");
   expect(withoutFile.stdout).toEndWith('"keys":60}\n');
 });
-
-test.skipIf(lacksRelease("f6f3598a"))(
-  "release 0.1.0 can import an export, and its cluster can be exported and restored",
-  async () => {
-    const { executable: program } = await buildRelease("f6f3598a");
-    const old = await RealCluster.up({ size: 1, basePort: ports.old, program });
-    try {
-      await run(source, "client put old/1 one --ttl 1h");
-      writeFileSync(join(folder, "new.jsonl"), await run(source, "client export old/"));
-      await run(old, "client import new.jsonl", program);
-      expect(await run(old, "client export")).toContain('{"key":"old/1","value":"one"');
-      await run(old, "cluster backup old");
-      expect((await attempt(old, "cluster backup old --follow")).stderr).toContain(
-        "release-too-old",
-      );
-      expect(await attempt(old, "cluster restore old --overwrite")).toMatchObject({
-        exit: 0,
-        stderr: expect.stringContaining("fencing tokens may be lower"),
-      });
-    } finally {
-      await old.destroy();
-    }
-  },
-);
 
 const weed = Bun.which("weed");
 

@@ -5,7 +5,6 @@
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
-import { buildRelease, releaseNames } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
@@ -17,8 +16,7 @@ import {
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
 import { startS3 } from "../../support/harness/s3-mock.ts";
-import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
-import { oldestAndNewest } from "../../support/harness/soak.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 
 const folder = temporaryFolder();
 const s3 = startS3();
@@ -227,35 +225,6 @@ test("`open` takes the key from `backupKey` or the variable, and a recovery key 
   expect((await restored.get("color")).text()).toBe("red");
   expect(lines.join()).toContain("ignores RUSTY_BOAT_BACKUP_KEY_FILE");
 });
-
-// Backups were introduced by the third release, store IDs by the fourth, and encryption by 0.5.0.
-for (const name of oldestAndNewest(releaseNames.slice(2, releaseNames.indexOf("f4ce60a5")))) {
-  test.skipIf(lacksRelease(name))(
-    `release ${name} does not damage an encrypted backup`,
-    async () => {
-      const { executable: released, library } = await buildRelease(name);
-      const target = `backup-${name}`;
-      for (const _ of [1, 2]) await run(`cluster backup ${target} --backup-key-file key`, source);
-      const before = contentsOf(target);
-      const restore = await command(`cluster restore ${target} --overwrite`, source, released)
-        .result;
-      expect(restore.exit).not.toBe(0);
-      const backup = await command(`cluster backup ${target} --keep 1s`, source, released).result;
-      expect(await run(`cluster restore ${target} --verify --backup-key-file key`)).toMatch(
-        /^ok {2}2 files/,
-      );
-      if (name === releaseNames[2]) return expect(contentsOf(target)).toMatchObject(before);
-      expect(backup.exit).toBe(1);
-      const program = `require(${JSON.stringify(join(library!, "embedded.cjs"))})
-      .open({ data: "data-${name}", backup: "${target}", restoreIfEmpty: true, log() {} })
-      .then((boat) => boat.dispose(), (error) => console.log(error.code))`;
-      expect((await start([process.execPath, "-e", program]).result).stdout).toBe(
-        "backup-damaged\n",
-      );
-      expect(contentsOf(target)).toEqual(before);
-    },
-  );
-}
 
 test("`open` checks the key before it creates a data folder, and also if the store needs no restore", async () => {
   const options = {

@@ -5,12 +5,11 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { hostname } from "node:os";
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
-import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { defaultClientUrls } from "../../../src/cli/commands/cluster/client-urls.ts";
 import { EtcdMembers } from "../../support/harness/etcd-members.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { buildExecutable, eventually } from "../../support/harness/real-cluster.ts";
-import { lacksEtcd, lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
+import { lacksEtcd, lacksProgram } from "../../support/harness/skip.ts";
 import { step } from "../../support/harness/step.ts";
 
 beforeAll(buildExecutable);
@@ -259,28 +258,6 @@ describe.each([...systems])("three members of %s", (system) => {
     for (const n of members.numbers) await members.waitFor(n, "/health");
   });
 });
-
-test.skipIf(lacksRelease("f6f3598a"))(
-  "alongside a node of release f6f3598a, the other members list each other's URLs, including those from --etcd-advertise",
-  async () => {
-    const members = new EtcdMembers(await freePorts());
-    try {
-      const advertised = ["http://db-2.example:2379", members.url(3)];
-      members.start(3, { program: (await buildRelease("f6f3598a")).executable });
-      members.start(1);
-      members.start(2, {
-        flags: [`--etcd=${members.address(2)}`, `--etcd-advertise=${advertised.join()}`],
-      });
-      for (const n of members.numbers) await members.waitFor(n, "/health");
-      for (const n of [1, 2])
-        expect(await members.clientUrls(n, { linearizable: true })).toEqual({
-          ...{ node1: [members.url(1)], node2: advertised, node3: [] },
-        });
-    } finally {
-      await members.destroy();
-    }
-  },
-);
 
 test.skipIf(lacksProgram("openssl"))(
   "the default URL uses a host that the certificate is valid for",

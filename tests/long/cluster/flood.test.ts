@@ -39,6 +39,7 @@ async function recordedDatagrams(): Promise<readonly Uint8Array[]> {
   const to = { host: "127.0.0.1", port: cluster.basePort };
   const channel = new SecureChannels({
     ...{ me: { cluster: 0, node: 0, incarnation: 5 }, keys: cluster.keys, random: systemRandom() },
+    streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false },
     transmit: (datagrams) => {
       recorded.push(...datagrams.map(({ bytes }) => bytes.slice()));
       socket.send(datagrams);

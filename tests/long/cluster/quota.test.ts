@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { buildRelease } from "../../../scripts/shared/releases.ts";
+import { buildRelease, lastRelease } from "../../../scripts/shared/releases.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
@@ -101,15 +101,15 @@ test("a store fills up, reports that it is full, and accepts writes again after 
     },
   );
 
-  if (!lacksRelease("f6f3598a"))
-    await step("a client from f6f3598a is told that nothing was written", async () => {
-      const { executable } = await buildRelease("f6f3598a");
+  if (!lacksRelease(lastRelease))
+    await step("a client of the last release is told that nothing was written", async () => {
+      const { executable } = await buildRelease(lastRelease);
       const { exit, stderr } = await runProgram(executable, [
         ...largePut,
         "--data",
         cluster.folder,
       ]);
-      expect([exit, stderr]).toEqual([1, expect.stringContaining("error[lease-limit]")]);
+      expect([exit, stderr]).toEqual([1, expect.stringContaining("error[store-full]")]);
     });
 
   if (!lacksLinux())

@@ -53,7 +53,7 @@ const lasting = names(
   "ChannelKeys.sentCount Watcher.#sentCount SnapshotPauses.#sample.journalBytes",
   // Sizes.
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
-  "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
+  "Stream.windowBytes",
   "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
   "Journal.historyBytes CongestionControl.#floorBytes",
   "AddressMap.#byHost[][].channel.idleRoute.windowBytes",

@@ -15,7 +15,7 @@ import { hpack, http2, requests } from "./targets/etcd.ts";
 import { backup, journal, snapshot } from "./targets/files.ts";
 import { messagepack, messages } from "./targets/messages.ts";
 import { imports, prompt, sexpr } from "./targets/text.ts";
-import { chunks, datagrams, streams } from "./targets/transport.ts";
+import { datagrams, streams } from "./targets/transport.ts";
 
 const all = [
   hpack,
@@ -23,7 +23,6 @@ const all = [
   requests,
   datagrams,
   streams,
-  chunks,
   messagepack,
   messages,
   commands,

@@ -31,7 +31,6 @@ import { adminRequestSchema, adminResponseSchema } from "../../../src/protocol/a
 import { backupRequestSchema } from "../../../src/protocol/backup-messages.ts";
 import { type DatagramKind, datagramKinds, groupOfKind } from "../../../src/protocol/datagram.ts";
 import { keysOf, type RoleKeys } from "../../../src/protocol/encryption.ts";
-import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
 
 /**
@@ -288,12 +287,6 @@ const backup = backupRequestSchema.encode({
   query: { kind: "changes", from: 2, to: 5, skip: 0 },
 });
 
-function chunkOfBackup(): Uint8Array {
-  const transfer = new ReliableTransfer({ group: "client", chunkBodyBytes: 1000, random });
-  transfer.enqueue(0, { kind: "backup-request", body: backup });
-  return transfer.drainDatagrams(0)[0]!.body;
-}
-
 /** Messages that reveal data under `b/` when the sender has the cluster's secret. */
 const revealing: Partial<Record<DatagramKind, () => Uint8Array>> = {
   "request-batch": () => {
@@ -308,7 +301,6 @@ const revealing: Partial<Record<DatagramKind, () => Uint8Array>> = {
     }),
   "activity-request": () => activityRequestSchema.encode({ id: 1, after: 0, entriesAfter: 0 }),
   "backup-request": () => backup,
-  "client-chunk": chunkOfBackup,
 };
 
 /**
@@ -318,7 +310,7 @@ const revealing: Partial<Record<DatagramKind, () => Uint8Array>> = {
 const unanswered = [
   ...["response-batch", "status-response", "admin-response", "activity-response"],
   ...["backup-response", "watch-events", "watch-part", "watch-end"],
-  ...["watch-cancel", "client-chunk-ack", "stop-notice"],
+  ...["watch-cancel", "stop-notice"],
 ];
 
 async function checkMessages(target: ClientTarget, to: Address, named: Record<string, RoleKeys>) {
@@ -356,7 +348,7 @@ export async function exchange(target: ClientTarget, to: Address, messages) {
     me: { cluster: 0, node: 0, incarnation: 1 + random.below(2 ** 40) },
     keys: target.keys,
     datagramBytesMax: target.datagramBytesMax,
-    onDatagram: ({ kind, body }) => kind === "client-chunk-ack" || resolve({ kind, body }),
+    onDatagram: ({ kind, body }) => resolve({ kind, body }),
   });
   let cancel = (): void => undefined;
   const send = (): void => {

@@ -1,4 +1,4 @@
-/** A cluster of three `node` processes, each of which can run a different release. */
+/** A cluster of `node` processes, each of which can run a different release. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -25,11 +25,10 @@ export async function keepCalling(
 }
 
 /**
- * Sets up the cluster without starting any nodes. Node `id` listens on port `basePort + id`. Nodes
- * 1 to 3 are the initial members, and nodes with higher IDs start with `--join`.
+ * Sets up the cluster without starting any nodes. Node `id` listens on port `basePort + id`. The
+ * nodes in `ids` are the initial members, and other nodes start with `--join`.
  */
-export function mixedCluster(basePort: number, flags: readonly string[]) {
-  const ids = [1, 2, 3];
+export function mixedCluster(basePort: number, flags: readonly string[], ids = [1, 2, 3]) {
   const folder = temporaryFolder();
   const secretFile = join(folder, "secret");
   ensureSecretFile(secretFile);
@@ -60,10 +59,10 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
     keys: followSecretFile(secretFile),
   };
 
-  function start(id: number, program: string): void {
+  function start(id: number, program: string, moreFlags: readonly string[] = []): void {
     rmSync(logOf(id).name!, { force: true });
     const streams = { stdout: logOf(id), stderr: logOf(id) };
-    processes.set(id, Bun.spawn([program, ...nodeWords(id)], streams));
+    processes.set(id, Bun.spawn([program, ...nodeWords(id), ...moreFlags], streams));
   }
 
   async function stop(id: number, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {

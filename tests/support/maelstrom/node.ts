@@ -79,6 +79,7 @@ export class MaelstromNode {
     const openChannel = (port: number, me: Endpoint): SecureChannels =>
       new SecureChannels({
         ...{ me, keys: wellKnownKeys, random: systemRandom() },
+        streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false },
         transmit: (datagrams) => this.#forward(port, datagrams),
       });
     const incarnation = randomId();

@@ -83,19 +83,10 @@ export const encryptionMutants: readonly Mutant[] = [
     after: "",
   },
   {
-    name: "both-directions-have-the-same-key",
-    why: "Two datagrams are encrypted with the same key and nonce, which reveals their contents, and a datagram can be sent back to its sender.",
-    file: "protocol/channel/legacy-handshake.ts",
-    before:
-      "toResponder: takeCipherKey(bytes.subarray(0, 32)),\n    toInitiator: takeCipherKey(bytes.subarray(32, 64))",
-    after:
-      "toResponder: takeCipherKey(bytes.slice(0, 32)),\n    toInitiator: takeCipherKey(bytes.subarray(0, 32))",
-  },
-  {
     name: "cookie-does-not-announce-noise",
-    why: "Two new processes use the legacy handshake, so a stolen key opens their recorded traffic.",
+    why: "A process of release 0.11.0 falls back to a handshake without forward secrecy.",
     file: "protocol/channel/cookies.ts",
-    before: "    if (this.#supportsNoise) cookie.set(noiseMarker, markerAt);\n",
+    before: "    cookie.set(noiseMarker, markerAt);\n",
     after: "",
   },
   {

@@ -54,7 +54,6 @@ export function drawGreedyPlan(seed: number) {
     misestimate: pick(random, [0.5, 1, 2]),
     /** Further multiplies the time on the followers. */
     followerSlowness: pick(random, [1, 1, 1.5]),
-    hasOldClients: random.below(4) === 0,
     /** Unless it is 0, every sync takes this long once the greedy calls have begun. */
     syncMs: pick(random, [0, 0, 50]),
     /** If true, the greedy calls go through the library's window, with its default timeout. */
@@ -87,12 +86,11 @@ export class GreedyScenario {
   #openCalls = 0;
 
   constructor(plan: GreedyPlan) {
-    const { seed, servers, hasOldClients, delayMs } = plan;
+    const { seed, servers, delayMs } = plan;
     this.#plan = plan;
     this.cluster = new SimCluster({
       seed,
       servers,
-      hasOldClients,
       settings: { workScale: slowness },
     });
     this.cluster.network.deliveryModel = {

@@ -62,7 +62,6 @@ const toSimulationPlan = (plan: OverlapPlan): SimulationPlan => ({
   preVote: true,
   syncMs: 1,
   workScale: 1,
-  hasOldClients: false,
   storeLimits,
   raisedLimits: {},
   capacities: [],

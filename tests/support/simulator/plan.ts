@@ -245,7 +245,6 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     bottleneck: without.has("overflow")
       ? null
       : drawBottleneck(seededRandom(seed + 2 ** 43), datagramBytesMax),
-    hasOldClients: seededRandom(seed + 2 ** 42).below(4) === 0,
     /** Whether idle servers wake up less often, as real nodes do. */
     idles: seededRandom(seed + 2 ** 26).below(2) === 0,
     checksCatchUp: true,

@@ -27,7 +27,6 @@ export class StoreWorld extends World<StoreChecker> {
       model,
       maxClockSlowdown: maxClockSlowdown(plan),
       coverage,
-      hasOldClients: plan.hasOldClients,
     });
   }
 }

@@ -9,7 +9,6 @@ import { ClientCore } from "../../../src/client/client-core.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
 import type { Reply } from "../../../src/operations/command.ts";
 import { storeCodec } from "../../../src/operations/messages.ts";
-import { idleRoute } from "../../../src/protocol/stream/status.ts";
 import { encodeResponseBatch } from "../../support/harness/batches.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
@@ -299,7 +298,7 @@ test("if the cluster refuses every request, the outcome of an earlier write rema
   expect(outcome(cluster, query)).toBe("unknown deadline");
 });
 
-test("the outcome of a redirected large write is unknown, because its chunks may be retransmitted", () => {
+test("a redirected write is rejected, whatever its size", () => {
   const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -310,27 +309,19 @@ test("the outcome of a redirected large write is unknown, because its chunks may
   const large = cluster.submit({ operation: put("large".repeat(1_000)) }, 500);
   cluster.advance(600);
   expect(outcome(cluster, small)).toBe("rejected no-leader");
-  expect(outcome(cluster, large)).toBe("unknown deadline");
+  expect(outcome(cluster, large)).toBe("rejected no-leader");
 });
 
-test.each([
-  ["through a stream", idleRoute(1 << 22), "rejected busy"],
-  ["in chunks", "first-release", "unknown deadline"],
-  ["before its channel is open", null, "unknown deadline"],
-] as const)(
-  "a large write that is sent %s and gets a busy response is reported as rejected only if no copy can still arrive",
-  (_, route, expected) => {
-    const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
-    cluster.newClient(undefined, undefined, () => route);
-    cluster.elect(1);
-    cluster.submit({ operation: put("first") });
-    cluster.advance(50);
-    cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
-    const large = cluster.submit({ operation: put("large".repeat(1_000)) }, 500);
-    cluster.advance(600);
-    expect(outcome(cluster, large)).toBe(expected);
-  },
-);
+test("a large write that gets a busy response is reported as rejected", () => {
+  const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
+  cluster.elect(1);
+  cluster.submit({ operation: put("first") });
+  cluster.advance(50);
+  cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
+  const large = cluster.submit({ operation: put("large".repeat(1_000)) }, 500);
+  cluster.advance(600);
+  expect(outcome(cluster, large)).toBe("rejected busy");
+});
 
 test("a write whose log entry was replaced is sent again immediately", () => {
   const cluster = new FakeCluster({ size: 1 });

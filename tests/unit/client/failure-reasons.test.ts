@@ -39,8 +39,8 @@ test.each([
   ],
   [[silent(1000)], "0 of 1 node answered and 1 is needed (1 silent for 1 s)"],
   [
-    [{ kind: "other-secret" }, { kind: "other-secret", lacksNamedKeys: true }],
-    "0 of 2 nodes answered and 2 are needed (1 has another secret; 2 has a release without named keys)",
+    [{ kind: "other-secret" }, { kind: "other-secret", isTooOld: true }],
+    "0 of 2 nodes answered and 2 are needed (1 has another secret; 2 runs a release that is too old for this client)",
   ],
 ])("formats the reachability report for the nodes %j", (nodes, text) => {
   expect(formatNodeReports(nodesOf(nodes))).toBe(text);

@@ -41,7 +41,6 @@ import {
   type DatagramKind,
   type DatagramToSend,
 } from "../../../src/protocol/datagram.ts";
-import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import {
   statusRequestSchema,
   statusResponseSchema,
@@ -80,14 +79,12 @@ type Node = {
   behavior: Behavior;
   /** The leader that this node redirects clients to. */
   knownLeader: NodeId | null;
-  transfers: ReliableTransfer<string>;
 };
 
 type Event = { readonly at: number; readonly order: number; readonly run: () => void };
 
 type Entry = { readonly node: Node; readonly epoch: number; readonly command: StoreCommand };
 
-const clientAddress: Address = { host: "10.0.0.9", port: 9000 };
 const commitMs = 3;
 
 export class FakeCluster {
@@ -137,7 +134,6 @@ export class FakeCluster {
       address: { host: `10.0.0.${at + 1}`, port: 7101 },
       behavior: { kind: "normal" } as const,
       knownLeader: null,
-      transfers: this.#newTransfers(),
     }));
     this.client = this.newClient(options.sessions?.sessionWindow);
   }
@@ -252,11 +248,6 @@ export class FakeCluster {
     this.at(0.05 + (this.random.below(1_000) / 1_000) * delayMsMax, deliver);
   }
 
-  #newTransfers(): ReliableTransfer<string> {
-    const chunkBodyBytes = bodyBytesMax(this.datagramBytesMax);
-    return new ReliableTransfer({ group: "client", chunkBodyBytes, random: this.random });
-  }
-
   #arrive({ to, cluster, kind, body }: DatagramToSend): void {
     const node = this.nodes.find((node) => node.address.host === to.host);
     if (node === undefined) return;
@@ -269,17 +260,10 @@ export class FakeCluster {
     // The real channel layer would not send this datagram to a node of a different cluster.
     if (cluster !== undefined && cluster !== 0 && cluster !== this.clusterId) return;
     this.#handle(node, kind, body);
-    this.#sendTransfers(node);
   }
 
   #handle(node: Node, kind: DatagramKind, body: Uint8Array): void {
-    const { now } = this;
-    const from = formatAddress(clientAddress);
-    if (kind === "client-chunk-ack" || kind === "client-chunk") {
-      const received = node.transfers.receive(from, { kind, body }, now);
-      if (received.kind === "message")
-        this.#handle(node, received.message.kind, received.message.body);
-    } else if (kind === "status-request") {
+    if (kind === "status-request") {
       const id = must(statusRequestSchema.decode(body), "a status request").id;
       this.statusRequestIds.push(id);
       const addresses = this.nodes.map(({ id, address }) => `(${id} "${formatAddress(address)}")`);
@@ -368,27 +352,8 @@ export class FakeCluster {
 
   #respond(node: Node, responses: readonly ClientResponse[]): void {
     const room = bodyBytesMax(this.datagramBytesMax);
-    for (const body of storeCodec.packResponses(responses, room)) {
-      if (body.length <= room) this.#reply(node, "response-batch", body);
-      else {
-        const to = formatAddress(clientAddress);
-        node.transfers.enqueue(to, { kind: "response-batch", body });
-      }
-    }
-    this.#sendTransfers(node);
-  }
-
-  #sendTransfers(node: Node): void {
-    for (const { kind, body } of node.transfers.drainDatagrams(this.now))
-      this.#reply(node, kind, body);
-    const deadline = node.transfers.nextDeadline();
-    // A retransmission is always scheduled, so that a lost datagram cannot stall the transfer.
-    if (Number.isFinite(deadline)) this.at(20, () => this.#retransmit(node));
-  }
-
-  #retransmit(node: Node): void {
-    for (const { kind, body } of node.transfers.drainDatagrams(this.now))
-      this.#reply(node, kind, body);
+    for (const body of storeCodec.packResponses(responses, room))
+      this.#reply(node, "response-batch", body);
   }
 
   #reply(node: Node, kind: DatagramKind, body: Uint8Array): void {

@@ -1,6 +1,6 @@
 /**
- * Tests messages that are larger than a datagram. The client sends large requests only to a leader,
- * and does not request a large response twice.
+ * Tests messages that are larger than a datagram. The client sends large requests only to a leader.
+ * replica/network.test.ts tests them on real streams.
  */
 import { expect, test } from "bun:test";
 import { type Operation, putOperation } from "../../../src/operations/command.ts";
@@ -11,23 +11,21 @@ const largePut = (key: string): Operation => {
   return putOperation(key, new Uint8Array(1 << 20));
 };
 
-test("a 1 MiB value can be written and read in 1,200-byte datagrams, even with packet loss [slow]", () => {
-  for (const lost of [0, 5]) {
-    const network = { lost, delayMsMax: 2 };
-    const cluster = new FakeCluster({ size: 3, seed: 5, network, datagramBytesMax: 1_200 });
-    cluster.elect(2);
-    const large = new Uint8Array(1 << 20).fill(7);
-    const operation: Operation = putOperation("k", large);
-    const write = cluster.submit({ operation }, 60_000);
-    cluster.advance(30_000);
-    expect(outcome(cluster, write)).toBe("committed written");
-    const reading = cluster.submit({ operation: get }, 60_000);
-    cluster.advance(30_000);
-    expect(outcome(cluster, reading)).toBe("committed found");
-    // The value is sent only once, because the client first confirms the leader with a small
-    // request.
-    expect(cluster.bytesSent).toBeLessThan(lost === 0 ? 1_400_000 : 2_200_000);
-  }
+test("a 1 MiB value can be written and read, and is sent only once", () => {
+  const network = { lost: 0, delayMsMax: 2 };
+  const cluster = new FakeCluster({ size: 3, seed: 5, network, datagramBytesMax: 1_200 });
+  cluster.elect(2);
+  const large = new Uint8Array(1 << 20).fill(7);
+  const operation: Operation = putOperation("k", large);
+  const write = cluster.submit({ operation }, 60_000);
+  cluster.advance(30_000);
+  expect(outcome(cluster, write)).toBe("committed written");
+  const reading = cluster.submit({ operation: get }, 60_000);
+  cluster.advance(30_000);
+  expect(outcome(cluster, reading)).toBe("committed found");
+  // The value is sent only once, because the client first confirms the leader with a small
+  // request.
+  expect(cluster.bytesSent).toBeLessThan(1_400_000);
 });
 
 test("when the leader changes, large writes in transit are canceled and sent to the new leader [slow]", () => {
@@ -47,21 +45,6 @@ test("when the leader changes, large writes in transit are canceled and sent to 
   expect(cluster.bytesSent).toBeLessThan(6 * (1 << 20));
 });
 
-test("a request is not retried while its large response is still arriving", () => {
-  const network = { lost: 0, delayMsMax: 40 };
-  const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1_200, network });
-  cluster.elect(1);
-  const write = cluster.submit({ operation: largePut("k") }, 60_000);
-  cluster.advance(30_000);
-  expect(outcome(cluster, write)).toBe("committed written");
-  const asked = cluster.requestCounts.get(cluster.node(1).id) ?? 0;
-  const reading = cluster.submit({ operation: get }, 60_000);
-  cluster.advance(30_000);
-  expect(outcome(cluster, reading)).toBe("committed found");
-  expect((cluster.completedAt.get(reading) ?? 0) - 30_000).toBeGreaterThan(1_000);
-  expect((cluster.requestCounts.get(cluster.node(1).id) ?? 0) - asked).toBe(1);
-});
-
 test("many large writes are sent a few at a time, without any retries", () => {
   const cluster = new FakeCluster({ size: 1, datagramBytesMax: 60_000 });
   cluster.elect(1);
@@ -74,19 +57,4 @@ test("many large writes are sent a few at a time, without any retries", () => {
   cluster.advance(20_000);
   for (const handle of handles) expect(outcome(cluster, handle)).toBe("committed written");
   expect(cluster.client.counters().retries).toBe(0);
-});
-
-test("a large write that needs a higher feature level is rejected only after a no-op has consumed its request ID", () => {
-  const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1_200 });
-  cluster.elect(1);
-  cluster.node(1).behavior = { kind: "does-not-know", operation: "update" };
-  const operation = { ...putOperation("k", new Uint8Array(5000)), kind: "update" } as const;
-  const write = cluster.submit({ operation });
-  cluster.advance(1000);
-  expect(outcome(cluster, write)).toBe("rejected level-too-low");
-  // A duplicate of the write arrives after the upgrade.
-  cluster.node(1).behavior = { kind: "normal" };
-  const copy = cluster.submit({ operation, retryOf: { session: 1, sequence: 1 } });
-  cluster.advance(1000);
-  expect(outcome(cluster, copy)).toBe("committed done");
 });

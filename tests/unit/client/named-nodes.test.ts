@@ -147,21 +147,6 @@ test("a watch is accepted by the first response of a node that is also known by 
   expect(accepted).not.toContain(false);
 });
 
-test("a watch stays with a node for as long as chunks of a large message arrive from it", () => {
-  const switchesWith = (hasChunks: boolean) => {
-    const { core } = startWatch(1);
-    const node = new Nodes(nodes).findSender(from, 1);
-    for (let now = millis(10); now < 3000; now = addMs(now, 10)) {
-      if (hasChunks) core.watches.onMessage(node, { kind: "chunk" }, now);
-      core.tick(now);
-      core.drainOutput();
-    }
-    return core.watches.counters.nodeSwitches;
-  };
-  expect(switchesWith(true)).toBe(0);
-  expect(switchesWith(false)).toBeGreaterThan(0);
-});
-
 test.each([
   [
     "rejects it",

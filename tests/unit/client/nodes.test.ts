@@ -56,7 +56,7 @@ test("every node is tried, even if all of them redirect to a node that is down",
       nodes.markSuspect(down, at(now));
       finder.onTimeout(down, at(now));
     } else {
-      asked.add(finder.target.index);
+      asked.add(nodes.all.indexOf(finder.target));
       finder.onRedirect(finder.epoch, down, at(now));
     }
   }
@@ -72,7 +72,7 @@ test("a node becomes suspect after the second timeout, and a whole batch counts 
     expect(nodes.onTimeout(node, at(1), at(101))).toBe(false);
   expect(nodes.onTimeout(node, at(102), at(202))).toBe(true);
   nodes.onDatagram(node, nodeId(1), at(203));
-  expect(nodes.nextAvailable(node, at(203)).index).toBe(1);
+  expect(nodes.nextAvailable(node, at(203))).toBe(nodes.all[1]);
   expect(nodes.onTimeout(node, at(204), at(304))).toBe(false);
 });
 

@@ -30,7 +30,6 @@ import {
   watchRequestSchema,
 } from "../../../src/operations/watch-messages.ts";
 import type { DatagramKind } from "../../../src/protocol/datagram.ts";
-import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 
@@ -535,29 +534,6 @@ test("unread events shrink the receive window, and the client reports it immedia
   expect(harness.revisions).toEqual([]);
   harness.flush();
   expect(harness.requests).toHaveLength(count);
-});
-
-test("the watch does not switch nodes while the chunks of a large event are arriving", () => {
-  const harness = new Harness();
-  const { node, request } = harness.last;
-  const event = { ...keyVersion("k", 5, ""), value: new Uint8Array(30_000) };
-  const body = watchEventsSchema.encode({
-    ...{ id: request.id, from: event.revision, to: event.revision, current: event.revision },
-    ...{ ageMs: 0, events: [event] },
-  });
-  const sender = new ReliableTransfer<string>({
-    ...{ group: "client", chunkBodyBytes: 2100, random: seededRandom(1) },
-  });
-  sender.enqueue("client", { kind: "watch-events", body });
-  harness.batch(node, 5, 4);
-  const chunks = sender.drainDatagrams(harness.now);
-  expect(chunks.length * 200).toBeGreaterThan(timing.silentMs);
-  for (const chunk of chunks) {
-    harness.advance(200);
-    harness.receive(node, chunk.kind, chunk.body);
-  }
-  expect(harness.revisions).toEqual([5]);
-  expect(harness.client.watches.counters.nodeSwitches).toBe(0);
 });
 
 test("invalid datagrams and batches for other watches are ignored", () => {

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { classifyResult, type RequestFailure } from "../../../src/client/failure.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
-import { putOperation } from "../../../src/operations/command.ts";
+import { idleRoute } from "../../../src/protocol/stream/status.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, put } from "./support.ts";
 
@@ -54,10 +54,18 @@ test("a write that times out behind a full session window reports the size of th
 });
 
 test("a timeout during a large transfer reports that the transfer was in progress", () => {
-  const cluster = clusterOf(1, putOperation("k", new Uint8Array(1 << 20)), 1200);
-  cluster.advance(5000);
-  cluster.network = { lost: 0, delayMsMax: 20 };
-  const handle = cluster.submit({ operation: get }, 150);
+  const cluster = new FakeCluster({ size: 1 });
+  cluster.elect(1);
+  const arriving = () => ({
+    ...idleRoute(1 << 22),
+    receivedAt: cluster.now,
+    mayBeReceiving: () => true,
+  });
+  cluster.newClient(undefined, undefined, arriving);
+  cluster.submit({ operation: get });
+  cluster.advance(50);
+  cluster.node(1).behavior = { kind: "down", port: "silent" };
+  const handle = cluster.submit({ operation: get }, 90);
   cluster.advance(160);
   expect(failureOf(cluster, handle).reason).toBe(
     "node 1 is the leader, but the request timed out while a large request or response was being transferred",

@@ -54,9 +54,9 @@ test.each([
   [{ kind: "refused" }, failed, { kind: "refused" }],
   [{ kind: "other-secret", keyName: "app" }, failed, { kind: "other-secret" }],
   [
-    { kind: "denied", reason: "it has a release without named keys" },
+    { kind: "denied", reason: "it runs a release that is too old for this client" },
     failed,
-    { kind: "other-secret", lacksNamedKeys: true },
+    { kind: "other-secret", isTooOld: true },
   ],
   [{ kind: "denied", reason: "it is revoked" }, { kind: "unknown", denial: "revoked" }, {}],
 ])("a status query returns %j and closes its channel", async (expected, result, reachability) => {

@@ -12,7 +12,6 @@ import {
   isBatch,
 } from "../../../src/embedded/direct-route.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../../../src/protocol/datagram.ts";
-import { ownFeatures } from "../../../src/protocol/peer-features.ts";
 
 const nodeAddress: Address = { host: "10.0.0.1", port: 7101 };
 const node = { cluster: 7, node: nodeId(1), incarnation: 9 };
@@ -144,7 +143,6 @@ test("a client gets a separate source address for each node address, and both en
   const other = { ...nodeAddress, port: 1 };
   const { server, atNode, openClient, deliver } = connect([other, nodeAddress]);
   const client = openClient();
-  expect(client.routeTo(nodeAddress, 0).features).toEqual(ownFeatures);
   client.send([nodeAddress, nodeAddress, other].map((to) => message(to, bytesOf(1))));
   deliver();
   const sources = atNode.received.map(({ from }) => from);

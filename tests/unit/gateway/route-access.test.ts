@@ -194,7 +194,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
     const handshakes = clients.flatMap((headers) =>
       [roleKey, namedKey].map((key) => {
         const socket = new WebSocket(`ws://${http.host}/client`, { headers });
-        const hello = encodeHello({ role: "reader", nonce, keys: [key], hasStream: false });
+        const hello = encodeHello({ role: "reader", nonce, keys: [key] });
         return new Promise((resolve) => {
           socket.onclose = ({ reason }) => resolve(reason);
           socket.onmessage = ({ data }) =>

@@ -32,11 +32,10 @@ for (const { kind, body } of samples) {
   });
 }
 
-/** Starts two servers. `release` selects the handshake and whether the channel has a stream. */
-function twoServers(release) {
+function twoServers() {
   const wire = new Wire();
-  const [one, two] = [1, 2].map((node) => wire.start(node, { node, ...release }));
-  // The legacy bytes were recorded with a release that used 30 more random numbers at startup.
+  const [one, two] = [1, 2].map((node) => wire.start(node, { node }));
+  // The bytes were recorded with a release that used 30 more random numbers at startup.
   for (let count = 0; count < 30; count++) wire.random.below(2);
   return { wire, one, two };
 }
@@ -48,15 +47,9 @@ const expectGolden = (sent, names: string[]) =>
     names.map((name) => [name, goldenHex.get(name)]),
   );
 
-test.each([
-  [
-    "Noise",
-    { hasStreams: true, supportsReExchange: false, checksOrder: false },
-    "noise-hello noise-challenge initiate respond confirm noise-heartbeat noise-accepted",
-  ],
-  ["legacy", { supportsNoise: false }, "hello challenge open encrypted-heartbeat accepted"],
-])("the %s handshake and an encrypted heartbeat match the golden bytes", (_, release, names) => {
-  const { wire, one } = twoServers(release);
+test("the handshake and an encrypted heartbeat match the golden bytes", () => {
+  const { wire, one } = twoServers();
+  const names = "hello challenge initiate respond confirm encrypted-heartbeat accepted";
   one.channel.send(wire.now, [
     { to: addressOf(2), receiver: 2, kind: "heartbeat", body: heartbeat },
   ]);
@@ -64,31 +57,31 @@ test.each([
   expectGolden(wire.recorded, names.split(" "));
 });
 
-test("a repeated key exchange and its announcement match the golden bytes", () => {
-  const { wire, one } = twoServers({ hasStreams: true, checksOrder: false });
+test("a repeated key exchange matches the golden bytes", () => {
+  const { wire, one } = twoServers();
   for (const _ of [1, 2]) {
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
     wire.wait(channelLimits.exchangeMs.max);
   }
-  expectGolden(
-    [wire.recorded[3], ...wire.recorded.slice(-4, -1)],
-    ["exchange-respond", "exchange-request", "exchange-response", "exchange-accepted"],
-  );
+  expectGolden(wire.recorded.slice(-4, -1), [
+    "exchange-request",
+    "exchange-response",
+    "exchange-accepted",
+  ]);
 });
 
-test("a stream handshake, a streamed heartbeat and its acknowledgment match the golden bytes", () => {
-  const { wire, one, two } = twoServers({ hasStreams: true, supportsNoise: false });
+test("a streamed heartbeat and its acknowledgment match the golden bytes", () => {
+  const { wire, one, two } = twoServers();
   one.send(addressOf(2), 2, "heartbeat");
   wire.deliver();
-  const handshake = wire.recorded.splice(0).slice(0, 3);
+  wire.recorded.length = 0;
   one.stream(addressOf(2), 2, "heartbeat", heartbeat);
   wire.deliver();
   wire.wait(10);
   two.channel.send(wire.now, []);
   wire.deliver();
-  const names = ["stream-hello", "stream-challenge", "stream-open", "stream", "stream-ack"];
-  expectGolden([...handshake, ...wire.recorded], names);
+  expectGolden(wire.recorded, ["stream", "stream-ack"]);
 });
 
 test("protocol.md quotes all of the golden bytes", () => {
@@ -104,7 +97,7 @@ const explained = [...protocol.matchAll(/^\| +\d+ \| `([0-9a-f ]+)` \|/gm)].map(
 );
 
 test("protocol.md explains every byte of the encrypted heartbeat", () => {
-  expect(explained.join("")).toBe(goldenHex.get("noise-heartbeat")!);
+  expect(explained.join("")).toBe(goldenHex.get("encrypted-heartbeat")!);
 });
 
 test("protocol.md states the current protocol version", () => {

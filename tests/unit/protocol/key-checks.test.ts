@@ -13,6 +13,7 @@ test("a client looks up only the keys of its own role, once a second", () => {
     me: { cluster: 0, node: 0, incarnation: 1 },
     keys: { of },
     random: seededRandom(1),
+    streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false },
     transmit: () => {},
   });
   of.mockClear();

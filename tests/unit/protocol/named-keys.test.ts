@@ -3,12 +3,6 @@ import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSecret, parseSecret, parseSecrets } from "../../../src/platform/secret-text.ts";
-import { codes } from "../../../src/protocol/channel/handshake.ts";
-import {
-  deriveLegacyKeys,
-  encodeOpen,
-  verifyOpen,
-} from "../../../src/protocol/channel/legacy-handshake.ts";
 import { decodeConfirm, encodeConfirm } from "../../../src/protocol/channel/noise-handshake.ts";
 import { keysOf, roles } from "../../../src/protocol/encryption.ts";
 import {
@@ -18,7 +12,6 @@ import {
   ticketOf,
 } from "../../../src/protocol/named-keys.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
-import { handshakes } from "./wire.ts";
 
 const secretOf = (byte: number) =>
   ({ kind: "peer", bytes: new Uint8Array(32).fill(byte) }) as const;
@@ -40,7 +33,7 @@ const [nodeAddress, clientAddress] = [7101, 5000].map((port) => ({ host: "10.0.0
 const streams = { sizes: { base: 1200, max: 1200 }, acceptsSegments: false };
 
 /** Creates a node, and a function that connects clients to it. All clients share one address. */
-function setUp(keys = nodeKeys, nodeOptions = { streams }) {
+function setUp(keys = nodeKeys) {
   const wire = { now: 0, toNode: [], toClient: [], sent: [], dropped: [] };
   const start = (node: number, options, queue) =>
     new SecureChannels({
@@ -50,7 +43,7 @@ function setUp(keys = nodeKeys, nodeOptions = { streams }) {
       onDropped: (reason) => wire.dropped.push(reason),
       ...options,
     });
-  const node = start(1, { keys, ...nodeOptions }, wire.toClient);
+  const node = start(1, { keys, streams }, wire.toClient);
   const message = { receiver: 0, kind: "request-batch", body: encodeUtf8("body") };
   const connect = (secret) => {
     const client = start(0, { keys: keysOf(secret), streams }, wire.toNode);
@@ -78,59 +71,35 @@ function setUp(keys = nodeKeys, nodeOptions = { streams }) {
   return { wire, connect };
 }
 
-test.each(handshakes)(
-  "the node receives the key's name and rights, but they are not visible on the network (%s)",
-  (_, release) => {
-    for (const secret of [named(1), childOf(named(1))]) {
-      const { wire, connect } = setUp(nodeKeys, { streams, ...release });
-      expect(connect(secret).send().sender).toMatchObject({
-        role: "named",
-        keyInfo: secret.keyInfo,
-      });
-      expect(wire.sent.map((bytes) => toBinaryString(bytes)).join()).not.toMatch(/key1|rights/);
-      expect(Math.max(...wire.sent.map(({ length }) => length))).toBeLessThan(1200);
-      expect(parseSecret(formatSecret(secret))).toEqual(secret);
-    }
-  },
-);
+test("the node receives the key's name and rights, but they are not visible on the network", () => {
+  for (const secret of [named(1), childOf(named(1))]) {
+    const { wire, connect } = setUp();
+    expect(connect(secret).send().sender).toMatchObject({
+      role: "named",
+      keyInfo: secret.keyInfo,
+    });
+    expect(wire.sent.map((bytes) => toBinaryString(bytes)).join()).not.toMatch(/key1|rights/);
+    expect(Math.max(...wire.sent.map(({ length }) => length))).toBeLessThan(1200);
+    expect(parseSecret(formatSecret(secret))).toEqual(secret);
+  }
+});
 
-test.each(handshakes)(
-  "a named key cannot impersonate a role, a sibling or its parent, and cannot be derived from a client role key (%s)",
-  (_, release) => {
-    const [one, two] = [named(1), named(2)];
-    const child = childOf(one);
-    const clientRoles = roles.filter((role) => role !== "peer");
-    const forged = [
-      { ...two, bytes: one.bytes },
-      { ...one, bytes: child.bytes },
-      { ...childOf(one, encodeUtf8("more rights")), bytes: child.bytes },
-      childOf(child, encodeUtf8("more rights")),
-      ...clientRoles.map((kind) => ({ kind, bytes: one.bytes })),
-      ...clientRoles.map((role) => ({
-        ...one,
-        bytes: deriveNamedKey(nodeKeys.of(role)[0], one.keyInfo.id),
-      })),
-    ];
-    for (const secret of forged)
-      expect(
-        setUp(nodeKeys, { streams, ...release })
-          .connect(secret)
-          .send(),
-      ).toBeUndefined();
-  },
-);
-
-test("an open message is rejected if its key info does not match its ticket", () => {
-  const proof = { role: "reader", nonce: new Uint8Array(16), cookie: new Uint8Array(16) };
-  const { keyInfo } = named(1);
-  const introduction = { node: 0, incarnation: 1, hasStream: true, knowsTimes: false, keyInfo };
-  const responder = { cluster: 1, node: 1, incarnation: 1 };
-  const keys = deriveLegacyKeys(named(1), { ...proof, responder }, introduction);
-  const open = encodeOpen(keys, proof, introduction);
-  expect(verifyOpen(keys, open)).toEqual(introduction);
-  const at = toBinaryString(open).indexOf(toBinaryString(ticketOf(keyInfo)));
-  open.set(ticketOf({ ...keyInfo, child: rights }), at);
-  expect([open[3], verifyOpen(keys, open)]).toEqual([codes.openNamed, null]);
+test("a named key cannot impersonate a role, a sibling or its parent, and cannot be derived from a client role key", () => {
+  const [one, two] = [named(1), named(2)];
+  const child = childOf(one);
+  const clientRoles = roles.filter((role) => role !== "peer");
+  const forged = [
+    { ...two, bytes: one.bytes },
+    { ...one, bytes: child.bytes },
+    { ...childOf(one, encodeUtf8("more rights")), bytes: child.bytes },
+    childOf(child, encodeUtf8("more rights")),
+    ...clientRoles.map((kind) => ({ kind, bytes: one.bytes })),
+    ...clientRoles.map((role) => ({
+      ...one,
+      bytes: deriveNamedKey(nodeKeys.of(role)[0], one.keyInfo.id),
+    })),
+  ];
+  for (const secret of forged) expect(setUp().connect(secret).send()).toBeUndefined();
 });
 
 test("a confirm message is rejected unless it describes the key that was used for the handshake", () => {
@@ -138,8 +107,6 @@ test("a confirm message is rejected unless it describes the key that was used fo
   const introduce = (keyInfo) => ({
     node: 0,
     incarnation: 1,
-    hasStream: true,
-    knowsTimes: true,
     keyInfo,
   });
   const claim = (keyInfo, ticket) => decodeConfirm(encodeConfirm(introduce(keyInfo)).body, ticket);
@@ -173,15 +140,6 @@ test("a named key stops working when its secret is retired, even on an open chan
     return client.send() !== undefined;
   });
   expect(accepted).toEqual([true, false]);
-});
-
-test("a node that does not support named keys is reported differently from a wrong secret", () => {
-  const reasons = [{ streams }, {}].map((options) => {
-    const { wire, connect } = setUp(keysOf(secretOf(8)), options);
-    connect(named(1)).send();
-    return wire.dropped;
-  });
-  expect(reasons).toEqual([["wrong-key"], ["no-named-keys"]]);
 });
 
 test("a key file holds a single well-formed named key, derived from at most two secrets", () => {

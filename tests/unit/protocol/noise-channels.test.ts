@@ -1,27 +1,31 @@
 /**
- * Tests what the Noise handshake adds to a channel: forward secrecy, protection against downgrades,
+ * Tests what the Noise handshake adds to a channel: forward secrecy, the refusal of older handshakes,
  * a bounded cost for unauthenticated senders, and the renewal of keys.
  */
 import { describe, expect, test } from "bun:test";
 import { concat, encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { noDeadline } from "../../../src/base/ids.ts";
 import { ChannelCipher } from "../../../src/protocol/channel/cipher.ts";
-import { codes, decodeChallenge } from "../../../src/protocol/channel/handshake.ts";
-import { deriveLegacyKeys, openBytes } from "../../../src/protocol/channel/legacy-handshake.ts";
+import {
+  codes,
+  decodeChallenge,
+  handshakeMessage,
+  retiredCodes,
+} from "../../../src/protocol/channel/handshake.ts";
 import { channelLimits } from "../../../src/protocol/channel/limits.ts";
 import { writeRespond } from "../../../src/protocol/channel/noise-handshake.ts";
 import { ephemeralKeyOf } from "../../../src/protocol/channel/x25519.ts";
-import { kindOfDatagram, legacyNonceIn, nonceIn } from "../../../src/protocol/datagram.ts";
-import { decrypt, keysOf, takeCipherKey } from "../../../src/protocol/encryption.ts";
+import { kindOfDatagram, nonceIn } from "../../../src/protocol/datagram.ts";
+import { decrypt, takeCipherKey } from "../../../src/protocol/encryption.ts";
 import { fc } from "../../support/harness/properties.ts";
-import { addressOf, keys, secretOf, Wire } from "./wire.ts";
+import { addressOf, keys, Wire } from "./wire.ts";
 
 const { cookieMs, helloMs, keysMs, openMs, previousKeyMs, rekeyMs } = channelLimits;
-const old = { supportsNoise: false };
 
 function twoServers(ofOne = {}, ofTwo = {}) {
   const wire = new Wire();
-  const one = wire.start(1, { node: 1, hasStreams: true, ...ofOne });
-  const two = wire.start(2, { node: 2, hasStreams: true, ...ofTwo });
+  const one = wire.start(1, { node: 1, ...ofOne });
+  const two = wire.start(2, { node: 2, ...ofTwo });
   /** Sends a heartbeat from n1 to n2. */
   const beat = (content = 1, isLost = undefined) => {
     one.send(addressOf(2), 2, "heartbeat", content);
@@ -43,9 +47,9 @@ function recordingKeys(seed: number) {
 }
 
 describe("someone who records a session and later obtains the secret", () => {
-  function record(release) {
+  function record() {
     const responder = recordingKeys(1);
-    const { wire, one, two } = twoServers(release, responder);
+    const { wire, one, two } = twoServers({}, responder);
     const body = encodeUtf8("a customer's password");
     one.channel.send(wire.now, [{ to: addressOf(2), receiver: 2, kind: "append-request", body }]);
     wire.deliver();
@@ -54,175 +58,87 @@ describe("someone who records a session and later obtains the secret", () => {
   }
 
   /**
-   * Derives the keys of both handshakes from the secret and the recording, and returns the request
-   * if any of them decrypts it. For Noise, `privateKey` stands in for the responder's ephemeral key.
+   * Derives the keys from the secret and the recording, and returns the request
+   * if they decrypt it. `privateKey` stands in for the responder's ephemeral key.
    */
   function readRequest(recording, privateKey: Uint8Array): string | null {
     const [key] = keys.of("peer");
-    const challenge = decodeChallenge(withCode(recording, codes.challengeWithStream)[0].bytes);
-    const responder = { me: challenge.responder, key, hasStream: true };
-    const candidates = [
-      deriveLegacyKeys(key, challenge, { node: 1, incarnation: 101 }),
-      ...withCode(recording, codes.initiate).map(
-        ({ bytes }) => writeRespond(bytes, responder, () => ephemeralKeyOf(privateKey)).session,
-      ),
-    ];
+    const challenge = decodeChallenge(withCode(recording, codes.challenge)[0].bytes);
+    const responder = { me: challenge.responder, key };
+    const candidates = withCode(recording, codes.initiate).map(
+      ({ bytes }) => writeRespond(bytes, responder, () => ephemeralKeyOf(privateKey)).session,
+    );
     const { bytes } = recording.find((sent) => kindOfDatagram(sent.bytes) === "append-request");
     const sealed = { ciphertext: bytes.subarray(14, -16), tag: bytes.subarray(-16) };
     const body = candidates
-      .flatMap(({ toResponder }) =>
-        [nonceIn, legacyNonceIn].map((nonceOf) => decrypt(toResponder, nonceOf(bytes), sealed)),
-      )
+      .map(({ toResponder }) => decrypt(toResponder, nonceIn(bytes), sealed))
       .find((plaintext) => plaintext !== null);
     return body === undefined ? null : toBinaryString(body);
   }
 
   const guess = new Uint8Array(32).fill(99);
 
-  test("can read it if it used the legacy handshake", () => {
-    expect(readRequest(record(old).recording, guess)).toBe("a customer's password");
-  });
-
-  test("cannot read it if it used Noise, because that also takes an ephemeral private key", () => {
-    const { recording, privateKey } = record({});
+  test("cannot read it, because that also takes an ephemeral private key", () => {
+    const { recording, privateKey } = record();
     expect(readRequest(recording, guess)).toBeNull();
     expect(readRequest(recording, privateKey)).toBe("a customer's password");
     expect(Buffer.concat(recording.map(({ bytes }) => bytes)).includes(privateKey)).toBe(false);
   });
 });
 
-describe("two processes that support Noise never use the legacy handshake", () => {
-  const usesLegacy = (sent) =>
-    withCode(sent, codes.open).some(({ bytes }) => bytes.length === openBytes);
-
-  test("if any one bit of the hello or of the challenge is flipped [slow]", () => {
-    for (const code of [codes.hello, codes.challengeWithStream]) {
-      const { wire, one, two } = twoServers();
-      one.send(addressOf(2), 2, "heartbeat");
-      if (code !== codes.hello) two.receive(wire.sent.pop());
-      const original = wire.sent.pop();
-      for (let bit = 0; bit < 8 * original.bytes.length; bit++) {
-        const bytes = original.bytes.with(bit >> 3, original.bytes[bit >> 3] ^ (1 << (bit & 7)));
-        // Only the first valid challenge is answered, so each edited hello gets a new initiator.
-        const initiator = code === codes.hello ? wire.start(1, { node: 1, hasStreams: true }) : one;
-        initiator.send(addressOf(2), 2, "heartbeat");
-        if (code === codes.hello) wire.sent[0].bytes[bit >> 3] ^= 1 << (bit & 7);
-        else wire.sent = [{ ...original, bytes }];
-        wire.deliver((sent) => sent.bytes[3] === codes.initiate);
-        wire.wait(1);
-      }
-      expect(usesLegacy(wire.recorded)).toBe(false);
-    }
+describe("a process without the Noise handshake gets no channel, and is reported as too old,", () => {
+  test.each([codes.challenge, retiredCodes.challenge])("if it sends challenge %d", (code) => {
+    const { wire, one, two, beat } = twoServers();
+    beat(1, ({ bytes }) => {
+      if (bytes[3] !== codes.challenge) return false;
+      bytes[3] = code;
+      decodeChallenge(bytes).cookie.fill(0);
+      return false;
+    });
+    expect([one.dropped, two.received, wire.recorded.length]).toEqual([["old-release"], [], 2]);
   });
 
-  test("if all Noise messages are dropped, however long that lasts", () => {
-    const { wire, two, beat } = twoServers();
-    for (let ms = 0; ms < 4 * cookieMs; ms += openMs) {
-      beat(1, ({ bytes }) => bytes[3] === codes.initiate);
-      wire.wait(openMs);
-    }
-    expect([usesLegacy(wire.recorded), two.received]).toEqual([false, []]);
-    beat(2);
-    expect(two.contents.at(-1)).toBe(2);
+  test.each([retiredCodes.open, retiredCodes.openNamed])("if it opens with message %d", (code) => {
+    const { wire, one } = twoServers();
+    one.receive({ from: addressOf(9), bytes: handshakeMessage(code, 71) });
+    expect([one.dropped, wire.sent]).toEqual([["old-release"], []]);
   });
+});
 
-  test("if a challenge from before the responder's upgrade is replayed", () => {
-    const { wire, one, beat } = twoServers({}, old);
-    beat();
-    const [challenge] = withCode(wire.recorded.splice(0), codes.challengeWithStream);
-    const upgraded = wire.start(2, { node: 2, hasStreams: true });
-    beat(2, ({ bytes }) => bytes[3] === codes.hello);
-    one.receive(challenge);
-    wire.wait(helloMs);
-    beat(3);
-    expect([usesLegacy(wire.recorded), upgraded.contents]).toEqual([false, [3]]);
+describe("a message that is larger than a datagram", () => {
+  const filled = (content: number, length = 5000) => new Uint8Array(length).fill(content);
+
+  test("waits for the handshake, and stays in order", () => {
+    const { wire, one, two } = twoServers();
+    for (const content of [1, 2]) one.stream(addressOf(2), 2, "append-request", filled(content));
+    expect(one.channel.streamTo(addressOf(2), 2).pendingSince).toBe(wire.now);
+    wire.deliver();
+    expect(two.received.map(({ body }) => body)).toEqual([filled(1), filled(2)]);
   });
 
   test.each([
-    ["keeps asking", true],
-    ["is idle", false],
-  ])("if a challenge is held back until after the upgrade, while the initiator %s", (_, asks) => {
-    const { wire, one, beat } = twoServers({}, old);
-    const held = [];
-    beat(1, (sent) => sent.bytes[3] === codes.challengeWithStream && held.push(sent) > 0);
-    wire.start(2, { node: 2, hasStreams: true });
-    wire.wait(channelLimits.nonceMs);
-    if (asks) beat(2, () => true);
-    one.receive(held[0]);
-    beat(3);
-    expect([usesLegacy(wire.recorded), one.dropped]).toEqual([false, ["late-challenge"]]);
+    ["has expired", ({ wire }) => wire.wait(channelLimits.waitingMsMax)],
+    ["is canceled", ({ one }) => one.channel.streamTo(addressOf(2), 2).cancelUnsent()],
+  ])("stops waiting once it %s", (_, end) => {
+    const servers = twoServers();
+    const { wire, one, two, beat } = servers;
+    one.stream(addressOf(2), 2, "append-request", filled(1));
+    end(servers);
+    one.channel.send(wire.now, []);
+    expect(one.channel.streamTo(addressOf(2), 2).pendingSince).toBe(noDeadline);
+    beat(2);
+    expect(two.contents).toEqual([2]);
   });
 
-  test("if the hello is diverted to another node that runs an older release", () => {
+  test("displaces the oldest one if too many bytes are waiting", () => {
     const { wire, one } = twoServers();
-    const other = wire.start(3, { node: 3, hasStreams: true, ...old });
-    one.send(addressOf(2), 2, "heartbeat");
-    other.receive(wire.sent.pop());
-    one.receive({ ...wire.sent.pop(), from: addressOf(2) });
-    expect([wire.sent, one.dropped]).toEqual([[], ["wrong-receiver"]]);
-  });
-});
-
-test("a node that is upgraded and rolled back is always reached with the best handshake it has", () => {
-  const { wire, beat } = twoServers();
-  for (const supportsNoise of [false, true, false, true]) {
-    const two = wire.start(2, { node: 2, hasStreams: true, supportsNoise });
-    wire.recorded.length = 0;
-    for (const content of [1, 2]) beat(content);
-    expect(two.contents.at(-1)).toBe(2);
-    expect(withCode(wire.recorded, codes.open).length > 0).toBe(!supportsNoise);
-  }
-});
-
-describe("if the legacy handshake is not allowed,", () => {
-  function strictServer() {
-    const policy = { isAllowed: false, refused: [] };
-    const legacyPolicy = {
-      allows: () => policy.isAllowed,
-      onRefused: ({ remote, address }) => policy.refused.push([remote.node, address.host]),
-    };
-    return { policy, ...twoServers({ legacyPolicy }, old) };
-  }
-
-  test("an older process gets no channel in either direction, and is reported", () => {
-    const { wire, one, two, beat, policy } = strictServer();
-    beat();
-    two.send(addressOf(1), 1, "heartbeat");
-    wire.start(9, old).send(addressOf(1), 0, "request-batch", 1);
-    wire.start(8).send(addressOf(1), 0, "request-batch", 2);
-    wire.deliver();
-    expect([one.contents, two.contents]).toEqual([[2], []]);
-    expect(policy.refused).toEqual([
-      [2, "10.0.0.2"],
-      [2, "10.0.0.2"],
-      [0, "10.0.0.9"],
-    ]);
-  });
-
-  test("a process without the key cannot cause a report", () => {
-    const { wire, one, policy } = strictServer();
-    wire.start(9, old).send(addressOf(1), 0, "request-batch");
-    wire.start(3, { node: 3, keys: keysOf(secretOf(1)), ...old });
-    one.send(addressOf(3), 3, "heartbeat");
-    wire.deliver(({ bytes }) => {
-      if (bytes[3] === codes.open) bytes[bytes.length - 1] ^= 1;
-      return false;
+    const body = filled(1, channelLimits.waitingBytesMax / 2);
+    const since = [0, 1, 2].map(() => {
+      one.stream(addressOf(2), 2, "append-request", body);
+      wire.wait(1);
+      return one.channel.streamTo(addressOf(2), 2).pendingSince;
     });
-    expect(policy.refused).toEqual([]);
-  });
-
-  test("channels that were opened while it was allowed are closed, and Noise channels stay", () => {
-    const { wire, one, two, beat, policy } = strictServer();
-    const client = wire.start(9);
-    policy.isAllowed = true;
-    client.send(addressOf(1), 0, "request-batch", 1);
-    beat(1);
-    policy.isAllowed = false;
-    wire.wait(keysMs);
-    two.send(addressOf(1), 1, "heartbeat", 2);
-    client.send(addressOf(1), 0, "request-batch", 3);
-    beat(4);
-    expect([one.contents, two.contents]).toEqual([[1, 3], [1]]);
+    expect(since).toEqual([1000, 1000, 1001]);
   });
 });
 
@@ -368,7 +284,6 @@ test("whatever is dropped, replayed or edited during a handshake, no forged mess
           (sent.to.host === one.address.host ? one : two).receive({ ...sent, bytes });
       }
       wire.deliver();
-      expect(withCode([...seen, ...wire.recorded], codes.open)).toEqual([]);
       expect(new Set(two.contents).size).toBe(two.contents.length);
       expect(two.contents.filter((content) => content < 1 || content > sentCount)).toEqual([]);
       wire.wait(openMs);
@@ -441,7 +356,7 @@ describe("the keys of a channel", () => {
 
   test("are erased when the channel is closed", () => {
     const newKey = () => takeCipherKey(new Uint8Array(32));
-    const cipher = new ChannelCipher("noise", { send: newKey(), receive: newKey() }, 0);
+    const cipher = new ChannelCipher({ send: newKey(), receive: newKey() }, 0);
     cipher.erase();
     expect(() => cipher.seal(new Uint8Array(14), new Uint8Array(1))).toThrow("closed channel");
   });

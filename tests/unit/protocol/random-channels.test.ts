@@ -1,6 +1,6 @@
 /**
  * Randomized tests of secure channels. Servers and clients restart and change addresses while the
- * network drops, duplicates and reorders datagrams. A restart may be an upgrade or a rollback.
+ * network drops, duplicates and reorders datagrams.
  */
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../../src/base/address.ts";
@@ -25,9 +25,6 @@ class RandomRun {
   /** Every process that has been started, mapped to its server or client ID. */
   readonly all = new Map<Process, number>();
   readonly sent = new Map<number, { readonly by: number; readonly to: number }>();
-  /** How often a new process used the legacy handshake with a server that was never old. */
-  downgrades = 0;
-  readonly #wasOld = new Set<number>();
   readonly #freeHosts = [20, 21, 22];
 
   constructor(seed: number) {
@@ -36,18 +33,9 @@ class RandomRun {
   }
 
   start(id: number, host: number): void {
-    const supportsNoise = this.random.below(3) > 0;
     const process = this.wire.start(host, {
       ...(servers.includes(id) && { node: id }),
-      supportsNoise,
-      legacyPolicy: {
-        allows: ({ node }) => {
-          if (supportsNoise && node !== 0 && !this.#wasOld.has(node)) this.downgrades += 1;
-          return true;
-        },
-      },
     });
-    if (!supportsNoise) this.#wasOld.add(id);
     this.running.set(id, process);
     this.all.set(process, id);
   }
@@ -120,7 +108,6 @@ test("each datagram is delivered at most once, to the intended receiver, with th
       }
     }
     expect(seen.size).toBeGreaterThan(5);
-    expect(run.downgrades, `seed ${seed}`).toBe(0);
   }
 });
 

@@ -20,8 +20,8 @@ const isResponse = ({ bytes }) => bytes[3] === codes.exchangeResponse;
 
 function connected(ofClient = {}, ofServer = {}) {
   const wire = new Wire();
-  const server = wire.start(1, { node: 1, hasStreams: true, ...ofServer });
-  const client = wire.start(9, { hasStreams: true, ...ofClient });
+  const server = wire.start(1, { node: 1, ...ofServer });
+  const client = wire.start(9, { ...ofClient });
   const request = (content = 1) => client.send(addressOf(1), 0, "request-batch", content);
   const respond = (content = 1) =>
     server.send(server.received[0].from, 0, "response-batch", content);
@@ -272,24 +272,12 @@ test("a channel that would run out of datagram numbers gets new keys instead of 
   }
 });
 
-test.each([
-  ["0.5.0", { supportsReExchange: false }],
-  ["an earlier release", { supportsNoise: false }],
-])("a channel to or from %s stays as it is", (_, release) => {
-  for (const sides of [
-    [release, {}],
-    [{}, release],
-  ]) {
-    const { wire, client, server, call, ids } = connected(...sides);
-    wire.wait(3 * exchangeMs.max);
-    for (const content of [1, 2]) call(content);
-    expect([ids().size, client.contents, server.dropped]).toEqual([1, [0, 1, 2], []]);
+test("a channel whose exchange fails is closed before it uses more numbers than it has", () => {
+  const { wire, client } = connected({ datagramsMax: 20 }, { datagramsMax: 20 });
+  for (let count = 0; count < 30; count++) {
+    client.send(addressOf(1), 0, "request-batch");
+    wire.deliver(({ bytes }) => bytes[3] === codes.exchangeRequest);
   }
-});
-
-test("a channel to 0.5.0 is closed before it uses more numbers than it has", () => {
-  const { wire, call } = connected({ datagramsMax: 20 }, { supportsReExchange: false });
-  for (let count = 0; count < 30; count++) call();
   const requests = wire.recorded.filter(({ bytes }) => kindOfDatagram(bytes) === "request-batch");
   expect(Math.max(...requests.map(({ bytes }) => bytes[10]))).toBe(20);
 });

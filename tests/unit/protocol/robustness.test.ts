@@ -1,5 +1,5 @@
 /**
- * Feeds random and corrupted message bodies, datagrams, packets and chunks to the protocol code.
+ * Feeds random and corrupted message bodies, datagrams and packets to the protocol code.
  * This is a short version of `bun run verify fuzz`.
  */
 
@@ -7,10 +7,10 @@ import { expect, test } from "bun:test";
 import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
 import { testTargets } from "../../support/fuzz/sample.ts";
 import { codecOf, messagepack, messages } from "../../support/fuzz/targets/messages.ts";
-import { chunks, datagrams, streams } from "../../support/fuzz/targets/transport.ts";
+import { datagrams, streams } from "../../support/fuzz/targets/transport.ts";
 import { put, samples } from "./samples.ts";
 
-testTargets([messagepack, 500], [messages, 1500], [datagrams, 100], [streams, 150], [chunks, 100]);
+testTargets([messagepack, 500], [messages, 1500], [datagrams, 100], [streams, 150]);
 
 test("a message body is rejected if it is truncated or has an extra byte", () => {
   const bodies = samples.map(({ kind, body }) => ({

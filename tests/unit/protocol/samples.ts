@@ -51,7 +51,6 @@ import {
   repairResponseSchema,
   storeHashSchema,
 } from "../../../src/protocol/peer-messages.ts";
-import { chunkAckSchema, chunkSchema } from "../../../src/protocol/reliable-transfer.ts";
 import {
   statusRequestSchema,
   statusResponseSchema,
@@ -180,16 +179,6 @@ export const adminRequest: AdminRequest = {
   },
 };
 
-export const largeMessage = encodeUtf8("what is larger than a datagram");
-export const chunk = {
-  transferId: 99,
-  totalBytes: 30,
-  checksum: 0x12345678,
-  chunkSize: 20,
-  index: 1,
-  bytes: largeMessage.slice(20),
-};
-
 const repairRequest: RepairRequest = {
   kind: "entries",
   round: 3,
@@ -259,11 +248,6 @@ export const samples: readonly Sample[] = [
     }),
   },
   { kind: "link-probe", body: linkProbeSchema.encode({ kind: "response", sequence: 42 }) },
-  { kind: "peer-chunk", body: chunkSchema.encode({ ...chunk, kind: "append-request" }) },
-  {
-    kind: "peer-chunk-ack",
-    body: chunkAckSchema.encode({ transferId: 99, cumulativeAck: 1, selectiveAcks: [3, 4] }),
-  },
   { kind: "request-batch", body: encodeRequestBatch(requests) },
   { kind: "response-batch", body: encodeResponseBatch(responses) },
   { kind: "status-request", body: statusRequestSchema.encode({ id: 4 }) },
@@ -336,11 +320,6 @@ export const samples: readonly Sample[] = [
       id: 5,
       answer: { kind: "snapshot", index: logIndex(42), bytes: 120 },
     }),
-  },
-  { kind: "client-chunk", body: chunkSchema.encode({ ...chunk, kind: "request-batch" }) },
-  {
-    kind: "client-chunk-ack",
-    body: chunkAckSchema.encode({ transferId: 99, cumulativeAck: 2, selectiveAcks: [] }),
   },
 ];
 

@@ -16,9 +16,9 @@ test.each([
   "a %s sees responses as coming from the address that it sent the request to",
   (_, node, ask, answer) => {
     const wire = new Wire();
-    const server = wire.start(1, { node: 1, hasStreams: true });
+    const server = wire.start(1, { node: 1 });
     wire.addAddress(server, 5);
-    const other = wire.start(9, { ...(node && { node }), hasStreams: true });
+    const other = wire.start(9, { ...(node && { node }) });
     other.send(addressOf(5), node ? 1 : 0, ask);
     wire.deliver();
     const { from } = server.received[0]!;
@@ -37,6 +37,7 @@ test("a secret mismatch is reported for the address that the request was sent to
   const client = new SecureChannels({
     ...{ me: { cluster: 0, node: 0, incarnation: 1 }, keys: keysOf(secretOf(8)) },
     random: seededRandom(1),
+    streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false },
     transmit: ([hello]) => server.receive({ from: addressOf(9), bytes: hello!.bytes }),
     onDropped: (...drop) => dropped.push(drop),
   });

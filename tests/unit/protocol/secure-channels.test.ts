@@ -19,7 +19,6 @@ import { fc } from "../../support/harness/properties.ts";
 import {
   addressOf,
   cluster,
-  handshakes,
   keys,
   keysOfRole,
   type Process,
@@ -29,9 +28,9 @@ import {
 } from "./wire.ts";
 
 /** Starts n1 on host 1 and n2 on host 2. */
-function twoServers(release = {}): { wire: Wire; one: Process; two: Process } {
+function twoServers(): { wire: Wire; one: Process; two: Process } {
   const wire = new Wire();
-  return { wire, one: wire.start(1, { node: 1 }), two: wire.start(2, { node: 2, ...release }) };
+  return { wire, one: wire.start(1, { node: 1 }), two: wire.start(2, { node: 2 }) };
 }
 
 /** Starts n1 on host 1 and a client on host 9, and delivers one request from the client. */
@@ -122,43 +121,37 @@ describe("a message to another server", () => {
 });
 
 describe("the handshake", () => {
-  test.each(handshakes)(
-    "replies with fewer bytes than it received, and keeps no state, until the sender's address is verified (%s)",
-    (_, release) => {
-      const { wire, one, two } = twoServers(release);
-      one.send(addressOf(2), 2, "heartbeat");
-      const [hello] = wire.sent;
-      wire.sent = [];
-      for (let port = 1; port <= 100; port++)
-        two.receive({ ...hello!, from: { host: "10.6.6.6", port } });
-      expect(bytesOf(wire.sent)).toBeLessThan(100 * hello!.bytes.length);
-      expect(wire.sent).toHaveLength(100);
-      // This challenge contains a cookie that was issued for a different address.
-      const [challenge] = wire.sent;
-      wire.sent = [];
-      one.receive({ ...challenge!, from: addressOf(2) });
-      wire.deliver();
-      expect(two.dropped).toContain("wrong-cookie");
-      expect(two.received).toEqual([]);
-    },
-  );
+  test("replies with fewer bytes than it received, and keeps no state, until the sender's address is verified", () => {
+    const { wire, one, two } = twoServers();
+    one.send(addressOf(2), 2, "heartbeat");
+    const [hello] = wire.sent;
+    wire.sent = [];
+    for (let port = 1; port <= 100; port++)
+      two.receive({ ...hello!, from: { host: "10.6.6.6", port } });
+    expect(bytesOf(wire.sent)).toBeLessThan(100 * hello!.bytes.length);
+    expect(wire.sent).toHaveLength(100);
+    // This challenge contains a cookie that was issued for a different address.
+    const [challenge] = wire.sent;
+    wire.sent = [];
+    one.receive({ ...challenge!, from: addressOf(2) });
+    wire.deliver();
+    expect(two.dropped).toContain("wrong-cookie");
+    expect(two.received).toEqual([]);
+  });
 
-  test.each(handshakes)(
-    "recovers from the loss of any one datagram when the next message is sent (%s)",
-    (_, release) => {
-      for (let lost = 0; lost < 7; lost++) {
-        const { wire, one, two } = twoServers(release);
-        let count = 0;
-        for (let round = 1; round <= 4; round++) {
-          one.send(addressOf(2), 2, "heartbeat", round);
-          wire.deliver(() => count++ === lost);
-          wire.wait(channelLimits.helloMs);
-        }
-        expect(two.contents.at(-1)).toBe(4);
-        expect(two.contents.length).toBeGreaterThanOrEqual(3);
+  test("recovers from the loss of any one datagram when the next message is sent", () => {
+    for (let lost = 0; lost < 7; lost++) {
+      const { wire, one, two } = twoServers();
+      let count = 0;
+      for (let round = 1; round <= 4; round++) {
+        one.send(addressOf(2), 2, "heartbeat", round);
+        wire.deliver(() => count++ === lost);
+        wire.wait(channelLimits.helloMs);
       }
-    },
-  );
+      expect(two.contents.at(-1)).toBe(4);
+      expect(two.contents.length).toBeGreaterThanOrEqual(3);
+    }
+  });
 
   test("fails if the two sides have different secrets", () => {
     const { wire, one } = twoServers();
@@ -170,10 +163,10 @@ describe("the handshake", () => {
     expect([one.dropped, withOtherSecret.dropped]).toEqual([["wrong-key"], ["wrong-key"]]);
   });
 
-  test.each(["initiate", "respond", "confirm", "open"])(
+  test.each(["initiate", "respond", "confirm"])(
     "starts over if the responder restarts before the %s arrives",
     (name) => {
-      const { wire, one } = twoServers({ supportsNoise: name !== "open" });
+      const { wire, one } = twoServers();
       one.send(addressOf(2), 2, "heartbeat");
       wire.deliver(({ bytes }) => bytes[3] === codes[name]);
       const restarted = wire.start(2, { node: 2 });
@@ -250,98 +243,88 @@ describe("after a restart", () => {
 });
 
 describe("replayed datagrams", () => {
-  test.each(handshakes)(
-    "have no effect, regardless of their timing, order or source address (%s)",
-    (_, release) => {
-      const { wire, one, two } = twoServers(release);
-      const client = wire.start(9, release);
-      for (let round = 0; round < 50; round++) {
-        one.send(addressOf(2), 2, "heartbeat", round);
-        two.send(addressOf(1), 1, "heartbeat-response", round);
-        client.send(addressOf(1), 0, "request-batch", round);
-        wire.deliver();
-      }
-      const recorded = [...wire.recorded];
-      const random = seededRandom(5);
-      const replayAll = (): void => {
-        const servers = [one, two];
-        const before = servers.map(({ received }) => received.length);
-        for (let count = 0; count < 5000; count++) {
-          const { from, bytes } = recorded[random.below(recorded.length)]!;
-          const source = random.below(2) === 0 ? from : { host: "10.6.6.6", port: 1 };
-          servers[random.below(2)]!.receive({ from: source, bytes });
-          if (random.below(10) === 0) wire.wait(random.below(100));
-          const answers = wire.sent.filter(({ to }) => to === source);
-          expect(bytesOf(answers)).toBeLessThan(bytes.length);
-          wire.sent = [];
-        }
-        expect(servers.map(({ received }) => received.length)).toEqual(before);
-      };
-      replayAll();
-      // The channels still work.
-      one.send(addressOf(2), 2, "heartbeat", 99);
-      client.send(addressOf(1), 0, "request-batch", 98);
+  test("have no effect, regardless of their timing, order or source address", () => {
+    const { wire, one, two } = twoServers();
+    const client = wire.start(9);
+    for (let round = 0; round < 50; round++) {
+      one.send(addressOf(2), 2, "heartbeat", round);
+      two.send(addressOf(1), 1, "heartbeat-response", round);
+      client.send(addressOf(1), 0, "request-batch", round);
       wire.deliver();
-      expect([two.contents.at(-1), one.contents.at(-1)]).toEqual([99, 98]);
-    },
-  );
+    }
+    const recorded = [...wire.recorded];
+    const random = seededRandom(5);
+    const replayAll = (): void => {
+      const servers = [one, two];
+      const before = servers.map(({ received }) => received.length);
+      for (let count = 0; count < 5000; count++) {
+        const { from, bytes } = recorded[random.below(recorded.length)]!;
+        const source = random.below(2) === 0 ? from : { host: "10.6.6.6", port: 1 };
+        servers[random.below(2)]!.receive({ from: source, bytes });
+        if (random.below(10) === 0) wire.wait(random.below(100));
+        const answers = wire.sent.filter(({ to }) => to === source);
+        expect(bytesOf(answers)).toBeLessThan(bytes.length);
+        wire.sent = [];
+      }
+      expect(servers.map(({ received }) => received.length)).toEqual(before);
+    };
+    replayAll();
+    // The channels still work.
+    one.send(addressOf(2), 2, "heartbeat", 99);
+    client.send(addressOf(1), 0, "request-batch", 98);
+    wire.deliver();
+    expect([two.contents.at(-1), one.contents.at(-1)]).toEqual([99, 98]);
+  });
 
-  test.each(handshakes)("have no effect on a restarted process (%s)", (_, release) => {
-    const { wire, one, two } = twoServers(release);
+  test("have no effect on a restarted process", () => {
+    const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     two.send(addressOf(1), 1, "heartbeat");
     wire.deliver();
-    const restarted = wire.start(2, { node: 2, ...release });
+    const restarted = wire.start(2, { node: 2 });
     for (const { from, bytes } of [...wire.recorded]) restarted.receive({ from, bytes });
     expect(restarted.received).toEqual([]);
   });
 
-  test.each(handshakes)(
-    "cannot reopen a channel that was evicted from the full channel table (%s)",
-    (_, release) => {
-      const wire = new Wire();
-      // Key exchanges are too slow to fill a table of the real size.
-      const channelsMax = release.supportsNoise ? 200 : channelLimits.channelsMax;
-      const server = wire.start(1, {
-        node: 1,
-        ...release,
-        ...(release.supportsNoise && { channelsMax }),
-      });
-      const active = wire.start(8);
-      active.send(addressOf(1), 0, "request-batch");
+  test("cannot reopen a channel that was evicted from the full channel table", () => {
+    const wire = new Wire();
+    // Key exchanges are too slow to fill a table of the real size.
+    const channelsMax = 200;
+    const server = wire.start(1, { node: 1, channelsMax });
+    const active = wire.start(8);
+    active.send(addressOf(1), 0, "request-batch");
+    wire.deliver();
+    wire.recorded.length = 0;
+    const first = wire.start(9);
+    first.send(addressOf(1), 0, "request-batch", 77);
+    wire.deliver();
+    const recorded = wire.recorded.filter(({ to }) => to.host === "10.0.0.1");
+    for (let client = 0; client <= channelsMax; client++) {
+      wire.start(10 + (client % 100)).send(addressOf(1), 0, "request-batch");
       wire.deliver();
-      wire.recorded.length = 0;
-      const first = wire.start(9);
-      first.send(addressOf(1), 0, "request-batch", 77);
-      wire.deliver();
-      const recorded = wire.recorded.filter(({ to }) => to.host === "10.0.0.1");
-      for (let client = 0; client <= channelsMax; client++) {
-        wire.start(10 + (client % 100)).send(addressOf(1), 0, "request-batch");
-        wire.deliver();
-        server.channel.send(wire.now, []);
-        if (client % 100 === 0) wire.wait(1);
-      }
-      expect(server.dropped).toContain("too-many-channels");
-      const before = server.received.length;
-      for (const { from, bytes } of recorded) server.receive({ from, bytes });
-      expect(server.received.length).toBe(before);
-      wire.wait(2 * channelLimits.cookieMs);
-      active.send(addressOf(1), 0, "request-batch", 4);
-      wire.start(7).send(addressOf(1), 0, "request-batch", 5);
-      wire.deliver();
-      expect(server.contents.slice(before)).toEqual([4, 5]);
-      // The server has also forgotten the address of the client whose channel was evicted.
-      server.send(addressOf(9), 0, "response-batch");
-      expect(server.dropped.at(-1)).toBe("unsent-no-channel");
-      for (const { from, bytes } of recorded) server.receive({ from, bytes });
-      // The server evicted the least recently used channel, not the oldest one.
-      active.send(addressOf(1), 0, "request-batch", 6);
-      wire.deliver();
-      expect(server.contents.slice(before)).toEqual([4, 5, 6]);
-      // Links remain for hosts 7, 8, and 10 to 109.
-      expect(server.channel.linkCount).toBe(102);
-    },
-  );
+      server.channel.send(wire.now, []);
+      if (client % 100 === 0) wire.wait(1);
+    }
+    expect(server.dropped).toContain("too-many-channels");
+    const before = server.received.length;
+    for (const { from, bytes } of recorded) server.receive({ from, bytes });
+    expect(server.received.length).toBe(before);
+    wire.wait(2 * channelLimits.cookieMs);
+    active.send(addressOf(1), 0, "request-batch", 4);
+    wire.start(7).send(addressOf(1), 0, "request-batch", 5);
+    wire.deliver();
+    expect(server.contents.slice(before)).toEqual([4, 5]);
+    // The server has also forgotten the address of the client whose channel was evicted.
+    server.send(addressOf(9), 0, "response-batch");
+    expect(server.dropped.at(-1)).toBe("unsent-no-channel");
+    for (const { from, bytes } of recorded) server.receive({ from, bytes });
+    // The server evicted the least recently used channel, not the oldest one.
+    active.send(addressOf(1), 0, "request-batch", 6);
+    wire.deliver();
+    expect(server.contents.slice(before)).toEqual([4, 5, 6]);
+    // Links remain for hosts 7, 8, and 10 to 109.
+    expect(server.channel.linkCount).toBe(102);
+  });
 });
 
 describe("after a process has moved to another address,", () => {
@@ -482,22 +465,19 @@ describe("during a secret rotation,", () => {
     expect([held.length, server.received]).toEqual([2, []]);
   });
 
-  test.each(handshakes)(
-    "a replayed handshake has no effect even if the old secret is reinstated (%s)",
-    (_, release) => {
-      const wire = new Wire();
-      const { file, process: server } = follower(wire, 1);
-      const client = wire.start(9, { keys: keysOfRole("client", oldSecret), ...release });
-      client.send(addressOf(1), 0, "request-batch", 1);
-      wire.deliver();
-      for (const step of [steps[2], steps[0]]) {
-        file.keys = step;
-        wire.wait(channelLimits.keysMs);
-        for (const { from, bytes } of [...wire.recorded]) server.receive({ from, bytes });
-      }
-      expect(server.contents).toEqual([1]);
-    },
-  );
+  test("a replayed handshake has no effect even if the old secret is reinstated", () => {
+    const wire = new Wire();
+    const { file, process: server } = follower(wire, 1);
+    const client = wire.start(9, { keys: keysOfRole("client", oldSecret) });
+    client.send(addressOf(1), 0, "request-batch", 1);
+    wire.deliver();
+    for (const step of [steps[2], steps[0]]) {
+      file.keys = step;
+      wire.wait(channelLimits.keysMs);
+      for (const { from, bytes } of [...wire.recorded]) server.receive({ from, bytes });
+    }
+    expect(server.contents).toEqual([1]);
+  });
 });
 
 test("a flood of handshakes from one host does not block open channels or other hosts", () => {
@@ -522,8 +502,8 @@ test("a flood of handshakes from one host does not block open channels or other 
 });
 
 describe("corrupted and random datagrams", () => {
-  test.each(handshakes)("are always dropped and never cause an exception (%s)", (_, release) => {
-    const { wire, one, two } = twoServers(release);
+  test("are always dropped and never cause an exception", () => {
+    const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
     const recorded = wire.recorded.map(({ bytes }) => bytes);
@@ -543,7 +523,7 @@ describe("corrupted and random datagrams", () => {
       .map(([code, rest]) => new Uint8Array([0x52, 0x42, 1, code, ...rest]));
     const hostile = fc.oneof(changed, headed, fc.uint8Array({ maxLength: 120 }));
     fc.assert(
-      // Host 1 is a server's address, so a corrupted `open` from there still has a valid cookie.
+      // Host 1 is a server's address, so a corrupted `initiate` from there still has a valid cookie.
       fc.property(hostile, fc.constantFrom(1, 3), (bytes, host) => {
         // Advance the clock slowly enough that cookies stay valid, but fast enough to stay under
         // the per-host handshake limit.

@@ -29,7 +29,7 @@ const everyField =
   (fallback-capacity (memory 2000) (disk 1900)) (client-urls (1 "http://a" "http://b"))
   (clocks (1 -3500) (2 0)) (clock-jump -3600000 5000 1) (backup (revision 28) (age-ms 2500))
   (limits (leases (used 90) (max 100) (top (name "host db") (used 89))))
-  (legacy-clients "host a") (refused-legacy-clients "host b") (held-back (client (name "host c")))
+  (held-back (client (name "host c")))
   (lost-commits (1 (leader 2) (commit 57))) (slow-followers (3 100 200))
   (election-timer (due-ms 700) (max-ms 300)) (counters (leader-changes 2)) (disk full) (removed)
   (catching-up) (slows-writes lag 3) (reply-bytes 4096) (unconfirmed-by 1) (rejected-by 3)

@@ -6,6 +6,7 @@ import { formatAddress } from "../../../src/base/address.ts";
 import { noDeadline, nodeId } from "../../../src/base/ids.ts";
 import { splitSegments } from "../../../src/base/network.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { codes } from "../../../src/protocol/channel/handshake.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { SimNetwork } from "../../../src/simulator/network.ts";
@@ -56,8 +57,8 @@ export class Path {
   }
 
   /** Starts a process on `host`. If `node` is 0, the process is a client. */
-  start(host: number, { node = host, hasStreams = true } = {}) {
-    return new End(this, { host, node, hasStreams, random: this.#random });
+  start(host: number, { node = host } = {}) {
+    return new End(this, { host, node, random: this.#random });
   }
 
   /** Starts n1 and n2, and opens a channel between them. */
@@ -96,11 +97,12 @@ export class End {
   readonly sent = { bytes: 0, datagrams: 0, buffers: 0, largest: 0 };
   /** The number of encrypted stream packets that were sent. */
   packetCount = 0;
+  #acceptedCount = 0;
   readonly #path: Path;
   readonly #socket;
   #alarm = { at: noDeadline, cancel: () => {} };
 
-  constructor(path: Path, { host, node, hasStreams, random }) {
+  constructor(path: Path, { host, node, random }) {
     const { clock, network } = path;
     this.#path = path;
     this.address = addressOf(host);
@@ -108,7 +110,7 @@ export class End {
     const streams = { sizes: { base: 1200, max: Number.POSITIVE_INFINITY }, acceptsSegments: true };
     this.channels = new SecureChannels({
       ...{ me: { cluster, node: this.node, incarnation: 100 + host }, keys, random },
-      ...(hasStreams ? { streams } : {}),
+      streams,
       onDropped: (reason) => this.dropped.push(reason),
       transmit: (buffers) => {
         const datagrams = buffers.flatMap(splitSegments);
@@ -125,6 +127,7 @@ export class End {
       },
     });
     this.#socket = network.open(this.address, (from, bytes) => {
+      if (bytes[3] === codes.accepted) this.#acceptedCount += 1;
       for (const message of this.channels.receive(clock.now(), from, bytes))
         (message.isStreamed ? this.streamed : this.datagrams).push({ ...message, at: clock.now() });
       this.#setAlarm();
@@ -172,8 +175,9 @@ export class End {
   }
 
   connect(other: End): void {
-    for (let attempt = 0; this.statusOf(other) === null; attempt++) {
-      if (attempt > 100) throw new Error("no stream");
+    const before = this.#acceptedCount;
+    for (let attempt = 0; this.#acceptedCount === before; attempt++) {
+      if (attempt > 100) throw new Error("no channel");
       this.ping(other);
       this.#path.clock.advance(3 * (this.#path.options.roundTripMs ?? 20) + 10);
     }

@@ -16,16 +16,12 @@ import {
 } from "../../../src/protocol/stream/packets.ts";
 import { Streams, streamBudgets } from "../../../src/protocol/stream/streams.ts";
 import { bodyOf } from "./stream-path.ts";
-import { addressOf, handshakes, Wire } from "./wire.ts";
+import { addressOf, Wire } from "./wire.ts";
 
-function connect({
-  client: hasStreams = true,
-  server: serverHasStreams = true,
-  supportsNoise = true,
-} = {}) {
+function connect() {
   const wire = new Wire();
-  const server = wire.start(1, { node: 1, hasStreams: serverHasStreams });
-  const client = wire.start(9, { hasStreams, supportsNoise });
+  const server = wire.start(1, { node: 1 });
+  const client = wire.start(9);
   client.send(addressOf(1), 0, "status-request");
   wire.deliver();
   server.received.length = 0;
@@ -38,46 +34,6 @@ function connect({
 }
 
 const body = bodyOf(3000);
-
-describe("stream negotiation", () => {
-  test.each([
-    [true, true],
-    [true, false],
-    [false, true],
-  ])(
-    "creates a stream only if both ends announce support (client %p, server %p)",
-    (ofClient, ofServer) => {
-      const { wire, server, client, capture } = connect({ client: ofClient, server: ofServer });
-      const hasStream = ofClient && ofServer;
-      // A release without streams only understands the original challenge code, 0xf1.
-      expect(wire.recorded[1].bytes[3]).toBe(hasStream ? 0xf5 : 0xf1);
-      const expected = hasStream ? expect.objectContaining({ keepsOrder: true }) : "first-release";
-      expect(client.channel.streamTo(addressOf(1), 0)).toEqual(expected);
-      expect(server.channel.streamTo(addressOf(9), 0)).toEqual(expected);
-      expect(server.channel.streamTo(addressOf(8), 0)).toBeNull();
-      expect(capture(body).length > 0).toBe(hasStream);
-      client.send(addressOf(1), 0, "request-batch", 7);
-      wire.deliver();
-      expect(server.contents).toEqual([7]);
-    },
-  );
-
-  test.each([
-    ["challenge", 0xf5, 3, 0xf1],
-    ["open", 0xf2, 10, 0],
-  ])("detects a tampered announcement in the %s message", (_, code, at, changed) => {
-    const wire = new Wire();
-    const server = wire.start(1, { node: 1, hasStreams: true, supportsNoise: code !== codes.open });
-    const client = wire.start(9, { hasStreams: true });
-    client.send(addressOf(1), 0, "status-request");
-    wire.deliver(({ bytes }) => {
-      if (bytes[3] === code) bytes[at] = changed;
-      return false;
-    });
-    expect([...client.dropped, ...server.dropped]).toContain("wrong-key");
-    expect(server.received).toEqual([]);
-  });
-});
 
 describe("a burst", () => {
   test("does not expose the kind or body of its messages", () => {
@@ -121,35 +77,32 @@ describe("a burst", () => {
   test("for an unknown channel triggers only one short reply", () => {
     const { wire, capture } = connect();
     const burst = capture(body);
-    const restarted = wire.start(1, { node: 1, hasStreams: true });
+    const restarted = wire.start(1, { node: 1 });
     for (const sent of burst) restarted.receive(sent);
     expect(wire.sent.map(({ bytes }) => bytes.length)).toEqual([10]);
   });
 });
 
-test.each(handshakes)(
-  "a closed channel cannot be reopened by replaying its handshake (%s)",
-  (_, release) => {
-    const { wire, server, client, capture } = connect(release);
-    const handshake = [...wire.recorded].filter(({ to }) => to.host === addressOf(1).host);
-    // The end of the message never arrives.
-    for (const sent of capture(bodyOf(20_000)).slice(0, 8)) server.receive(sent);
-    wire.wait(streamBudgets.silenceMsMax);
-    server.channel.send(wire.now, []);
-    expect(server.dropped).toEqual(["stream-failed"]);
-    for (const sent of [...handshake, ...capture(body)]) server.receive(sent);
-    client.send(addressOf(1), 0, "request-batch");
-    server.receive(wire.sent.at(-1));
-    expect(server.received).toEqual([]);
-  },
-);
+test("a closed channel cannot be reopened by replaying its handshake", () => {
+  const { wire, server, client, capture } = connect();
+  const handshake = [...wire.recorded].filter(({ to }) => to.host === addressOf(1).host);
+  // The end of the message never arrives.
+  for (const sent of capture(bodyOf(20_000)).slice(0, 8)) server.receive(sent);
+  wire.wait(streamBudgets.silenceMsMax);
+  server.channel.send(wire.now, []);
+  expect(server.dropped).toEqual(["stream-failed"]);
+  for (const sent of [...handshake, ...capture(body)]) server.receive(sent);
+  client.send(addressOf(1), 0, "request-batch");
+  server.receive(wire.sent.at(-1));
+  expect(server.received).toEqual([]);
+});
 
 test("a cookie expires after two intervals at the latest, no matter when the cookie key is rotated", () => {
   const wire = new Wire();
   const server = wire.start(1, { node: 1 });
   wire.start(9).send(addressOf(1), 0, "status-request");
   const held = [];
-  wire.deliver((sent) => sent.bytes[3] !== 0xf0 && sent.bytes[3] !== 0xf1 && held.push(sent) > 0);
+  wire.deliver((sent) => sent.bytes[3] === codes.initiate && held.push(sent) > 0);
   wire.wait(2 * channelLimits.cookieMs - 1);
   wire.start(8).send(addressOf(1), 0, "status-request");
   wire.deliver();
@@ -173,35 +126,29 @@ describe("datagrams that the kernel has coalesced", () => {
     expect(server.received.map((message) => message.body)).toEqual([full, Uint8Array.of(7)]);
   });
 
-  test.each(handshakes)(
-    "are split correctly during a handshake and when the sender does not support streams (%s)",
-    (_, release) => {
-      const wire = new Wire();
-      const server = wire.start(1, { node: 1, hasStreams: true });
-      const client = wire.start(9, release);
-      client.send(addressOf(1), 0, "request-batch", 1);
-      wire.wait(channelLimits.helloMs);
-      client.send(addressOf(1), 0, "request-batch", 2);
-      server.receive(join(wire.sent.splice(0)));
-      client.receive(wire.sent.pop());
-      if (release.supportsNoise) {
-        server.receive(wire.sent.pop());
-        client.receive(wire.sent.pop());
-      }
-      // Each of the two request datagrams is preceded by a `confirm` or an `open` datagram.
-      expect(wire.sent).toHaveLength(4);
-      while ([codes.confirm, codes.open].includes(wire.sent[0]?.bytes[3]))
-        server.receive(join(wire.sent.splice(0, 2)));
-      wire.deliver();
-      for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
-      server.receive(join(wire.sent.splice(0)));
-      expect(server.contents).toEqual([1, 2, 3, 4, 5]);
-    },
-  );
+  test("are split correctly during a handshake", () => {
+    const wire = new Wire();
+    const server = wire.start(1, { node: 1 });
+    const client = wire.start(9);
+    client.send(addressOf(1), 0, "request-batch", 1);
+    wire.wait(channelLimits.helloMs);
+    client.send(addressOf(1), 0, "request-batch", 2);
+    server.receive(join(wire.sent.splice(0)));
+    client.receive(wire.sent.pop());
+    server.receive(wire.sent.pop());
+    client.receive(wire.sent.pop());
+    // Each of the two request datagrams is preceded by a `confirm` datagram.
+    expect(wire.sent).toHaveLength(4);
+    while (wire.sent[0]?.bytes[3] === codes.confirm) server.receive(join(wire.sent.splice(0, 2)));
+    wire.deliver();
+    for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
+    server.receive(join(wire.sent.splice(0)));
+    expect(server.contents).toEqual([1, 2, 3, 4, 5]);
+  });
 
   test("trigger only one reply, which prevents amplification attacks", () => {
     const wire = new Wire();
-    const server = wire.start(1, { node: 1, hasStreams: true });
+    const server = wire.start(1, { node: 1 });
     wire.start(9).send(addressOf(1), 0, "request-batch");
     const [hello] = wire.sent.splice(0);
     server.receive(join(Array(20).fill(hello)));
@@ -289,8 +236,8 @@ test("a process that shuts down acknowledges the data that it has received", () 
 
 test("after a server has moved, a late datagram from its old address does not redirect its stream", () => {
   const wire = new Wire();
-  const one = wire.start(1, { node: 1, hasStreams: true });
-  const two = wire.start(2, { node: 2, hasStreams: true });
+  const one = wire.start(1, { node: 1 });
+  const two = wire.start(2, { node: 2 });
   one.send(addressOf(2), 2, "heartbeat");
   wire.deliver();
   two.send(addressOf(1), 1, "heartbeat-response");
@@ -306,8 +253,8 @@ test("after a server has moved, a late datagram from its old address does not re
 
 test("after a server has moved, a datagram sent to its old address does not redirect its stream's acknowledgments", () => {
   const wire = new Wire();
-  const one = wire.start(1, { node: 1, hasStreams: true });
-  const two = wire.start(2, { node: 2, hasStreams: true });
+  const one = wire.start(1, { node: 1 });
+  const two = wire.start(2, { node: 2 });
   one.send(addressOf(2), 2, "heartbeat");
   wire.deliver();
   wire.move(one, 3);

@@ -291,7 +291,7 @@ describe("outages", () => {
     one.stream(two, [bodyOf(50_000)]);
     path.clock.advance(streamBudgets.silenceMsMax + 1);
     expect(one.dropped).toEqual(["stream-failed"]);
-    expect(one.statusOf(two)).toBeNull();
+    expect(one.statusOf(two).pendingBytes).toBe(0);
     path.options.loss = 0;
     one.connect(two);
     one.stream(two, [bodyOf(9)]);

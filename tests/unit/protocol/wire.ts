@@ -29,28 +29,13 @@ export const keysOfRole = (role: Exclude<Role, "peer">, secret = secretOf(7)): R
   keysOf({ kind: role, bytes: deriveRoleKey(secret.bytes, role) });
 export const addressOf = (host: number): Address => ({ host: `10.0.0.${host}`, port: 7101 });
 
-/** Rows for `test.each`: the name of a handshake, and the options of a process that uses it. */
-export const handshakes = [
-  ["Noise", { supportsNoise: true }],
-  ["legacy", { supportsNoise: false }],
-] as const;
-
 export type Sent = { readonly from: Address; readonly to: Address; readonly bytes: Uint8Array };
 
-type ProcessOptions = Pick<
-  SecureChannelsOptions,
-  | "supportsNoise"
-  | "supportsReExchange"
-  | "checksOrder"
-  | "legacyPolicy"
-  | "newEphemeralKey"
-  | "channelsMax"
-> & {
+type ProcessOptions = Pick<SecureChannelsOptions, "newEphemeralKey" | "channelsMax"> & {
   readonly node?: number;
   readonly keys?: RoleKeys;
   readonly cluster?: number;
   readonly datagramsMax?: number;
-  readonly hasStreams?: boolean;
 };
 
 export class Process {
@@ -72,16 +57,10 @@ export class Process {
       me: { cluster: options.cluster ?? (node === 0 ? 0 : cluster), node, incarnation: 100 + node },
       keys: options.keys ?? keys,
       random: options.random,
-      supportsNoise: options.supportsNoise,
-      supportsReExchange: options.supportsReExchange,
-      checksOrder: options.checksOrder,
-      legacyPolicy: options.legacyPolicy,
       newEphemeralKey: options.newEphemeralKey,
       channelsMax: options.channelsMax,
       ...(options.datagramsMax === undefined ? {} : { datagramsMax: options.datagramsMax }),
-      ...(options.hasStreams === true
-        ? { streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false } }
-        : {}),
+      streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false },
       transmit: (datagrams) => {
         for (const { to, bytes } of datagrams)
           wire.sent.push({ from: this.address, to, bytes: bytes.slice() });

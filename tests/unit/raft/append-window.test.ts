@@ -19,9 +19,7 @@ import { isWithinWindow } from "../../support/simulator/checkers/append-window.t
 /** The route that a `Solo` uses by default. */
 const route = {
   appendBytesMax: 10_000,
-  splitBytesMax: 0,
   inflightBytesMax: 1 << 20,
-  keepsOrder: false,
   pendingSince: Infinity,
 };
 
@@ -66,26 +64,14 @@ test("the bytes in flight are limited, but one append is always sent", () => {
   expect(toTwo(solo.receive(appendAccepted(2, 1, 2)))).toEqual([4]);
 });
 
-test("only a few large appends are in flight, and waiting entries are sent in batches as responses arrive", () => {
-  const solo = new Solo();
-  solo.route = { ...route, appendBytesMax: 500, splitBytesMax: 3000 };
-  solo.winElection();
-  solo.receive(appendAccepted(2, 1, 1));
-  const large = "x".repeat(1000);
-  expect(toTwo(solo.propose(large))).toEqual([2]);
-  expect(toTwo(solo.propose(large))).toEqual([3]);
-  for (let count = 0; count < 3; count++) expect(toTwo(solo.propose(large))).toEqual([]);
-  const [next] = messagesOfKind(solo.receive(appendAccepted(2, 1, 2)), "append-request");
-  expect(next?.entries.map(({ index }) => Number(index))).toEqual([4, 5]);
-  expect(toTwo(solo.receive(appendAccepted(2, 1, 3)))).toEqual([6]);
-});
-
 test("a window whose packets are all lost opens again after a timeout (P10)", () => {
   const solo = windowed();
   for (let count = 0; count < 100; count++) solo.propose();
   const sent: number[] = [];
   for (let beat = 0; beat < 2; beat++) sent.push(...toTwo(solo.advance(heartbeatMs)));
-  expect(sent).toEqual([2]);
+  const next = 2 + replicationLimits.inflightMessagesMax;
+  expect(sent).toEqual([next]);
+  expect(toTwo(solo.receive(appendRejected(2, 1, next - 1, entryId(1, 1))))).toEqual([2]);
   expect(toTwo(solo.receive(appendAccepted(2, 1, 2))).length).toBe(
     replicationLimits.inflightMessagesMax,
   );
@@ -134,7 +120,7 @@ test("an unanswered append is resent, with a delay that doubles up to the electi
 function streamTurn(solo: Solo, at: number, { proposes = false, pendingSince = Infinity } = {}) {
   const now = addMs(solo.now, at);
   if (proposes) step(solo.state, now, { kind: "propose", commands: [encodeUtf8("x")] });
-  const routeTo = () => ({ ...route, keepsOrder: true, pendingSince });
+  const routeTo = () => ({ ...route, pendingSince });
   step(solo.state, now, { kind: "flush", routeTo });
   return messagesOfKind(drainEffects(solo.state).messages, "append-request");
 }
@@ -223,7 +209,7 @@ test("empty appends count toward the limit on a follower's unacknowledged append
 
 test("a follower whose next entries wait for space in the window gets no empty append", () => {
   const solo = withReaders();
-  const small = () => ({ ...route, keepsOrder: true, inflightBytesMax: 1, pendingSince: Infinity });
+  const small = () => ({ ...route, inflightBytesMax: 1, pendingSince: Infinity });
   streamTurn(solo, 10, { proposes: true });
   commit(solo, 10, 2);
   step(solo.state, addMs(solo.now, 10), { kind: "propose", commands: [encodeUtf8("x")] });

@@ -1,5 +1,6 @@
 /** Checks that the leader resends lost appends and probes. */
 import { expect, test } from "bun:test";
+import { replicationLimits } from "../../../src/raft/state.ts";
 import { RaftCluster } from "../../support/harness/cluster.ts";
 import { deliverAll } from "../../support/harness/converge.ts";
 import {
@@ -16,6 +17,7 @@ test("a lost append is resent even under a constant load of reads", () => {
   cluster.tick(1);
   deliverAll(cluster);
   expect(cluster.leader() as number).toBe(1);
+  cluster.wait(replicationLimits.spareIntervalMs);
   cluster.propose(1);
   const lost = cluster.inFlight.filter(
     ({ message }) => message.kind === "append-request" && message.to === 3,

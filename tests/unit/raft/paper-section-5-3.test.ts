@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { decodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
+import { replicationLimits } from "../../../src/raft/state.ts";
 import { RaftCluster } from "../../support/harness/cluster.ts";
 import { converge, deliverAll } from "../../support/harness/converge.ts";
 import {
@@ -30,6 +31,7 @@ const receivers = (messages: readonly Message[]) => messages.map(({ to }) => Num
 
 test("5.3: the leader appends a command to its log and sends it to all others in parallel", () => {
   const solo = settledLeader({ of: 5 });
+  solo.advance(replicationLimits.spareIntervalMs);
   const appends = messagesOfKind(solo.propose("set x"), "append-request");
   expect(receivers(appends)).toEqual([2, 3, 4, 5]);
   for (const { entries, previous } of appends) {

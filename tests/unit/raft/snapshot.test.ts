@@ -4,7 +4,7 @@ import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { SnapshotRequest } from "../../../src/raft/message.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { decideSnapshotInstall } from "../../../src/raft/snapshot.ts";
-import { knownLeader } from "../../../src/raft/state.ts";
+import { knownLeader, replicationLimits } from "../../../src/raft/state.ts";
 import {
   appendAccepted,
   appendRejected,
@@ -162,6 +162,7 @@ test("a late acknowledgement of earlier entries does not restart a snapshot tran
   leader.receive(appendRejected(3, 2, 4, entryId(2, 1)));
   leader.state.log.drainUnrecorded();
   leader.input({ kind: "compact-log", compactIndex: logIndex(3) });
+  leader.advance(replicationLimits.spareIntervalMs);
   for (const index of [1, 2, 2]) leader.receive(appendAccepted(3, 2, index));
   expect(leader.effects.needsSnapshot).toEqual([nodeId(3)]);
   expect(leader.receive(appendAccepted(3, 2, 3))).toMatchObject([{ previous: { index: 3 } }]);

@@ -3,14 +3,8 @@ import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
-import {
-  getOperation,
-  listAllKeys,
-  putOperation,
-  type StoreCommand,
-} from "../../../src/operations/command.ts";
+import { listAllKeys, putOperation, type StoreCommand } from "../../../src/operations/command.ts";
 import type { ClientRequest } from "../../../src/operations/messages.ts";
-import { senderTiming } from "../../../src/protocol/reliable-transfer.ts";
 import type { ReplicaInput } from "../../../src/replica/inputs-and-effects.ts";
 import { encodeRequestBatch } from "../../support/harness/batches.ts";
 import { fromClient, LoneReplica, writeRequest } from "../../support/harness/lone-replica.ts";
@@ -56,19 +50,6 @@ test(`if one batch requests hundreds of megabytes, most of its reads are rejecte
 
 const requestFrom = (from: Address, request: ClientRequest): ReplicaInput =>
   fromClient("request-batch", encodeRequestBatch([request]), { from });
-
-test("a lost response chunk is retransmitted even after thousands of other clients have sent requests", () => {
-  const { replica } = leaderWithMegabyte();
-  const from = { host: "10.0.0.1", port: 9000 };
-  const chunksTo = (now: number, inputs: readonly ReplicaInput[]): number =>
-    replica.handle(millis(now), inputs).datagrams.filter(({ to }) => to.port === from.port).length;
-  expect(chunksTo(5000, [requestFrom(from, readAll(1))])).toBeGreaterThan(1);
-  const operation = getOperation("absent");
-  const read = { kind: "read", operation, consistency: "stale" } as const;
-  for (let port = 10_000; port < 15_000; port++)
-    replica.handle(millis(5001), [requestFrom({ ...from, port }, { id: 1, body: read })]);
-  expect(chunksTo(5000 + senderTiming.firstTimeoutMs, [{ kind: "tick" }])).toBeGreaterThan(1);
-});
 
 test("a large response is sent to the request's exact source address, even an unusual one", () => {
   const replica = leaderWithMegabyte();

@@ -1,7 +1,7 @@
 /** Tests a cluster on simulated links with realistic latency, bandwidth and MTU. */
-import { expect, test } from "bun:test";
+import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
-import { firstLevel } from "../../../src/machine/feature-level.ts";
+import { LeaderFinder } from "../../../src/client/nodes.ts";
 import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -10,15 +10,22 @@ import { LinkQueues } from "../../support/simulator/bottleneck.ts";
 const mebibyte = 1 << 20;
 const large = new Uint8Array(mebibyte).fill(7);
 const small = Uint8Array.of(1);
+const clientPort = /:2\d{4}\b/;
 
-function start({ roundTripMs = 20, bytesPerMs = 125_000, snapshots = {}, oldNodes = [] } = {}) {
+function start({
+  roundTripMs = 20,
+  bytesPerMs = 125_000,
+  snapshots = {},
+  isOnlyClientSlow = false,
+} = {}) {
   const settings = { datagramBytesMax: 1200, snapshots };
   const cluster = new SimCluster({ seed: 3, servers: 3, host: "10.0.0.1", settings });
   const queues = new LinkQueues({ bytesPerMs, queueBytes: mebibyte, datagramBytesMax: 1472 });
   const link = { roundTripMs, bytes: 0, kinds: new Set(), isLost: (_sent) => false };
   cluster.network.deliveryModel = {
     planDeliveries: (sent, now) => {
-      const queuedMs = link.isLost(sent) ? null : queues.pass(sent, now);
+      const isFast = isOnlyClientSlow && !clientPort.test(`${sent.from} ${sent.to}`);
+      const queuedMs = link.isLost(sent) ? null : isFast ? 0 : queues.pass(sent, now);
       if (queuedMs === null) return [];
       link.bytes += sent.bytes.length + 28;
       link.kinds.add(kindOfDatagram(sent.bytes));
@@ -26,7 +33,6 @@ function start({ roundTripMs = 20, bytesPerMs = 125_000, snapshots = {}, oldNode
       return [{ delayMs, bytes: sent.bytes, isDuplicate: false }];
     },
   };
-  for (const id of oldNodes) cluster.server(id).changeRelease(firstLevel);
   cluster.start();
   /** Runs an operation, checks that it commits, and returns its latency in milliseconds. */
   const run = (client, operation, timeoutMs = 5000): number => {
@@ -62,8 +68,6 @@ test("at 20 ms RTT, a 1 MiB put crosses the network only three times and delays 
     const slowestMs = Math.max(...others.map((one) => one.completedAt - one.startedAt));
     expect(slowestMs).toBeLessThanOrEqual(usualMs + 40);
   }
-  expect([...link.kinds]).not.toContain("peer-chunk");
-  expect([...link.kinds]).not.toContain("client-chunk");
 });
 
 test("on a slow link, neither the client nor Raft resends a put that is still in transit", () => {
@@ -77,6 +81,52 @@ test("on a slow link, neither the client nor Raft resends a put that is still in
     expect(link.bytes / value.length).toBeLessThan(3.5);
   }
 });
+
+test.each([
+  [1, 1_000_000, 1],
+  [1, 1_000_000, 200],
+  [30, 100_000, 1],
+  [100, 100_000, 150],
+])(
+  "%d puts of %d bytes survive if the leader goes silent after %d ms [slow]",
+  (count, bytes, afterMs) => {
+    const { cluster, connect } = start();
+    const client = connect();
+    const [leader] = cluster.leaders();
+    leader.nextSyncMs = () => (count === 1 ? 400 : 0);
+    const value = large.subarray(0, bytes);
+    const puts = Array.from({ length: count }, (_, at) =>
+      client.submit(putOperation(`k${at}`, value), { timeoutMs: 5000 }),
+    );
+    cluster.clock.advance(afterMs);
+    leader.pause();
+    cluster.runUntil(() => puts.every(({ result }) => result !== null), 5001);
+    expect(puts.map(({ result }) => result.kind)).toEqual(Array(count).fill("committed"));
+  },
+);
+
+test("a write does not wait behind a silent leader's stream that expired writes have filled [slow]", () => {
+  const { cluster, run, connect } = start();
+  const client = connect();
+  cluster.leaders()[0].pause();
+  for (const key of "abcd") client.submit(putOperation(key, large), { timeoutMs: 50 });
+  run(client, putOperation("last", large));
+});
+
+test.each([40, 250, 1250])(
+  "a client does not suspect the leader during an upload at %d bytes per ms [slow]",
+  (bytesPerMs) => {
+    const { cluster, link, run, connect } = start({ bytesPerMs, isOnlyClientSlow: true });
+    const client = connect();
+    link.bytes = 0;
+    const onTimeout = spyOn(LeaderFinder.prototype, "onTimeout");
+    onTestFinished(() => onTimeout.mockRestore());
+    run(client, putOperation("large", large.subarray(0, 300_000)), 20_000);
+    cluster.clock.advance(1000);
+    expect(onTimeout).not.toHaveBeenCalled();
+    expect(link.bytes / 300_000).toBeLessThan(3.5);
+  },
+);
 
 test("appends are not resent just because the followers' disks are slow", () => {
   const { cluster, link, run, connect } = start();
@@ -200,14 +250,3 @@ test("a snapshot transfer uses most of a 100 Mbit/s link at 40 ms RTT without tr
   expect(bytes / (cluster.clock.now() - startedAt)).toBeGreaterThan(0.7 * 12_500);
   expect(leader.replica.state).toMatchObject({ term, role: { kind: "leader" } });
 });
-
-test.each([[[1]], [[1, 2]], [[1, 2, 3]]])(
-  "large values can be written and read when nodes %j run a release without streams",
-  (oldNodes) => {
-    const { link, run, connect } = start({ roundTripMs: 2, oldNodes });
-    const client = connect();
-    run(client, putOperation("large", large.subarray(0, 100_000)));
-    run(client, getOperation("large"));
-    expect([...link.kinds]).toContain("peer-chunk");
-  },
-);

@@ -77,7 +77,7 @@ test("a snapshot arrives intact despite message loss, duplication, delays and fo
       const isFaulty = step < 300;
       now = addMs(now, random.below(30));
       if (isFaulty && random.below(100) === 0) receiver = startReceiver();
-      const route = { keepsOrder: seed % 2 === 1, pendingSince: noDeadline };
+      const route = { pendingSince: noDeadline };
       requests.push(...sender.nextMessages(now, { ...envelope, contactAt: now }, route));
       sender.readAhead();
       for (const effect of reader.drainDiskEffects()) {

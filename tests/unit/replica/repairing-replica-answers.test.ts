@@ -388,22 +388,3 @@ test("progress is logged once per interval and lists the peers that have not res
   expect(linesAt(retryMs)).toEqual([]);
   expect(linesAt(repairTiming.progressLogMs)).toEqual([expect.stringMatching(/waiting for n3$/)]);
 });
-
-test("a repairing server wakes up before its next retry to resend the chunks of a large response", () => {
-  log.append({ ...id(6), time: millis(0), kind: "command", body: new Uint8Array(2000) });
-  const { index: to, term } = log.last;
-  const body = repairRequestSchema
-    .encode({
-      kind: "entries",
-      round: 1,
-      previous: id(5),
-      to,
-      knownEntries: [{ from: to, to, term }],
-    })
-    .slice();
-  const sender = { cluster, node: n2, incarnation: 55, role: "peer" } as const;
-  const datagram = { kind: "repair-request", from: addresses.get(n2)!, sender, body } as const;
-  advance(0);
-  replica.handle(millis(50), [{ kind: "datagram", datagram }]);
-  expect(replica.handle(millis(retryMs), []).wakeAt).toBeLessThan(2 * retryMs);
-});

@@ -7,15 +7,12 @@ import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { seededRandom } from "../../../src/base/random.ts";
 import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
-import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { SimCluster, type SimClusterOptions } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { snapshotNames } from "../../../src/storage/file-names.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
-import { fromClient } from "../../support/harness/lone-replica.ts";
 
 const key = (at: number): string => toBinaryString(encodeUtf8(`key-${at}`));
 
@@ -237,27 +234,6 @@ describe("during a repair", () => {
     stage.waitUntilRepaired(1, 2, 3);
     stage.waitUntilEqual();
     for (let at = 0; at < 4; at++) stage.get(at);
-  });
-
-  test("the server does not acknowledge chunks of client requests, so that clients try another node", () => {
-    const stage = waiting();
-    const sentKinds: string[] = [];
-    stage.startRepairing(1);
-    stage.server(1).hooks.push({
-      onRepairSend: (sent) => {
-        for (const { kind } of sent) sentKinds.push(kind);
-      },
-    });
-    const transfer = new ReliableTransfer<number>({
-      ...{ group: "client", chunkBodyBytes: 1000, random: seededRandom(1) },
-    });
-    transfer.enqueue(1, { kind: "request-batch", body: new Uint8Array(5000) });
-    for (const { kind, body } of transfer.drainDatagrams(stage.cluster.clock.now())) {
-      stage.server(1).push(fromClient(kind, body));
-    }
-    stage.cluster.clock.advance(100);
-    expect(sentKinds).toContain("repair-request");
-    expect(sentKinds).not.toContain("client-chunk-ack");
   });
 
   test("the server does not vote, so no leader is elected", () => {

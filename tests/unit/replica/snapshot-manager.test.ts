@@ -462,7 +462,7 @@ describe("a snapshot transfer", () => {
       needsSnapshot: [],
       snapshotMessages: [{ kind: "snapshot-response", ...response }],
     });
-    expect([...server.turn(), ...server.turn()]).toMatchObject([{ offset: 20 }]);
+    expect([...server.turn(), ...server.turn()][0]).toMatchObject({ offset: 20 });
   });
 
   test("does not trigger a cleanup in every turn", () => {

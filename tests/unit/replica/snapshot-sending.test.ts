@@ -29,7 +29,7 @@ function createSender(chunkBytes = 100) {
     sender.readAhead();
     for (const effect of reader.drainDiskEffects())
       if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
-    return sender.nextMessages(millis(at), envelopeAt(contactAt), unordered)[0] ?? null;
+    return sender.nextMessages(millis(at), envelopeAt(contactAt), idleRoute)[0] ?? null;
   };
   return { sender, reader, send };
 }
@@ -44,7 +44,7 @@ const envelopeAt = (contactAt: number) => ({
   term: term(2),
   contactAt: millis(contactAt),
 });
-const unordered = { keepsOrder: false, pendingSince: noDeadline };
+const idleRoute = { pendingSince: noDeadline };
 
 test("if the follower restarts while a chunk is being read, that chunk is not sent as the first chunk", () => {
   const { sender, reader } = createSender();
@@ -58,7 +58,7 @@ test("if the follower restarts while a chunk is being read, that chunk is not se
     reader.onRead(read.operationId, new Uint8Array(read.length).fill(read.offset / 100));
   };
   const send = (at: number) =>
-    sender.nextMessages(millis(at), envelopeAt(at), unordered)[0] ?? null;
+    sender.nextMessages(millis(at), envelopeAt(at), idleRoute)[0] ?? null;
   finishRead();
   expect(send(0)).toMatchObject({ offset: 0 });
   sender.onResponse(millis(10), responseAfter(100));
@@ -104,7 +104,7 @@ test("a chunk is resent with exponential backoff to a slow follower that still r
     if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
   const sentAt: number[] = [];
   for (let now = 0; now < 2000; now += 10)
-    if ((sender.nextMessages(millis(now), envelopeAt(now), unordered)[0] ?? null) !== null)
+    if ((sender.nextMessages(millis(now), envelopeAt(now), idleRoute)[0] ?? null) !== null)
       sentAt.push(now);
   expect(sentAt).toEqual([0, 120, 360, 840, 1800]);
 });
@@ -168,7 +168,6 @@ function createStreamingSender() {
   const { sender, reader } = createSender(10);
   const step = (at: number, pendingSince: number) => {
     const messages = sender.nextMessages(millis(at), envelopeAt(at), {
-      keepsOrder: true,
       pendingSince,
     });
     sender.readAhead();

@@ -105,7 +105,7 @@ test("a follower that is only slightly behind is sent entries instead of a snaps
 });
 
 test("after installing a snapshot, a follower catches up from the log even if the leader has taken newer snapshots [slow]", () => {
-  const trio = new Trio(0);
+  const trio = new Trio(0, { chunkBytes: 2 });
   const { follower, leader } = trio;
   trio.cutOff(follower);
   trio.put(3 * every);

@@ -2,16 +2,8 @@
 
 import { edenGC, fullGC } from "bun:jsc";
 import { expect, test } from "bun:test";
-import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
-import { seededRandom } from "../../../src/base/random.ts";
+import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { storeCodec } from "../../../src/operations/messages.ts";
-import {
-  ReliableTransfer,
-  senderLimits,
-  senderTiming,
-  type TransferMessage,
-} from "../../../src/protocol/reliable-transfer.ts";
-import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/transport.ts";
@@ -31,7 +23,6 @@ const transportOf = (
     },
     incarnations: new Map(),
     configuration: { voters: [one, two], outgoing: [], learners: [] },
-    random: seededRandom(me),
     counters,
     report: () => {},
     servesClients,
@@ -76,95 +67,6 @@ test("a large append arrives intact even if other messages are encoded while it 
     one.kind === "message" && one.message.kind === "append-request" ? [one.message] : [],
   );
   expect(appends).toEqual([append as never]);
-});
-
-const start = millis(0);
-const client = { host: "fe80::1", port: 5000 };
-const sentKinds = (transport: ReplicaTransport) =>
-  transport.drainDatagrams(start).map(({ kind }) => kind);
-const clientEndpoint = () =>
-  new ReliableTransfer({ group: "client", chunkBodyBytes: 1100, random: seededRandom(9) });
-
-const receiveFromClient = (transport: ReplicaTransport, message: TransferMessage, from = client) =>
-  transport.receive(start, {
-    ...message,
-    from,
-    sender: { cluster: 7, node: 0, incarnation: 0, role: "operator" },
-  });
-
-function sendToPeer(transport: ReplicaTransport, bytes: number): void {
-  const answer = { kind: "snapshot-chunk", offset: 0, chunk: new Uint8Array(bytes) } as const;
-  transport.sendRepairResponse(two, { round: 1, availableSnapshot: null, answer });
-}
-
-test("at most four large messages are queued for a peer, and small messages overtake them", () => {
-  const counters = new Counters();
-  const transport = transportOf(one, { counters });
-  for (let count = 0; count < 5; count++) sendToPeer(transport, 1500);
-  sendToPeer(transport, 10);
-  expect(counters.get("chunked-appends")).toBe(4);
-  expect(counters.get("chunked-appends-dropped")).toBe(1);
-  expect(sentKinds(transport)).toEqual(["repair-response", "peer-chunk", "peer-chunk"]);
-  expect(sentKinds(transport)).toEqual([]);
-  expect(transport.nextDeadline()).toBe(millis(senderTiming.firstTimeoutMs));
-});
-
-test("chunks from a peer that has restarted with a different data folder cannot complete a message", () => {
-  const counters = new Counters();
-  const [sender, receiver] = [transportOf(one), transportOf(two, { counters })];
-  sendToPeer(sender, 1500);
-  const received = sender.drainDatagrams(start).flatMap(({ kind, body }, at) =>
-    receiver.receive(start, {
-      from: addresses.get(one)!,
-      kind,
-      body,
-      sender: { cluster: 7, node: one, incarnation: 1 + at, role: "peer" },
-    }),
-  );
-  expect(received).toMatchObject([{ kind: "new-peer" }]);
-  expect(counters.get("dropped-wrong-incarnation")).toBe(1);
-});
-
-test("a response that exceeds a datagram is sent in chunks, or rejected if too many are already queued", () => {
-  const counters = new Counters();
-  const transport = transportOf(one, { counters });
-  const send = (excess: number) =>
-    transport.clients.send(
-      client,
-      "response-batch",
-      new Uint8Array(transport.bodyBytesMax + excess),
-    );
-  for (let count = 0; count < senderLimits.transfersPerDestinationMax; count++)
-    expect(send(1)).toBe(true);
-  expect([send(1), send(0)]).toEqual([false, true]);
-  expect(counters.get("chunked-responses-refused")).toBe(1);
-  expect(sentKinds(transport)).toEqual(["response-batch", "client-chunk", "client-chunk"]);
-});
-
-test("a large status response is retransmitted until the right client acknowledges it, even during a repair", () => {
-  const transport = transportOf(one, { servesClients: false });
-  const endpoint = clientEndpoint();
-  transport.sendStatus({ to: client, id: 1, text: "x".repeat(1500) });
-  for (const chunk of transport.drainDatagrams(start)) {
-    expect(chunk.to).toEqual(client);
-    endpoint.receive(0, chunk, start);
-  }
-  const [ack] = endpoint.drainDatagrams(start);
-  receiveFromClient(transport, ack!, { ...client, port: 5001 });
-  expect(transport.nextDeadline()).toBe(millis(senderTiming.firstTimeoutMs));
-  receiveFromClient(transport, ack!);
-  expect(transport.nextDeadline()).toBe(noDeadline);
-});
-
-test("chunks from a client are acknowledged only if the server is serving clients", () => {
-  const endpoint = clientEndpoint();
-  endpoint.enqueue(0, { kind: "status-request", body: statusRequestSchema.encode({ id: 1 }) });
-  const [chunk] = endpoint.drainDatagrams(start);
-  for (const servesClients of [true, false]) {
-    const transport = transportOf(one, { servesClients });
-    receiveFromClient(transport, chunk!);
-    expect(sentKinds(transport)).toEqual(servesClients ? ["client-chunk-ack"] : []);
-  }
 });
 
 test("sent responses do not survive a young-generation garbage collection [slow]", () => {

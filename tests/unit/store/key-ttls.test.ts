@@ -199,24 +199,21 @@ test("only a write with a past expiry is followed by an expire command, which de
   expect(keys()).toEqual(["k/5000"]);
 });
 
-test("`expiresAt` is not sent to clients of earlier releases, which could not decode it", () => {
+test("`expiresAt` is part of every reply and page of changes that describes the key", () => {
   const { store, send, read } = start();
   send(put("a", ttl(1000)));
   const history = { kind: "history", key: "a", before: 0, limit: 1 };
   const lists = [listAllKeys, { ...listAllKeys, includeValues: true }];
   const replies = [...[getOperation("a"), history, ...lists].map(read), send(batch(lists))];
-  for (const knowsTimes of [true, false]) {
-    const features = { isFirstRelease: false, knowsTimes };
-    for (const reply of replies) {
-      const responses = [{ id: 1, outcome: { kind: "replied", reply, index: 1, term: 1 } }];
-      const [body] = storeCodec.packResponses(responses, 1200, () => features);
-      const decoded = storeCodec.decodeResponses(body);
-      expect(JSON.stringify(decoded).includes("expiresAt")).toBe(knowsTimes);
-      if (knowsTimes) expect(decoded).toEqual(responses);
-    }
-    const page = readChangePage(store, { kind: "changes", from: 2, to: 2, skip: 0 }, features);
-    expect("expiresAt" in changePageSchema.decode(page.bytes).items[0]).toBe(knowsTimes);
+  for (const reply of replies) {
+    const responses = [{ id: 1, outcome: { kind: "replied", reply, index: 1, term: 1 } }];
+    const [body] = storeCodec.packResponses(responses, 1200);
+    const decoded = storeCodec.decodeResponses(body);
+    expect(JSON.stringify(decoded).includes("expiresAt")).toBe(true);
+    expect(decoded).toEqual(responses);
   }
+  const page = readChangePage(store, { kind: "changes", from: 2, to: 2, skip: 0 });
+  expect("expiresAt" in changePageSchema.decode(page.bytes).items[0]).toBe(true);
 });
 
 function reloaded(store) {

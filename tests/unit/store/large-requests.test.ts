@@ -11,10 +11,8 @@ import {
   putOperation,
   storeLimits,
 } from "../../../src/operations/command.ts";
-import { replySchema } from "../../../src/operations/encoding.ts";
 import { joinLeaseId, splitLeaseId } from "../../../src/operations/lease-tags.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
-import { storeCodec } from "../../../src/operations/messages.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
@@ -213,52 +211,5 @@ describe("with keep-history", () => {
       true,
       true,
     ]);
-  });
-});
-
-describe("a client of the first releases", () => {
-  const received = (reply, isFirstRelease = true) => {
-    const outcome = { kind: "replied", reply, index: 1, term: 1 };
-    const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200, () => ({
-      isFirstRelease,
-      knowsTimes: !isFirstRelease,
-    }));
-    const [{ outcome: decoded }] = storeCodec.decodeResponses(body);
-    return decoded.reply ?? decoded;
-  };
-  const metadata = { revision: 2, created: 2, version: 1, lease: 7 };
-  const found = (length, more = {}) => ({
-    kind: "found",
-    ...metadata,
-    value: bytes(length),
-    ...more,
-  });
-  const listed = (key) => ({
-    ...{ kind: "listed", revision: 2, continueAfter: null },
-    items: [{ key, ...metadata, value: null }],
-  });
-  const transacted = (...replies) => ({ kind: "transacted", revision: 2, branch: "then", replies });
-  const [large, half] = [found((1 << 20) + 1), found(700_000)];
-
-  test.each([
-    ["a value", large],
-    ["a key", listed("k".repeat(1025))],
-    ["a value in a transaction", transacted(transacted(large))],
-    ["several values", transacted(half, half)],
-  ])("gets an error instead of %s that it cannot decode", (_, reply) => {
-    expect(received(reply)).toEqual({ kind: "refused", reason: "malformed" });
-    expect(replySchema.encode(received(reply, false)).length).toBe(
-      replySchema.encode(reply).length,
-    );
-  });
-
-  test("is not told that a transaction was rejected if the transaction has written something", () => {
-    const reply = transacted(large, { kind: "written", revision: 2, lease: 0 });
-    expect(received(reply)).toEqual({ kind: "already-acknowledged" });
-  });
-
-  test("sees a lease without its tag", () => {
-    const tagged = found(1, { leaseTag: 5 });
-    expect([received(tagged), received(tagged, false)]).toEqual([found(1), tagged]);
   });
 });

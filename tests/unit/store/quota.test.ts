@@ -115,9 +115,14 @@ test("a client cannot set the quota", () => {
   ).toBeNull();
 });
 
-test.each(["memory", "disk", "named-key", "rate-limits"] as const)(
-  "a store-full reply for the %s quota is decoded by the first release as a lease limit",
-  (resource) => {
+test.each([
+  ["memory", "leases", 2],
+  ["disk", "keys", 2],
+  ["named-key", "leases", 0],
+  ["rate-limits", "keys", 0],
+] as const)(
+  "a store-full reply for the %s quota is sent plainly, and is also read in the form of 0.11.0",
+  (resource, of, sentTerm) => {
     const reply = { kind: "store-full", resource, quotaBytes: 2 ** 40 } as const;
     const outcome = { kind: "replied", reply, index: logIndex(7), term: term(2) } as const;
     const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200);
@@ -127,9 +132,11 @@ test.each(["memory", "disk", "named-key", "rate-limits"] as const)(
       reply: replySchema,
       denial: denialSchema,
     });
-    expect(plainCodec.decodeResponses(body!)).toMatchObject([
-      { outcome: { reply: { kind: "lease-limit" } } },
-    ]);
+    expect(plainCodec.decodeResponses(body!)).toEqual([{ id: 1, outcome }]);
+    const limit = { kind: "lease-limit", of };
+    const old = { ...outcome, kind: "stale-read", reply: limit, term: sentTerm, ageMs: 2 ** 40 };
+    const [oldBody] = plainCodec.packResponses([{ id: 1, outcome: old }], 1200);
+    expect(storeCodec.decodeResponses(oldBody)).toMatchObject([{ id: 1, outcome: { reply } }]);
   },
 );
 

@@ -1,8 +1,8 @@
 /**
- * Tests that key timestamps are removed from every part of a reply for clients of earlier releases.
+ * Tests that key timestamps are removed from every part of a reply.
  */
 import { expect, test } from "bun:test";
-import { replyHasTimes, replyWithoutTimes } from "../../../src/operations/key-timestamps.ts";
+import { replyWithoutTimes } from "../../../src/operations/key-timestamps.ts";
 import { withTimesOfChanges } from "../../../src/store/time/revision-times.ts";
 
 const replies = {
@@ -16,10 +16,9 @@ const replies = {
 };
 
 test.each(Object.entries(replies))(
-  "key timestamps can be detected in and removed from a reply of kind %s",
+  "key timestamps can be removed from a reply of kind %s",
   (_, reply) => {
     for (const times of [{}, { expiresAt: 0 }, { changedAt: 0 }, { expiresAt: 1, changedAt: 2 }]) {
-      expect(replyHasTimes(reply(times))).toBe(Object.keys(times).length > 0);
       expect(replyWithoutTimes(reply(times))).toStrictEqual(reply({}));
     }
   },

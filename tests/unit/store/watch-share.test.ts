@@ -53,16 +53,16 @@ test("the writes during a pause count for the next turn, and only for that one",
   expect([share.begin(millis(9), written(0, 3)), share.scale]).toEqual([true, 1]);
 });
 
-test("a window is wide on an ordered route, until the watchers have used up their shared budget", () => {
+test("a window is wide until the watchers have used up their shared budget", () => {
   const total = { bytes: 0, wideBytesMax: 2 * windowBytesMax };
   const request = (next) => ({ id: 1, next: revision(next), receiveWindow: 1 << 30, prefix: "" });
   const [slow, other] = [1, 2].map(() => new Watcher({ total }, request(1), millis(0)));
   const send = (last, bytes) => {
     slow.offer(revision(last));
-    slow.onSent({ lastRevision: revision(last), bytes, isSplit: false }, 1, millis(0));
+    slow.onSent({ lastRevision: revision(last), bytes }, 1, millis(0));
   };
-  const windows = () => [slow, other].map((one) => one.sendWindowBytes(true) / windowBytesMax);
-  expect([other.sendWindowBytes(false), windows()]).toEqual([windowBytesMax, [4, 4]]);
+  const windows = () => [slow, other].map((one) => one.sendWindowBytes() / windowBytesMax);
+  expect(windows()).toEqual([4, 4]);
   send(1, windowBytesMax);
   expect(windows()).toEqual([3, 4]);
   send(2, windowBytesMax);
@@ -72,6 +72,6 @@ test("a window is wide on an ordered route, until the watchers have used up thei
   slow.forgetInflight();
   expect([total.bytes, windows()]).toEqual([0, [4, 4]]);
 
-  for (let count = 0; count < watcherLimits.windowBatchesMax; count++) send(3 + count, 0);
-  expect([slow.sendWindowBytes(false), windows()]).toEqual([0, [4, 4]]);
+  for (let count = 0; count < 4 * watcherLimits.windowBatchesMax; count++) send(3 + count, 0);
+  expect(windows()).toEqual([0, 4]);
 });

@@ -13,7 +13,6 @@ import {
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import type { WatchRequest } from "../../../src/operations/watch-messages.ts";
 import { watcherLimits } from "../../../src/operations/watch-messages.ts";
-import { senderLimits } from "../../../src/protocol/reliable-transfer.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { LoneReplica, type ReplicaOutput } from "../../support/harness/lone-replica.ts";
@@ -141,14 +140,13 @@ test("a lost progress message is sent again when the watcher asks for it", () =>
 });
 
 test("the server sends at most one window of events, and no more than the watcher can receive", () => {
-  const follower = withPuts(40, 20_000);
+  const follower = withPuts(80, 20_000);
   follower.append();
   const first = nextTurns(follower, follower.watch(watch(1)));
-  // A 60,000-byte datagram holds two of these events, so the 256 KiB window is full after the
-  // seventh batch.
-  expect(first.at(-1)).toBe(15);
+  // The window of 1 MiB is full after 53 of these events.
+  expect(first.at(-1)).toBe(54);
   expect(eventRevisions(follower.wait(1))).toEqual([]);
-  expect(nextTurns(follower, follower.watch(watch(10))).at(0)).toBe(16);
+  expect(nextTurns(follower, follower.watch(watch(30))).at(0)).toBe(55);
   const narrow = withPuts(40, 20_000);
   narrow.append();
   expect(eventRevisions(narrow.watch(watch(1, { receiveWindow: 30_000 })))).toEqual([2, 3]);
@@ -201,20 +199,6 @@ test("watchers without matching events do not starve the other watchers", () => 
   expect(served).toBeGreaterThanOrEqual(2);
 });
 
-test("a watcher does not miss a large event that cannot be sent immediately", () => {
-  const follower = new Follower();
-  follower.put("large", new Uint8Array(100_000));
-  follower.append();
-  const watchers = senderLimits.transfersPerDestinationMax + 1;
-  const requests = Array.from({ length: watchers }, (_, at) => watch(1, { id: at + 1 }));
-  const outputs = [follower.watch(...requests)];
-  for (let turn = 1; turn < watchers; turn++) outputs.push(follower.wait(0));
-  outputs.push(follower.watch(requests.at(-1)!));
-  expect(follower.replica.counters.get("watch-batches-chunked")).toBe(watchers - 1);
-  // An empty batch would wrongly tell the watcher that nothing has changed.
-  expect(outputs.flatMap(({ batches }) => batches)).toEqual([]);
-});
-
 test("a watcher that reuses its ID for another prefix receives all events under the new prefix", () => {
   const follower = withPuts(2);
   follower.append();
@@ -252,18 +236,15 @@ test("a turn sends as many changes as it has applied, beyond the limits for an i
   expect(outputs.flatMap(eventRevisions)).toHaveLength(20);
 });
 
-test("an event that is larger than a datagram is sent on its own, in chunks", () => {
+test("an event that is larger than a datagram is sent like any other", () => {
   const follower = withPuts(1);
   follower.put("large", new Uint8Array(59_965));
   follower.put("last", new Uint8Array(1));
   follower.append();
-  expect(eventRevisions(follower.watch(watch(1)))).toEqual([2]);
-  follower.watch(watch(3));
-  expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
-  expect(eventRevisions(follower.watch(watch(4)))).toEqual([4]);
+  expect(eventRevisions(follower.watch(watch(1)))).toEqual([2, 3, 4]);
 });
 
-test("the largest possible range deletion is sent in one message, and the watch continues after it [slow]", () => {
+test("the largest possible range deletion is sent in parts, and the watch continues after it [slow]", () => {
   const follower = new Follower();
   const { rangeKeysMax, deletedKeyBytesMax, txnOperationsMax } = firstLevelLimits;
   const keyBytes = Math.floor(deletedKeyBytesMax / rangeKeysMax);
@@ -283,11 +264,11 @@ test("the largest possible range deletion is sent in one message, and the watch 
   while (follower.replica.applied < follower.replica.state.commitIndex) follower.handle();
   expect(follower.replica.describe()).toContain("(keys 1)");
   follower.watch(watch(index + 1));
-  expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
+  expect(follower.replica.counters.get("watch-parts")).toBe(1);
   expect(eventRevisions(follower.watch(watch(index + 2)))).toEqual([index + 2]);
 });
 
-test("the deletions from a revoked lease are sent in one message, however large its keys are", () => {
+test("the deletions from a revoked lease are sent in parts if its keys are large", () => {
   const follower = new Follower();
   follower.addRequest({ kind: "lease-grant", ttlMs: 1000, lease: 0 });
   const expiry = { kind: "lease", lease: 2 } as const;
@@ -300,7 +281,7 @@ test("the deletions from a revoked lease are sent in one message, however large 
   follower.append();
   while (follower.last.hasWork) follower.wait(0);
   follower.watch(watch(follower.replica.machine.store.keys.revision));
-  expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
+  expect(follower.replica.counters.get("watch-parts")).toBe(1);
 });
 
 test("a silent watcher is removed, and can later resume from its own position", () => {

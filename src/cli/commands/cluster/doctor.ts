@@ -31,10 +31,6 @@ import { clusterLevel } from "../../../diagnostics/cluster-level.ts";
 import { type Diagnosis, diagnoseCluster, loneNodeLines } from "../../../diagnostics/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../diagnostics/health-checks.ts";
 import { findHeldBackClients } from "../../../diagnostics/held-back-clients.ts";
-import {
-  formatLegacyHandshakeUse,
-  legacyHandshakeUse,
-} from "../../../diagnostics/legacy-handshake.ts";
 import { clusterLimits } from "../../../diagnostics/limit-warnings.ts";
 import { findSlowFollowers } from "../../../diagnostics/slow-followers.ts";
 import { findSlowLeader, formatSlowLeader } from "../../../diagnostics/slow-leader.ts";
@@ -116,7 +112,6 @@ export const doctorCommand = command({
     const clocks = mostUpToDate(statuses)?.clocks ?? [];
     const skews = explainSkews(clocks);
     const clockJump = latestClockJump(statuses);
-    const legacyHandshake = legacyHandshakeUse(statuses);
     const suspects =
       diagnosis.state === "broken" ? noSuspects : await readSuspects(target, args.timeout);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
@@ -142,7 +137,6 @@ export const doctorCommand = command({
           ...limitLines(limits).filter(isNew),
           ...busyClients.map((one) => `  ${escapeControl(formatHeldBack(one))}`),
           ...levelLines(level),
-          ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
           ...(conflict === undefined ? loneNodeLines(status?.nodes ?? []) : []),
         ]
           .map((line) => withClusterFlags(line, args))
@@ -168,7 +162,6 @@ export const doctorCommand = command({
         clocks,
         clockJump,
         suspects,
-        legacyHandshake,
         otherStore: conflict === undefined ? null : conflictJson(conflict),
       }),
     });

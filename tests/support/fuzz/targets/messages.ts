@@ -17,7 +17,6 @@ import {
 import { type DatagramKind, datagramKinds } from "../../../../src/protocol/datagram.ts";
 import { packValue, unpackValue } from "../../../../src/protocol/messagepack.ts";
 import * as peer from "../../../../src/protocol/peer-messages.ts";
-import { chunkAckSchema, chunkSchema } from "../../../../src/protocol/reliable-transfer.ts";
 import type { AnySchema } from "../../../../src/protocol/schema.ts";
 import {
   statusRequestSchema,
@@ -59,10 +58,6 @@ export const messagepack: Target = {
 export type Codec = { decode(body: Uint8Array): unknown; encode(value: never): Uint8Array };
 
 export const schemasByKind: Partial<Record<DatagramKind, Codec & AnySchema>> = {
-  "peer-chunk": chunkSchema,
-  "peer-chunk-ack": chunkAckSchema,
-  "client-chunk": chunkSchema,
-  "client-chunk-ack": chunkAckSchema,
   "store-hash": peer.storeHashSchema,
   "client-address": peer.clientAddressSchema,
   "identity-exchange": peer.identityMessageSchema,

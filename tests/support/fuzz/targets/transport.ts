@@ -1,16 +1,13 @@
 /**
- * Fuzz targets for the transport: datagrams, which any host can send, and stream packets and
- * chunks, which an authenticated process can send inside a channel.
+ * Fuzz targets for the transport: datagrams, which any host can send, and stream packets,
+ * which an authenticated process can send inside a channel.
  */
 import { assert } from "../../../../src/base/assert.ts";
 import { bytesEqual, concat } from "../../../../src/base/bytes.ts";
-import { crc32 } from "../../../../src/base/checksum.ts";
 import { millis } from "../../../../src/base/ids.ts";
 import { writeU32 } from "../../../../src/base/little-endian.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { codeOfKind } from "../../../../src/protocol/datagram.ts";
-import { packValue } from "../../../../src/protocol/messagepack.ts";
-import { ReliableTransfer } from "../../../../src/protocol/reliable-transfer.ts";
 import {
   encodeAck,
   packetHeaderBytes,
@@ -19,7 +16,6 @@ import {
 import { Streams } from "../../../../src/protocol/stream/streams.ts";
 import { randomBytes } from "../../../../src/simulator/distributions.ts";
 import { keysOfRole, Wire } from "../../../unit/protocol/wire.ts";
-import { encodeWithDamage } from "../fields.ts";
 import {
   anySize,
   cut,
@@ -58,9 +54,8 @@ export const datagrams: Target = {
       extraBytes: 1 << 16,
       check(note) {
         const wire = new Wire();
-        const server = wire.start(1, { node: 1, hasStreams: true });
+        const server = wire.start(1, { node: 1 });
         const other = wire.start(2, {
-          hasStreams: true,
           ...(isPeer ? { node: 2 } : { keys: keysOfRole("client") }),
         });
         const seen: Uint8Array[] = [];
@@ -192,53 +187,6 @@ export const streams: Target = {
             "the offsets of the sender are in order",
           );
           assert(!Number.isNaN(all.nextDeadline), "the deadline is a time");
-        }
-      },
-    };
-  },
-};
-
-export const chunks: Target = {
-  name: "chunks",
-  reaches: ["message", "incomplete", "dropped"],
-  generate(random) {
-    const bodies = times(1 + random.below(6), () => {
-      const [id, message] = [random.below(4), randomBytes(anySize(random, 200), random)];
-      const size = anySize(random, 100);
-      const total = oneIn(random, 10) ? edgeNumber(random) : message.length;
-      return times(Math.ceil(message.length / size), (at) => {
-        const field = [
-          id,
-          codeOfKind("request-batch"),
-          total,
-          crc32(message),
-          size,
-          at,
-          message.slice(at * size, (at + 1) * size),
-        ];
-        return oneIn(random, 8) ? encodeWithDamage(random, field) : packValue(field);
-      });
-    }).flat();
-    return {
-      input: bodies,
-      check(note) {
-        const transfer = new ReliableTransfer<number>({
-          group: "client",
-          chunkBodyBytes: 1200,
-          random: { below: () => 0 },
-        });
-        transfer.enqueue(1, { kind: "response-batch", body: new Uint8Array(20_000) });
-        let now = millis(1000);
-        for (const body of bodies) {
-          note(transfer.receive(1, { kind: "client-chunk", body }, now).kind);
-          const ack = [0, random.below(20), times(random.below(4), () => random.below(20))];
-          transfer.receive(
-            1,
-            { kind: "client-chunk-ack", body: encodeWithDamage(random, ack) },
-            now,
-          );
-          transfer.drainDatagrams(now);
-          now = millis(now + anySize(random, 3000));
         }
       },
     };

@@ -22,15 +22,11 @@ import type { SafetyChecker } from "./safety.ts";
 const allowedWhileRepairing: ReadonlySet<DatagramKind> = new Set([
   "repair-request",
   "repair-response",
-  "peer-chunk",
-  "peer-chunk-ack",
   "status-response",
   "activity-response",
 ] as const);
 
 const kindsWithoutPromises: ReadonlySet<DatagramKind> = new Set([
-  "peer-chunk",
-  "peer-chunk-ack",
   "store-hash",
   "link-probe",
   "client-address",
@@ -80,7 +76,6 @@ export class MessageChecker {
     else if (isLarge) {
       throw new Violation("I24", `n${server.id} sends ${body.length} bytes in one datagram`);
     }
-    if (kind === "peer-chunk" || kind === "client-chunk") this.#coverage.add("chunks");
     if (kind === "response-batch") this.#countClientOutcomes(body);
     if (receiver === 0 || groupOfKind(kind) === "client") return;
     this.peerDatagrams += 1;

@@ -17,7 +17,6 @@ import {
 } from "../../../../src/client/request.ts";
 import type { Operation, Reply } from "../../../../src/operations/command.ts";
 import { isReadOperation } from "../../../../src/operations/declarations.ts";
-import { replyWithoutTimes } from "../../../../src/operations/key-timestamps.ts";
 import { timeOfDay } from "../../../../src/store/time/clock.ts";
 import type { Coverage } from "../coverage.ts";
 import type { CommittedLog } from "./committed-log.ts";
@@ -53,23 +52,18 @@ export class Oracle {
   readonly #model: StoreModel;
   /** The most simulated time that can pass while a server's clock advances by one unit. */
   readonly #maxClockSlowdown: number;
-  /** True if the run includes old clients, whose replies omit the keys' timestamps and authors. */
-  readonly #hasOldClients: boolean;
 
   constructor({
     safety,
     model,
     maxClockSlowdown,
     coverage,
-    hasOldClients = false,
   }: {
     safety: CommittedLog;
     model: StoreModel;
     maxClockSlowdown: number;
     coverage: Coverage;
-    hasOldClients?: boolean;
   }) {
-    this.#hasOldClients = hasOldClients;
     this.#model = model;
     this.#coverage = coverage;
     this.#safety = safety;
@@ -261,7 +255,6 @@ export class Oracle {
 
   #checkReply(request: RequestRecord, result: Committed, expected: Reply): void {
     if (repliesEqual(result.reply, expected)) return;
-    if (this.#hasOldClients && repliesEqual(result.reply, forOldClient(expected))) return;
     const what = `was answered ${formatReply(result.reply)}, expected ${formatReply(expected)}`;
     throw violation(isReadOperation(request.operation) ? "I19" : "I18", request, what);
   }
@@ -290,12 +283,6 @@ export class Oracle {
       throw new Violation("I19", `no client sent request ${name}, which is entry ${index}`);
     }
   }
-}
-
-function forOldClient(reply: Reply): Reply {
-  if (reply.kind !== "history") return replyWithoutTimes(reply);
-  const items = reply.items.map(({ author: _, ...version }) => version);
-  return replyWithoutTimes({ ...reply, items });
 }
 
 /** Creates a violation whose message names the request and continues with `what`. */

@@ -15,7 +15,6 @@ import {
   noTerm,
   type Term,
 } from "../../../../src/base/ids.ts";
-import { firstLevel } from "../../../../src/machine/feature-level.ts";
 import { majority } from "../../../../src/raft/quorum.ts";
 import type { Leader, RaftState } from "../../../../src/raft/state.ts";
 import type { Configuration, EntryId } from "../../../../src/raft/types.ts";
@@ -86,7 +85,6 @@ export class SafetyChecker implements CommittedLog {
    * Servers whose store hash was corrupted by the fault injector and that have not restarted since.
    */
   readonly corruptedStores = new Set<NodeId>();
-  readonly #cluster: SimCluster;
 
   constructor(parts: {
     plan: SimulationPlan;
@@ -96,7 +94,6 @@ export class SafetyChecker implements CommittedLog {
     model: MachineModel;
   }) {
     const { plan, cluster, coverage, durableStates } = parts;
-    this.#cluster = cluster;
     const { index, term } = plan.start;
     this.#committedTerms = new TermList(index, term);
     this.#committedIn = new TermList(index, term);
@@ -434,9 +431,8 @@ export class SafetyChecker implements CommittedLog {
       const { matchIndex, inflight } = progress;
       this.#checkMatch(observed, follower, matchIndex);
       // The flow control window may have been larger when an earlier append was sent, so we check
-      // against the maximum. The first release has no streams and uses a fixed window.
-      const isFirstRelease = this.#cluster.server(id).supportedLevel === firstLevel;
-      const inflightBytesMax = isFirstRelease ? 1 << 20 : 8 << 20;
+      // against the maximum.
+      const inflightBytesMax = 8 << 20;
       if (!isWithinWindow(progress, inflightBytesMax)) {
         const what = `n${id} has ${inflight.length} appends under way to n${follower}`;
         throw new Violation("I24", what);

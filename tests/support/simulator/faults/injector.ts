@@ -38,7 +38,6 @@ const filterableKinds: readonly VisibleKind[] = [
   "pre-vote-response",
   "read-index-request",
   "read-index-response",
-  "peer-chunk-ack",
   "snapshot-request",
   "snapshot-response",
   "stream",

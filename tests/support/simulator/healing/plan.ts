@@ -53,7 +53,6 @@ export const toSimulationPlan = (
   segmentBytesMax: 1 << 16,
   // With the usual window, all the entries that a member lacks would be in flight at once.
   pendingBytesMax: 1 << 16,
-  hasOldClients: false,
   storeLimits: { ...storeLimits, historyChangesMax: 10 },
   raisedLimits: {},
   capacities: [],

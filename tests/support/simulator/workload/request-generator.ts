@@ -261,12 +261,9 @@ export class RequestGenerator {
     return drawn === 1 ? { kind: "txn", ...parts, isUnbounded: true } : { kind: "txn", ...parts };
   }
 
-  /**
-   * Sometimes generates a lease tag. Runs with old clients (those without streams) use no tags,
-   * because nodes hide tags from such clients.
-   */
+  /** Sometimes generates a lease tag. */
   #leaseTag(): LeaseTag {
-    if (this.#world.plan.hasOldClients || this.#etcdRandom.below(3) > 0) return {};
+    if (this.#etcdRandom.below(3) > 0) return {};
     return { leaseTag: pick(this.#etcdRandom, [1, 0x7fff, 0xffff]) };
   }
 

@@ -233,7 +233,7 @@ export class WatchWorkload {
         !storeModel.isForgotten(change) ||
         received.some((one) => byRevisionAndKey(one, change) === 0),
     );
-    checkChanges(name, received, expected, this.#world.plan.hasOldClients);
+    checkChanges(name, received, expected);
     coverage.add("watch-puts-omitted", committed.length - expected.length);
     coverage.add("watch-events", events.length);
     coverage.add("watch-deletions", events.filter(({ value }) => value === null).length);
@@ -314,17 +314,13 @@ function checkChanges(
   name: string,
   changes: readonly KeyVersion[],
   expected: readonly KeyVersion[],
-  mayLackTimes: boolean,
 ): void {
   if (changes.some(({ revision }, at) => revision < (changes[at - 1]?.revision ?? 0)))
     throw new Violation("I25", `${name} received revisions out of order`);
   const actual = changes.toSorted(byRevisionAndKey);
   for (let at = 0; at < Math.max(expected.length, actual.length); at++) {
     const [is, should] = [actual[at], expected[at]];
-    if (
-      !valuesEqual(is, should) &&
-      !(mayLackTimes && should && valuesEqual(is, withoutTimes(should)))
-    )
+    if (!valuesEqual(is, should))
       throw new Violation(
         "I25",
         `${name} received ${formatChange(is)} instead of ${formatChange(should)}`,

@@ -385,7 +385,7 @@ describe("where work takes time", () => {
 
   test("slow followers do not pause commits for so long that a lock is lost [slow]", () => {
     const slowed = { delayMs: 25, syncMs: 50, misestimate: 2, followerSlowness: 1.5 };
-    const burst = { seed: 233540393, load: "range-deletes", connections: 4, hasOldClients: true };
+    const burst = { seed: 233540393, load: "range-deletes", connections: 4 };
     expect(() => new GreedyScenario({ ...plan, ...slowed, ...burst }).run()).not.toThrow();
   });
 
