@@ -353,6 +353,11 @@ export class Boat {
     return { root: this.#root, prefix: this.#host.prefix };
   }
 
+  /** @internal Returns what an adapter needs for background work, such as the client's clock. */
+  host(): Host {
+    return this.#host;
+  }
+
   /**
    * Returns the current time of a clock key, in milliseconds. A clock key is a key that is passed
    * as `clock` to the `schedule` and `take` transaction steps.

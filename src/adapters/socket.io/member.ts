@@ -18,7 +18,6 @@ import { BoatError } from "../../library/errors.ts";
 import { callOnAbort, type Host, sleep } from "../../library/recipes/host.ts";
 import { Retries } from "../../library/recipes/retries.ts";
 import { deferred } from "../../platform/deferred.ts";
-import { hostOf } from "./host.ts";
 import {
   type Call,
   callTypes,
@@ -76,7 +75,7 @@ export class Member {
 
   constructor(boat: Boat, settings: Settings) {
     this.#boat = boat;
-    this.#host = hostOf(boat);
+    this.#host = boat.host();
     this.#settings = settings;
     this.outbox = new Outbox(boat, settings);
     this.#presence = new Presence(boat, settings, this.outbox.id);

@@ -4,7 +4,6 @@ import { errorMessage } from "../../base/error.ts";
 import { Boat } from "../../library/boat.ts";
 import { BoatError } from "../../library/errors.ts";
 import { limitedWarnings } from "../../library/recipes/warnings.ts";
-import { hostOf } from "./host.ts";
 import { messagePack } from "./message-pack.ts";
 
 /** Options for an `Emitter`. `key` and `parser` must be the same as the servers'. */
@@ -68,7 +67,7 @@ function settingsOf(
     "pass one client from `connect`, and then the options",
   );
   Boat.checkFields(options, fields, call);
-  const warn = limitedWarnings(hostOf(boat).clock, "`onError` and `onMissed` see all of them");
+  const warn = limitedWarnings(boat.host().clock, "`onError` and `onMissed` see all of them");
   const {
     key = "socket.io",
     requestsTimeout = 5000,

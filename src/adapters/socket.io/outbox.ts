@@ -10,7 +10,6 @@ import { type Host, sleep } from "../../library/recipes/host.ts";
 import { Retries } from "../../library/recipes/retries.ts";
 import type { TxnListStep, TxnStep } from "../../library/transaction.ts";
 import { channelKeyOf } from "../../operations/channel-keys.ts";
-import { hostOf } from "./host.ts";
 import {
   type Call,
   callTypes,
@@ -57,7 +56,7 @@ export class Outbox {
 
   constructor(boat: Boat, settings: Settings) {
     this.#boat = boat;
-    this.#host = hostOf(boat);
+    this.#host = boat.host();
     this.#settings = settings;
     this.id = Array.from({ length: 12 }, () => this.#host.random.below(16).toString(16)).join("");
   }

@@ -88,11 +88,6 @@ export class Queue<Data = unknown, Result = unknown> {
     return this.#producer.defaults;
   }
 
-  /** @internal Gives `rusty-boat/socket.io`, which is bundled separately, the client's clock. */
-  host(): Host {
-    return this.#host;
-  }
-
   /** @internal Gives `rusty-boat/bullmq`, which is bundled separately, access to this queue. */
   startImport(): JobImport {
     return new JobImport(this.#producer);

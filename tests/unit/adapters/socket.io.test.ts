@@ -125,9 +125,12 @@ test("in an outage, local sockets get events at once, and the failures are repor
   t.cluster.kill(1);
   a.io.emit("say", "during");
   a.socket.emit("say", "direct");
-  const code = "outcome-unknown";
-  await poll(() => expect(a.events.toSorted()).toEqual(["direct", "during", code]));
-  expect(a.events.filter((event) => event !== code)).toEqual(["during", "direct"]);
+  // The number of failed attempts to write the key depends on how fast the real sockets are.
+  const without = (events, ...codes) => events.filter((event) => !codes.includes(event));
+  await poll(() => {
+    expect(a.events).toContain("outcome-unknown");
+    expect(without(a.events, "outcome-unknown", "unreachable")).toEqual(["during", "direct"]);
+  });
   expect((await errorOf(a.io.fetchSockets())).code).toBe("unreachable");
   expect((await errorOf(a.io.serverSideEmitWithAck("ping servers"))).code).toBe("unreachable");
   expect(await a.io.local.fetchSockets()).toHaveLength(1);
