@@ -1,7 +1,10 @@
 /**
  * The fixed-window counters behind the adapters for rate limiting libraries. Each call is one
  * transaction that writes, so the calls on a hot key keep their order and share their round trips.
- * operations/counter-keys.ts defines the keys.
+ *
+ * A name has two keys (operations/counter-keys.ts). The store may evict the *window key*, so that a
+ * flood of names causes no refusals. Blocks and counters without a TTL are in the *lasting key*,
+ * which is never evicted, and which takes precedence if both exist.
  */
 import { createHash } from "node:crypto";
 import { idLimits } from "../base/ids.ts";
@@ -9,8 +12,14 @@ import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
 import { BoatError } from "../library/errors.ts";
-import type { Transaction, TxnResult, TxnStep, VersionCondition } from "../library/transaction.ts";
-import { clockKeyOf, counterKeyOf } from "../operations/counter-keys.ts";
+import type {
+  Transaction,
+  TxnCondition,
+  TxnResult,
+  TxnStep,
+  VersionCondition,
+} from "../library/transaction.ts";
+import { clockKeyOf, counterKeyOf, windowKeyOf, windowMark } from "../operations/counter-keys.ts";
 import { storeLimits } from "../operations/limits.ts";
 
 /** A counter's value, and the time until it expires, which may be infinite. */
@@ -18,8 +27,13 @@ export type Count = { readonly value: number; readonly resetMs: number };
 
 type Settings = { readonly prefix: string; readonly timeoutMs?: number | undefined };
 
-/** A counter that is created once the counter of hits has passed `limit`. */
-export type Block = { readonly name: string; readonly limit: number; readonly ttlMs: number };
+/** A window that counts at most `limit` hits. */
+export type Window = { readonly name: string; readonly limit: number; readonly ttlMs: number };
+
+export type Block = { readonly name: string; readonly ttlMs: number };
+
+/** Whether a hit was counted, and the window's counter, which a refused hit leaves as it was. */
+export type Hit = { readonly isCounted: boolean; readonly count: Count | null };
 
 const { leaseMsMin, leaseMsMax } = storeLimits;
 
@@ -48,81 +62,100 @@ export class Counters {
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
   }
 
-  /** Adds to a counter. `ttlMs` applies only if this call creates the counter. */
+  /**
+   * Adds to the counter of a name that is never blocked, which saves looking for its lasting key.
+   * `ttlMs` applies only if this call creates the counter.
+   */
+  async addToWindow(name: string, by: number, ttlMs: number): Promise<Count> {
+    const { window, lasting } = this.#keysOf(name);
+    const key = ttlMs === Infinity ? lasting : window;
+    const { results } = await this.#send({ do: addSteps(key, by, ttlMs) });
+    return countOf(results[1], results)!;
+  }
+
+  /** Adds to a counter or a block. `ttlMs` applies only if this call creates the counter. */
   async add(name: string, by: number, ttlMs: number): Promise<Count> {
-    const key = this.#keyOf(name);
-    const steps = [increment(key, by, ttlMs), { get: key }, ...readClock(key)];
-    const { results } = await this.#send({ do: steps });
-    return (await this.#countOf(results[1], results))!;
+    const { window, lasting } = this.#keysOf(name);
+    const isWindow: TxnCondition[] = [{ key: lasting, exists: false }];
+    if (ttlMs === Infinity) isWindow.push({ key: window, exists: true });
+    const { results } = await this.#send({
+      if: isWindow,
+      do: addSteps(window, by, ttlMs),
+      else: addSteps(lasting, by, ttlMs),
+    });
+    return countOf(results[1], results)!;
+  }
+
+  /** Counts a hit unless the window is used up. The counter must not be changed in any other way. */
+  async hit({ name, limit, ttlMs }: Window): Promise<Hit> {
+    const key = this.#keysOf(name).window;
+    const { succeeded, results } = await this.#send({
+      if: [isBelow(key, limit)],
+      do: addSteps(key, 1, ttlMs),
+      else: [{ get: key }, ...readClock(key)],
+    });
+    return { isCounted: succeeded, count: countOf(results[succeeded ? 1 : 0], results) };
   }
 
   /**
-   * Adds 1 to a counter, and starts the block if the counter then exceeds the limit. Returns the
-   * counter and the block, if there is one. The counter must not be changed in any other way.
+   * Like `hit`, but the first refused hit ends the window and starts the block, during which all
+   * hits are refused. Also returns the block, if there is one.
    */
-  async addOrBlock(name: string, ttlMs: number, block: Block): Promise<[Count, Count | null]> {
-    const key = this.#keyOf(name);
-    const blockKey = this.#keyOf(block.name);
-    const count = [increment(key, 1, ttlMs), { get: key }];
-    const read = [{ get: blockKey }, ...readClock(key)];
-    // Values are compared as bytes, not as numbers. The key's version also counts the hits.
-    const minVersion = Math.min(Math.max(0, Math.floor(block.limit)), idLimits.uint48Max);
-    const isUsedUp: VersionCondition = { key, minVersion };
-    const { results } = await this.#send({
-      if: [isUsedUp as never, { key: blockKey, exists: false }],
-      do: [...count, increment(blockKey, 1, block.ttlMs), ...read],
-      else: [...count, ...read],
+  async hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
+    const key = this.#keysOf(window.name).window;
+    const blockKey = this.#keysOf(block.name).lasting;
+    const { succeeded, results } = await this.#send({
+      if: [isBelow(key, window.limit), { key: blockKey, exists: false }],
+      do: addSteps(key, 1, window.ttlMs),
+      else: [{ get: key }, { delete: key }, ...addSteps(blockKey, 0, block.ttlMs)],
     });
-    const hits = (await this.#countOf(results[1], results))!;
-    return [hits, await this.#countOf(results.at(-read.length), results)];
+    const hit = { isCounted: succeeded, count: countOf(results[succeeded ? 1 : 0], results) };
+    return [hit, succeeded ? null : countOf(results[3], results)];
   }
 
-  /** Subtracts 1, unless the counter has expired. */
-  async takeBack(name: string): Promise<void> {
-    const key = this.#keyOf(name);
+  /** Subtracts 1 from the counter that `addToWindow` uses for this TTL, unless it has expired. */
+  async takeBack(name: string, ttlMs: number): Promise<void> {
+    const { window, lasting } = this.#keysOf(name);
+    const key = ttlMs === Infinity ? lasting : window;
     await this.#send({ if: [{ key, exists: true }], do: [{ increment: key, by: -1 }] });
   }
 
   /** Replaces a counter and its TTL. */
-  async set(name: string, value: number, ttlMs: number): Promise<Count> {
-    const key = this.#keyOf(name);
+  async set(
+    name: string,
+    value: number,
+    { ttlMs, isBlock }: { readonly ttlMs: number; readonly isBlock: boolean },
+  ): Promise<Count> {
+    const { window, lasting } = this.#keysOf(name);
+    const key = isBlock || ttlMs === Infinity ? lasting : window;
     // A put would neither be limited to the rate limits' share, nor be accepted by a full store.
-    await this.#send({ do: [{ delete: key }, increment(key, value, ttlMs)] });
+    await this.#send({
+      do: [{ delete: window }, { delete: lasting }, increment(key, value, ttlMs)],
+    });
     return { value, resetMs: ttlMs };
   }
 
   async get(name: string): Promise<Count | null> {
-    const key = this.#keyOf(name);
-    const { results } = await this.#send({ do: [{ get: key }, ...readClock(key)] });
-    return await this.#countOf(results[0], results);
+    const { window, lasting } = this.#keysOf(name);
+    const steps = [{ get: lasting }, { get: window }, ...readClock(lasting)];
+    const { results } = await this.#send({ do: steps });
+    return countOf(results[0] ?? results[1], results);
   }
 
   /** Returns whether the counter existed. */
   async delete(name: string): Promise<boolean> {
-    const key = this.#keyOf(name);
-    return (await this.#root.delete(key, this.#options)) > 0;
+    const { window, lasting } = this.#keysOf(name);
+    const { results } = await this.#send({ do: [{ delete: window }, { delete: lasting }] });
+    return results.includes(true);
   }
 
-  #keyOf(name: string): string {
-    // A shortened name is longer than `nameLengthMax`, so it cannot equal a name that is kept.
-    const short =
-      name.length <= nameLengthMax
-        ? name
-        : name.slice(0, nameLengthMax) + createHash("sha256").update(name).digest("base64url");
-    return counterKeyOf(this.#prefix + short.toWellFormed());
-  }
-
-  /** Converts the result of a `get` step. The steps of `readClock` must come last. */
-  async #countOf(result: unknown, results: TxnResult["results"]): Promise<Count | null> {
-    if (result === null) return null;
-    const entry = result as Entry;
-    const clock = results.at(-2) as Entry;
-    // Below feature level 3, entries do not tell when they expire.
-    const resetMs =
-      clock.expiresAt === undefined
-        ? ((await this.#root.ttl(entry.key, this.#options)) ?? 0)
-        : (entry.expiresAt ?? Infinity) - (clock.expiresAt - leaseMsMin);
-    return { value: Number(entry.text()), resetMs: Math.max(1, resetMs) };
+  #keysOf(name: string): Readonly<Record<"window" | "lasting", string>> {
+    const kept = this.#prefix + name.slice(0, nameLengthMax).toWellFormed();
+    // A shortened name is longer than `nameLengthMax`, so it cannot equal a name that is kept. With
+    // the mark at its end, a name could reach the window key of another name.
+    const isKept = name.length <= nameLengthMax && !kept.endsWith(windowMark);
+    const full = isKept ? kept : kept + createHash("sha256").update(name).digest("base64url");
+    return { window: windowKeyOf(full), lasting: counterKeyOf(full) };
   }
 
   #send(transaction: Transaction): Promise<TxnResult> {
@@ -133,10 +166,37 @@ export class Counters {
 export const invalidArgument = (message: string): BoatError =>
   new BoatError(message, { code: "invalid-argument", applied: "no" });
 
+/** Other fields are ignored, as they are by the libraries' own stores. */
+export function checkIsObject(adapter: string, options: unknown): void {
+  if (typeof options !== "object" || options === null)
+    throw invalidArgument(`${adapter}: the options must be an object`);
+}
+
 const clampTtl = (ttlMs: number): number => Math.min(Math.max(ttlMs, leaseMsMin), leaseMsMax);
 
 const increment = (key: string, by: number, ttlMs: number): TxnStep =>
   ttlMs === Infinity ? { increment: key, by } : { increment: key, by, ttlMs: clampTtl(ttlMs) };
+
+/** Returns steps that add to a counter. The second one reads it. */
+const addSteps = (key: string, by: number, ttlMs: number): TxnStep[] => [
+  increment(key, by, ttlMs),
+  { get: key },
+  ...readClock(key),
+];
+
+/** Values are compared as bytes, not as numbers, but the key's version also counts the hits. */
+function isBelow(key: string, limit: number): TxnCondition {
+  const versionBelow = Math.min(Math.max(0, Math.floor(limit)), idLimits.uint48Max);
+  return { key, versionBelow } satisfies VersionCondition as never;
+}
+
+/** Converts the result of a `get` step. The steps of `readClock` must come last. */
+function countOf(result: unknown, results: TxnResult["results"]): Count | null {
+  if (result === null) return null;
+  const entry = result as Entry;
+  const now = (results.at(-2) as Entry).expiresAt! - leaseMsMin;
+  return { value: Number(entry.text()), resetMs: Math.max(1, (entry.expiresAt ?? Infinity) - now) };
+}
 
 /**
  * Returns steps that read the store's clock and leave nothing behind. A reply tells when a key

@@ -1,11 +1,12 @@
 /** Store for express-rate-limit. Each client of the application has one counter (counters.ts). */
-import { Boat } from "../library/boat.ts";
+import { createHash } from "node:crypto";
+import type { Boat } from "../library/boat.ts";
 import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
-import { type Count, Counters } from "./counters.ts";
+import { type Count, Counters, checkIsObject } from "./counters.ts";
 
 /** Options for `RateLimitStore` and `BoatThrottlerStorage`. */
 export type LimiterStoreOptions = {
-  /** The start of the counters' names. Default: `rl:`, or `throttler:` for NestJS. */
+  /** The start of the counters' names. Default: `rl:` and a hash of the limiter's settings, or `throttler:` for NestJS. */
   readonly prefix?: string;
   /** How long a request waits for the cluster. Default: the client's timeout. */
   readonly timeoutMs?: number;
@@ -14,35 +15,47 @@ export type LimiterStoreOptions = {
 /** The hits in the current window, and the end of that window on this machine's clock. */
 export type RateLimitHits = { totalHits: number; resetTime: Date };
 
-/** A store for express-rate-limit 6 or later. Each limiter needs its own store and `prefix`. */
+/**
+ * A store for express-rate-limit 6 or later. Each limiter needs its own store. Limiters share their
+ * counters if they have the same `prefix`, or if they have no `prefix` and equal settings.
+ */
 export class RateLimitStore {
-  /** express-rate-limit reads the prefix to detect requests that are counted twice. */
-  readonly prefix: string;
   readonly #counters: Counters;
+  readonly #fixedPrefix: string;
+  readonly #hasOwnPrefix: boolean;
+  /** Without a `prefix` option, this part of the names tells the limiters apart. */
+  #settingsPrefix = "";
   #windowMs = 60_000;
 
   /** Creates a store that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
-    Boat.checkFields(options, ["prefix", "timeoutMs"], "RateLimitStore", "the options");
+    checkIsObject("RateLimitStore", options);
     const { prefix = "rl:", timeoutMs } = options;
     this.#counters = new Counters("RateLimitStore", boat, { prefix, timeoutMs });
-    this.prefix = boat.scope().prefix + prefix;
+    this.#fixedPrefix = boat.scope().prefix + prefix;
+    this.#hasOwnPrefix = options.prefix !== undefined;
+  }
+
+  /** express-rate-limit reads the prefix to detect requests that are counted twice. */
+  get prefix(): string {
+    return this.#fixedPrefix + this.#settingsPrefix;
   }
 
   /** Receives the limiter's options. */
   init(options: { readonly windowMs: number }): void {
     // The Redis store also accepts a string, such as an environment variable.
     this.#windowMs = Number(options.windowMs);
+    if (!this.#hasOwnPrefix) this.#settingsPrefix = `${hashSettings(options)}:`;
   }
 
   /** Counts a hit. The first hit starts the window. */
   async increment(key: string): Promise<RateLimitHits> {
-    return hitsOf(await this.#counters.add(String(key), 1, this.#windowMs));
+    return hitsOf(await this.#counters.addToWindow(this.#nameOf(key), 1, this.#windowMs));
   }
 
   /** Returns the hits, or undefined if no window has started. */
   async get(key: string): Promise<RateLimitHits | undefined> {
-    const count = await this.#counters.get(String(key));
+    const count = await this.#counters.get(this.#nameOf(key));
     return count === null ? undefined : hitsOf(count);
   }
 
@@ -51,7 +64,7 @@ export class RateLimitStore {
     // Most versions of the library call this after the response and do not catch its errors, which
     // would end the process.
     await this.#counters
-      .takeBack(String(key))
+      .takeBack(this.#nameOf(key), this.#windowMs)
       .catch((error: Error & { code: ForwardedErrorCode }) =>
         warn(error.code, `RateLimitStore may not have taken back a hit: ${error.message}`),
       );
@@ -59,8 +72,24 @@ export class RateLimitStore {
 
   /** Forgets the hits. */
   async resetKey(key: string): Promise<void> {
-    await this.#counters.delete(String(key));
+    await this.#counters.delete(this.#nameOf(key));
   }
+
+  #nameOf(key: string): string {
+    return this.#settingsPrefix + String(key);
+  }
+}
+
+/**
+ * Returns a hash that is the same on all instances of an application. A function counts as its source
+ * text. Objects are left out, because a logger or a message can hold what differs between processes.
+ */
+function hashSettings(options: object): string {
+  const settings = Object.entries(options)
+    .filter(([, value]) => value !== undefined && typeof value !== "object")
+    .map(([name, value]) => `${name}=${String(value)}`)
+    .sort();
+  return createHash("sha256").update(JSON.stringify(settings)).digest("base64url").slice(0, 8);
 }
 
 /** The library subtracts `Date.now()` from `resetTime`, so it must be on the same clock. */

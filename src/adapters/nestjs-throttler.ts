@@ -1,10 +1,19 @@
 /**
- * Storage for @nestjs/throttler. Each of the throttler's keys has a counter of hits (counters.ts),
- * and a second counter for as long as the key is blocked.
+ * Storage for @nestjs/throttler. Each of the throttler's keys has either a counter of hits or a block
+ * (counters.ts). As in the throttler's own storage, refused requests are not counted, and the count
+ * starts at zero when a block ends.
  */
-import { Boat } from "../library/boat.ts";
+import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
-import { type Block, type Count, Counters, invalidArgument } from "./counters.ts";
+import {
+  type Block,
+  type Count,
+  Counters,
+  checkIsObject,
+  type Hit,
+  invalidArgument,
+  type Window,
+} from "./counters.ts";
 import type { LimiterStoreOptions } from "./express-rate-limit.ts";
 
 /** The result of a hit. The times are in seconds. */
@@ -21,7 +30,7 @@ export class BoatThrottlerStorage {
 
   /** Creates a storage that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
-    Boat.checkFields(options, ["prefix", "timeoutMs"], "BoatThrottlerStorage", "the options");
+    checkIsObject("BoatThrottlerStorage", options);
     const { prefix = "throttler:", timeoutMs } = options;
     this.#counters = new Counters("BoatThrottlerStorage", boat, { prefix, timeoutMs });
   }
@@ -38,27 +47,31 @@ export class BoatThrottlerStorage {
       throw invalidArgument("BoatThrottlerStorage: requires @nestjs/throttler 6 or later");
     const name = `${key}:${throttlerName}`;
     // Early 6.x versions pass on strings, such as environment variables.
-    const block = { name: `${name}:blocked`, limit: Number(limit), ttlMs: Number(blockMs) };
-    const [hits, blocked] = await this.#count(`${name}:hits`, Number(ttlMs), block);
-    // Without a block, a key that is beyond its limit waits for the end of its window.
-    const wait = blocked ?? (hits.value > block.limit ? hits : null);
+    const window = { name: `${name}:hits`, limit: Number(limit), ttlMs: Number(ttlMs) };
+    const block = { name: `${name}:blocked`, ttlMs: Number(blockMs) };
+    const [{ isCounted, count }, blocked] = await this.#count(window, block);
+    const timeToExpire = secondsOf((count ?? blocked)?.resetMs ?? window.ttlMs);
+    // A restore resets the key's version, so a counted hit can still be beyond the limit.
+    if (isCounted && count!.value <= window.limit)
+      return { totalHits: count!.value, timeToExpire, isBlocked: false, timeToBlockExpire: 0 };
     return {
-      totalHits: hits.value,
-      timeToExpire: secondsOf(hits),
-      isBlocked: wait !== null,
-      timeToBlockExpire: wait === null ? 0 : secondsOf(wait),
+      totalHits: Math.max(0, Math.floor(window.limit)) + 1,
+      timeToExpire,
+      isBlocked: true,
+      // Without a block, a key that is beyond its limit waits for the end of its window.
+      timeToBlockExpire: blocked === null ? timeToExpire : secondsOf(blocked.resetMs),
     };
   }
 
-  async #count(name: string, ttlMs: number, block: Block): Promise<[Count, Count | null]> {
+  async #count(window: Window, block: Block): Promise<[Hit, Count | null]> {
     try {
-      if (block.ttlMs > 0) return await this.#counters.addOrBlock(name, ttlMs, block);
+      if (block.ttlMs > 0) return await this.#counters.hitOrBlock(window, block);
     } catch (error) {
-      // A block is a new counter, which may not fit although the existing counter can still grow.
+      // A block is never evicted, so a new one may not fit.
       if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
     }
-    return [await this.#counters.add(name, 1, ttlMs), null];
+    return [await this.#counters.hit(window), null];
   }
 }
 
-const secondsOf = ({ resetMs }: Count): number => Math.ceil(resetMs / 1000);
+const secondsOf = (ms: number): number => Math.ceil(ms / 1000);

@@ -4,29 +4,25 @@
  * `RateLimiterRedis`, because the library does not export the base class of its stores.
  */
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
-import { Boat } from "../library/boat.ts";
-import { type Count, Counters, invalidArgument } from "./counters.ts";
+import type { Boat } from "../library/boat.ts";
+import { type Count, Counters, checkIsObject, invalidArgument } from "./counters.ts";
 
-const libraryOptions = [
-  "keyPrefix",
-  "points",
-  "duration",
-  "blockDuration",
-  "blockOnConsumed",
-  "execEvenly",
-  "execEvenlyMinDelayMs",
-  "inMemoryBlockOnConsumed",
-  "inMemoryBlockDuration",
-  "insuranceLimiter",
-] as const;
+type LibraryOption =
+  | "keyPrefix"
+  | "points"
+  | "duration"
+  | "blockDuration"
+  | "blockOnConsumed"
+  | "execEvenly"
+  | "execEvenlyMinDelayMs"
+  | "inMemoryBlockOnConsumed"
+  | "inMemoryBlockDuration"
+  | "insuranceLimiter";
 
 type RedisOptions = ConstructorParameters<typeof RateLimiterRedis>[0];
 
 /** The options of `RateLimiterRedis` that do not concern Redis, and a client. */
-export type RateLimiterBoatOptions = Pick<
-  RedisOptions,
-  (typeof libraryOptions)[number] & keyof RedisOptions
-> & {
+export type RateLimiterBoatOptions = Pick<RedisOptions, LibraryOption & keyof RedisOptions> & {
   /** A client from `connect` or `open`. */
   readonly storeClient: Boat;
   /** How long a call waits for the cluster. Default: the client's timeout. */
@@ -39,10 +35,7 @@ export class RateLimiterBoat extends RateLimiterRedis {
 
   /** Creates a limiter. Limiters with the same `keyPrefix` share their counters. */
   constructor(options: RateLimiterBoatOptions) {
-    const fields = ["storeClient", "timeoutMs", ...libraryOptions];
-    Boat.checkFields(options, fields, "RateLimiterBoat", "the options", {
-      rejectIfRedisNotReady: "`timeoutMs` to limit the wait in an outage",
-    });
+    checkIsObject("RateLimiterBoat", options);
     const { storeClient, timeoutMs } = options;
     const counters = new Counters("RateLimiterBoat", storeClient, { prefix: "", timeoutMs });
     super(options);
@@ -62,7 +55,7 @@ export class RateLimiterBoat extends RateLimiterRedis {
     // As in Redis, a duration is rounded down to whole seconds, and 0 means forever.
     const ttlMs = durationMs > 0 ? Math.max(1, Math.floor(durationMs / 1000)) * 1000 : Infinity;
     return await (isReplacing
-      ? this.#counters.set(String(key), value, ttlMs)
+      ? this.#counters.set(String(key), value, { ttlMs, isBlock: value > this.points })
       : this.#counters.add(String(key), value, ttlMs));
   }
 

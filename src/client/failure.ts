@@ -471,7 +471,7 @@ const quotaAdvice: Readonly<Record<string, string>> = {
   "named-key":
     "delete keys (`rusty-boat client du` shows the sizes), or ask an operator to raise the quota with `rusty-boat cluster key quota NAME SIZE`",
   "rate-limits":
-    "space is freed as rate limit windows expire; use shorter windows or fewer names, or give the nodes more memory",
+    "space is freed as rate limits and blocks expire, but a counter without a TTL stays until it is deleted; `rusty-boat client du rate-limit/` shows the sizes; delete such counters, use fewer names, or raise the quota",
 };
 
 function explainReply(reply: Reply, operation: Operation | undefined): string {
@@ -502,7 +502,7 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
       if (reply.resource === "named-key")
         return `the data under this named key's prefixes would exceed its quota of ${formatBytes(reply.quotaBytes)}`;
       if (reply.resource === "rate-limits")
-        return `the rate limits would exceed their share of the store's quota, ${formatBytes(reply.quotaBytes)}`;
+        return `the rate limits, blocks and counters without a TTL would exceed their share of the store's or the named key's quota, ${formatBytes(reply.quotaBytes)}`;
       const limit = reply.resource === "memory" ? "memory limit" : "free disk space";
       return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which is set by a node's ${limit}`;
     }

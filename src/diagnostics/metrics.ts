@@ -260,6 +260,18 @@ export const metrics: readonly Metric[] = [
     samples: ({ status }) => status.caches?.evictions ?? [],
   },
   {
+    names: ["rusty_boat_window_counter_bytes"],
+    type: "gauge",
+    help: "Size of the counters of the limiters' windows.",
+    samples: ({ status }) => status.windowCounters?.bytes ?? [],
+  },
+  {
+    names: ["rusty_boat_window_counter_evictions_total"],
+    type: "counter",
+    help: "Counters of the limiters' windows that this node has evicted since it loaded its store.",
+    samples: ({ status }) => status.windowCounters?.evictions ?? [],
+  },
+  {
     names: ["rusty_boat_capacity_bytes"],
     type: "gauge",
     help: "Largest store that this node can hold. The quota is set by the node with the least memory and by the disks of a majority.",

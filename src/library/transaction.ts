@@ -77,8 +77,8 @@ export type TxnCondition = ({ readonly key: string } | Range) &
     | { readonly count: number }
   );
 
-/** @internal True if the key has been written at least `minVersion` times since it was created. */
-export type VersionCondition = { readonly key: string; readonly minVersion: number };
+/** @internal True if the key has been written fewer than `versionBelow` times since it was created. */
+export type VersionCondition = { readonly key: string; readonly versionBelow: number };
 
 /** One step of a transaction: a put, delete, get or increment. */
 export type TxnStep =
@@ -413,10 +413,10 @@ function toResult(step: TxnOperation, reply: TxnOperationReply) {
 const fieldOf = (path: string, name: string): Argument => ({ call, name: `${path}.${name}` });
 
 function toCompare(condition: TxnCondition | VersionCondition, path: string): Compare {
-  if ("minVersion" in condition) {
+  if ("versionBelow" in condition) {
     const keys = checkedKey(condition.key, fieldOf(path, "key"));
-    const operand = checkRevision(condition.minVersion, fieldOf(path, "minVersion"));
-    return { kind: "number", field: "version", keys, relation: ">=", operand };
+    const operand = checkRevision(condition.versionBelow, fieldOf(path, "versionBelow"));
+    return { kind: "number", field: "version", keys, relation: "<", operand };
   }
   const test = ["exists", "value", "revision", "maxRevision", "count"].find(
     (name) => name in condition,

@@ -32,7 +32,9 @@
  *    coalesced job gets the new name, and replaces its key's failed jobs when it starts
  *    (queues/failed-runs.ts). Completed jobs have TTLs (queues/completed-ttls.ts). The details of
  *    errors give way to other writes (queues/droppable-parts.ts). The lineage records whether an
- *    operator has restored the store (lineage.ts).
+ *    operator has restored the store (lineage.ts). The counters of the limiters' windows are evicted
+ *    (counter-keys.ts), and both they and cache entries go before the data of jobs
+ *    (caches/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

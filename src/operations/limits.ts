@@ -189,10 +189,13 @@ export const reserveBytesOf = (quotaBytes: number): number =>
 export const lockLeasesShare = 1 / 10;
 
 /**
- * Caps on the total size of all rate limit keys, as fractions of the store's quota. `all` is the
- * hard cap. Once the total exceeds `newNames`, no new rate limits can be created.
+ * Caps on the total size of the rate limit keys other than window counters, as fractions of a quota.
+ * `all` is the hard cap. Once the total exceeds `newNames`, no new rate limits can be created.
  */
 export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
+
+/** The fraction of a quota that the limiters' window counters may use (counter-keys.ts). */
+export const windowCounterShare = 1 / 5;
 
 /** The fraction of the store's quota that all caches together may use. */
 export const cacheShare = 3 / 4;

@@ -271,6 +271,15 @@ const rows = {
       evictions: required("evictions", integer),
     }),
   ),
+  /** Like `caches`, for the counters of the limiters' windows. Absent below feature level 10. */
+  windowCounters: optional(
+    "window-counters",
+    struct({
+      bytes: required("bytes", integer),
+      counters: required("counters", integer),
+      evictions: required("evictions", integer),
+    }),
+  ),
   /** The number of keys under the caches' prefix, if a store below feature level 9 has any. */
   reservedKeys: optional("reserved-keys", integer),
   /** Whether the node is embedded in an application with the `backup` option. Since 0.7.0. */
@@ -406,7 +415,13 @@ export type StatusValues<Name extends keyof StatusFields> = {
 
 /** The rows that a state machine adds to the full status. It must give each of them a value. */
 export type MachineDetails = StatusValues<
-  "origin" | "isRestoredByOperator" | "memberHistory" | "caches" | "reservedKeys" | "offersBackup"
+  | "origin"
+  | "isRestoredByOperator"
+  | "memberHistory"
+  | "caches"
+  | "windowCounters"
+  | "reservedKeys"
+  | "offersBackup"
 >;
 
 /** The rows that a state machine, its service and its facts can fill. The replica fills the others. */

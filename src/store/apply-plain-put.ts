@@ -13,10 +13,11 @@ import { queuesPrefix } from "../operations/queues/queue-keys.ts";
 import { coversKeyBytes } from "../operations/rights.ts";
 import { itemBytes } from "../operations/sizes/size-rules.ts";
 import type { Actor } from "./access/access-table.ts";
+import { refuseEntry, trimCaches, usageOf } from "./caches/eviction.ts";
 import { fitsQuotas, shortageOfWrites } from "./keys/quota.ts";
 import { limitHistory } from "./keys/retention.ts";
 import { detachKey } from "./leases/leases.ts";
-import { makeSpace, refuseEntry, trimCaches, usageOf } from "./queues/make-space.ts";
+import { makeSpace } from "./queues/make-space.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 

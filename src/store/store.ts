@@ -66,6 +66,7 @@ import {
 import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
+import { evictForDeletion, refuseEntry, trimCaches, usageOf } from "./caches/eviction.ts";
 import { compactReservedChanges } from "./caches/reserved-prefix.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
 import { countKeys } from "./keys/count.ts";
@@ -94,7 +95,7 @@ import {
   type StoreFull,
   shortageOfGrowth,
 } from "./keys/quota.ts";
-import { cacheIntervals } from "./keys/range-sizes.ts";
+import { cacheIntervals, rateLimitIntervals } from "./keys/range-sizes.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
 import {
@@ -106,13 +107,7 @@ import {
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
 import { dropPayloads } from "./old-levels/level-5-payloads.ts";
-import {
-  evictForDeletion,
-  makeSpace,
-  refuseEntry,
-  trimCaches,
-  usageOf,
-} from "./queues/make-space.ts";
+import { makeSpace } from "./queues/make-space.ts";
 import { reportedKeyBytes } from "./queues/payloads.ts";
 import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
@@ -204,6 +199,7 @@ export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimit
   if (opensCaches) compactReservedChanges(store);
   keys.sizeRules = after;
   if (opensCaches) openCaches(store);
+  if (after.hasWindowCounters && !before.hasWindowCounters) adoptWindowCounters(store);
   if (after.keyOverheadBytes === before.keyOverheadBytes && after.keyCopies === before.keyCopies)
     return keys.sizes.count(keys, slices);
   keys.sizes.recount(keys, slices);
@@ -218,6 +214,12 @@ function openCaches({ keys, access, slices }: Store): void {
   const { from, to } = cacheIntervals[0]!;
   const remaining = keys.keysFrom(from);
   slices.add(keys.countBetween(from, to), () => keys.adoptEntry(remaining.next().value!));
+}
+
+function adoptWindowCounters({ keys, slices }: Store): void {
+  const { from, to } = rateLimitIntervals[0]!;
+  const remaining = keys.keysFrom(from);
+  slices.add(keys.countBetween(from, to), () => keys.adoptWindowCounter(remaining.next().value!));
 }
 
 export function setQuota(store: Store, quota: Capacity): void {

@@ -45,6 +45,7 @@ import { type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.
 import type { TimedReply, TimedStep } from "../operations/queues/timed-steps.ts";
 import { admit } from "../operations/rate-window.ts";
 import { EntrySpace } from "./caches/entry-space.ts";
+import { evictForDeletion } from "./caches/eviction.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import {
   createDeletionBudget,
@@ -76,7 +77,7 @@ import { Coalescer } from "./queues/coalesce.ts";
 import { type CompletionNote, expireCompletedJobs, noteOf } from "./queues/completed-ttls.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
-import { evictForDeletion, planDrops } from "./queues/make-space.ts";
+import { planDrops } from "./queues/make-space.ts";
 import { dropData } from "./queues/payloads.ts";
 import type { QueueTable } from "./queues/queue-table.ts";
 import type { QueueView } from "./queues/queue-view.ts";
@@ -466,7 +467,7 @@ function runOperation(
       const value = encodeInteger(result.value);
       put(operation.key, value, lease);
       if (isCounter(view.level, operation.key))
-        view.admissions.set(operation.key, { value, lease: noLease });
+        view.admissions.set(operation.key, { value, lease });
       return { kind: "incremented", revision, value: result.value };
     }
     case "sweep":
@@ -536,7 +537,7 @@ function runAdmit(
     view.put(key, value, lease, leases.expiryOf(lease));
     // Rate limits may use only a share of the quota, but a queue's rate window does not count
     // toward that share.
-    if (!isOfQueue) view.admissions.set(key, { value, lease: noLease });
+    if (!isOfQueue) view.admissions.set(key, { value, lease });
   }
   return reply;
 }

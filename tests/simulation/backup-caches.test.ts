@@ -10,6 +10,7 @@ import type { BackupTarget } from "../../src/backup/target.ts";
 import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { listAllKeys } from "../../src/operations/command.ts";
+import { counterKeyOf, windowKeyOf } from "../../src/operations/counter-keys.ts";
 import { createSite, memoryTarget } from "../support/harness/restore-site.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 
@@ -256,4 +257,20 @@ test("a backup that has messages, as earlier releases wrote it, is restored with
   expect(Buffer.concat([...files.values()]).includes("private")).toBe(true);
   await site.restore(target);
   expect(site.content()).toEqual(["a=1", "~z=1"]);
+});
+
+test("a restore keeps the blocks and as many window counters as fit, and needs no space for those", async () => {
+  const [from, to, { target }] = [await createEmpty(), await createEmpty(), memoryTarget()];
+  const count = (key: string) => from.send({ kind: "incr", key, by: 3, ttlMs: 1e9 });
+  const long = "x".repeat(2000);
+  await count(counterKeyOf("blocked"));
+  for (let at = 0; at < 300; at++) await count(windowKeyOf(long + at));
+  await from.backUp(target);
+  to.server.capacity = { memoryBytes: 100_000, diskBytes: 1e9, historyBytes: 1 << 20 };
+  to.cluster.kill(1);
+  to.cluster.restart(1);
+  await to.cluster.advance("5s");
+  await to.restore(target);
+  const { keys } = to.store();
+  expect([keys.has(counterKeyOf("blocked")), keys.windowCounters.entries]).toEqual([true, 4]);
 });

@@ -3,6 +3,7 @@
  */
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
+import { isWindowKey } from "../../operations/counter-keys.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import { droppableBytesOf } from "../../operations/queues/droppable-parts.ts";
 import { queueNameOf } from "../../operations/queues/queue-keys.ts";
@@ -85,10 +86,13 @@ export class Size {
       const value = item.value!;
       if (this.#batches.add({ key, value }) !== null)
         this.#droppableBytesBeforeBatch = this.droppableBytes;
+      const hasTtl = lease !== noLease && (expiresAt !== undefined || becomesTtl(lease));
+      // The store evicts the window counters that do not fit.
+      if (hasTtl && this.rules.hasWindowCounters && isWindowKey(key)) continue;
       totals.valueLengths += value.length;
       totals.keys += 1;
       totals.keyLengths += key.length;
-      if (lease !== noLease && (expiresAt !== undefined || becomesTtl(lease))) totals.ttls += 1;
+      if (hasTtl) totals.ttls += 1;
       else if (lease !== noLease) {
         this.leases.add(lease);
         totals.leases = this.leases.size;

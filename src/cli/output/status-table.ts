@@ -7,6 +7,7 @@ import {
   type ClusterSpace,
   clusterSpace,
   formatCaches,
+  formatWindowCounters,
 } from "../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../client/status/cluster-status.ts";
 import { unreachedLeader } from "../../client/status/cluster-status.ts";
@@ -164,7 +165,7 @@ function statusText(view: StatusView): string {
     const isShort = `${line}  ${error}`.length <= columns;
     return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
-  const caches = formatCaches(spaceOf(status));
+  const evictable = [formatCaches, formatWindowCounters].map((format) => format(spaceOf(status)));
   const warnings = [
     ...conflictLines(status),
     ...lostCommitLines(lostCommitsOf(status)),
@@ -179,7 +180,7 @@ function statusText(view: StatusView): string {
     colors.dim(heading),
     ...body,
     ...footer.map(colors.dim),
-    ...(caches === null ? [] : [fit(caches)]),
+    ...evictable.flatMap((line) => (line === null ? [] : [fit(line)])),
     ...warnings.map((line) => colors.yellow(fit(line))),
     ...remedyLines(limitsOf(status), flags).map((line) => colors.yellow(wrapLine(line, columns))),
     ...levelLines(levelOf(status)).map(fit),

@@ -45,6 +45,8 @@ export type ClusterSpace = {
   readonly breakdown?: SpaceBreakdown;
   /** Absent below feature level 9. The evictions are those that one node has counted since it started. */
   readonly caches?: NonNullable<NodeStatus["caches"]>;
+  /** Like `caches`, for the counters of the limiters' windows. Absent below feature level 10. */
+  readonly windowCounters?: NonNullable<NodeStatus["windowCounters"]>;
 };
 
 /**
@@ -83,6 +85,7 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
     ...(top && { top }),
     ...(breakdown && { breakdown }),
     ...(newest.caches && { caches: newest.caches }),
+    ...(newest.windowCounters && { windowCounters: newest.windowCounters }),
     quota,
     usedBytes,
     quotaBytes,
@@ -122,6 +125,14 @@ export function formatCaches(space: ClusterSpace | null): string | null {
   if (entries === 0 && evictions === 0) return null;
   const size = `${formatBytes(bytes)} in ${pluralize(entries, "entry", "entries")}`;
   return `Caches use ${size}, with ${pluralize(evictions, "eviction")}.`;
+}
+
+/** Like `formatCaches`, for the counters of the limiters' windows. */
+export function formatWindowCounters(space: ClusterSpace | null): string | null {
+  const { bytes = 0, counters = 0, evictions = 0 } = space?.windowCounters ?? {};
+  if (counters === 0 && evictions === 0) return null;
+  const size = `${formatBytes(bytes)} in ${pluralize(counters, "counter")}`;
+  return `The limiters' windows use ${size}, with ${pluralize(evictions, "eviction")}.`;
 }
 
 /** Formats the space usage, for example `12 MiB of its quota of 40 MiB (30 %)`. */

@@ -6,6 +6,7 @@ import {
   formatCaches,
   formatLargest,
   formatUsage,
+  formatWindowCounters,
 } from "../../client/status/cluster-space.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
@@ -22,6 +23,7 @@ import { routeTo } from "./route.ts";
 export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatus[] }) {
   const space = clusterSpace(statuses);
   const caches = formatCaches(space);
+  const windows = formatWindowCounters(space);
   return (
     <section class="panel store-space" aria-labelledby="space-title">
       <header>
@@ -34,6 +36,7 @@ export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatu
           <p class="figure">{formatUsage(space)}</p>
           <Meter used={space.usedBytes} of={space.quotaBytes} />
           {caches === null ? null : <p>{caches}</p>}
+          {windows === null ? null : <p>{windows}</p>}
           {space.top === undefined ? null : <Largest top={space.top} />}
           {remedyOf(space.top) === null ? null : (
             <p>

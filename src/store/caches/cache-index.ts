@@ -1,6 +1,7 @@
 /**
  * The totals of all cache entries, and their order by last write. The index is derived from the keys
- * and is not stored in snapshots. The key table keeps it up to date.
+ * and is not stored in snapshots. The key table keeps it up to date, and has a second one for the
+ * limiters' window counters.
  */
 import type { Revision } from "../../base/ids.ts";
 import { KeysByAge } from "../keys/keys-by-age.ts";

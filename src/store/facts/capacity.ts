@@ -22,7 +22,13 @@ import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { cacheBytes, type SizedKeys, savedBytes, storedBytes, surcharge } from "../keys/quota.ts";
+import {
+  evictableBytes,
+  type SizedKeys,
+  savedBytes,
+  storedBytes,
+  surcharge,
+} from "../keys/quota.ts";
 import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { DropLog } from "./drop-log.ts";
@@ -117,18 +123,20 @@ export function capacityFact(
  * table runs out of addresses. The size is rounded down, so that the quota rarely changes.
  */
 function asFull(capacity: Capacity, store: Store): Capacity {
-  const usedBytes = Math.floor((storedBytes(store) + cacheBytes(store)) / 2 ** 30) * 2 ** 30;
+  const usedBytes = Math.floor((storedBytes(store) + evictableBytes(store)) / 2 ** 30) * 2 ** 30;
   const memoryBytes = Math.min(capacity.memoryBytes, usedBytes);
   return { ...capacity, memoryBytes, diskBytes: Math.min(capacity.diskBytes, memoryBytes) };
 }
 
-/** Describes the parts of the store's size, if that size is more than a simple sum. Caches are
- * not among these parts, because a restore or an import can use their space. */
+/**
+ * Describes the parts of the store's size, if that size is more than a simple sum. Evictable keys
+ * are not among these parts, because a restore or an import can use their space.
+ */
 function describeBreakdown(store: SizedKeys): SpaceBreakdown | undefined {
   const { indexBytes, droppable, droppableIndexBytes } = store.queues;
   const hasSurcharge = surcharge(store) !== 0;
   const hasIndex = indexBytes > 0 && sizeRulesAt(store.level).chargesIndex;
-  if (!hasSurcharge && !hasIndex && cacheBytes(store) === 0) return undefined;
+  if (!hasSurcharge && !hasIndex && evictableBytes(store) === 0) return undefined;
   return {
     storedBytes: storedBytes(store),
     indexBytes,

@@ -23,7 +23,7 @@ import { covers, type Intervals, prefixInterval } from "../../operations/rights.
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import { groupOf, LargestPrefixes } from "../../operations/sizes/sizes-read.ts";
 import { measurePrefixes } from "../keys/prefix-sizes.ts";
-import { rateLimitIntervals } from "../keys/range-sizes.ts";
+import { rateLimitBytes } from "../keys/quota.ts";
 import type { Lease } from "../leases/leases.ts";
 import { reportedKeyBytes, reportedStoreBytes } from "../queues/payloads.ts";
 import { largestQueues, measureGroups } from "../queues/queries.ts";
@@ -87,15 +87,13 @@ class PrefixSearch {
   advance(store: Store): TopUser | null | "pending" {
     const { keys } = store;
     const prefix = this.#prefix;
-    const page = measurePrefixes(keys, {
-      kind: "sizes",
-      prefix,
-      from: "",
-      to: "",
-      after: this.#after,
-    });
-    // Caches give way to other data, so they are never what fills the store.
-    for (const item of page.items) if (!keys.isEntry(item.prefix)) this.#sizes.add(item);
+    const page = measurePrefixes(
+      keys,
+      { kind: "sizes", prefix, from: "", to: "", after: this.#after },
+      // Evictable keys give way to other data, so they are never what fills the store.
+      (key) => keys.isEntry(key) || keys.isWindowCounter(key, keys.leaseOf(key)),
+    );
+    for (const item of page.items) if (item.bytes > 0) this.#sizes.add(item);
     this.#after = page.continueAfter ?? "";
     if (page.continueAfter !== null) return "pending";
     const [top] = this.#sizes.largest();
@@ -142,7 +140,7 @@ export class StoreUses {
   }
 
   #sizes(store: Store, capacity: Capacity | null): readonly MeasuredUse[] {
-    const { quota, keys } = store;
+    const { quota } = store;
     const room = quota ?? capacity;
     if (room === null) return [];
     const used = reportedStoreBytes(store);
@@ -154,11 +152,11 @@ export class StoreUses {
     // smaller than the quota. In that case, report the disk as a separate limit.
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
-    const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);
-    if (sizeRulesAt(store.level).hasReserve && rateLimitBytes > 0)
+    const limitBytes = rateLimitBytes(store);
+    if (sizeRulesAt(store.level).hasReserve && limitBytes > 0)
       uses.push({
         limit: "rate-limits",
-        used: rateLimitBytes,
+        used: limitBytes,
         max: Math.floor(rateLimitShares.newNames * max),
         findTop: () => this.#rateLimits.advance(store),
       });

@@ -1,6 +1,6 @@
 /**
- * Orders keys by age, so that the store can free the oldest ones first (queues/make-space.ts). Keys
- * of the same age are in alphabetical order.
+ * Orders keys by age, so that the store can free the oldest ones first (caches/eviction.ts and
+ * queues/make-space.ts). Keys of the same age are in alphabetical order.
  */
 import { accessLimits } from "../../operations/access-commands.ts";
 import { digits, formatDue } from "../../operations/queues/timed-steps.ts";

@@ -6,21 +6,54 @@
 
 import type { ByteRange } from "../../base/bytes.ts";
 import { cachesPrefix } from "../../operations/cache-keys.ts";
+import { type LeaseId, noLease } from "../../operations/command.ts";
+import { isWindowKey } from "../../operations/counter-keys.ts";
 import { lockPrefixes, rateLimitPrefix } from "../../operations/limits.ts";
 import { type DropRules, droppableBytesOf } from "../../operations/queues/droppable-parts.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../../operations/rights.ts";
+import { entryBytesBy, itemBytesBy, type SizeRules } from "../../operations/sizes/size-rules.ts";
 import type { Slices } from "./slices.ts";
 
-/** A part of the key space that extends from `from` to the start of the next segment. */
-type Segment = {
-  readonly from: string;
-  /**
-   * Total size of the segment's keys. Valid only if the segment is inside a tracked interval and is
-   * not in `#uncounted`.
-   */
+/** The sums over a segment's keys. They are valid only if it is tracked and not in `#uncounted`. */
+type Sums = {
+  /** Total size of the keys. */
   bytes: number;
   /** The part of `bytes` that the store can drop (queues/droppable-parts.ts). */
   droppableBytes: number;
+  /** The part of `bytes` in keys that are window counters at feature level 10 (counter-keys.ts). */
+  windowItemBytes: number;
+  /** What these keys count toward the window counters' share. */
+  windowBytes: number;
+  /** What the TTLs of all other keys under `rateLimitPrefix` count. */
+  rateLimitTtlBytes: number;
+};
+
+const noSums: Readonly<Sums> = {
+  bytes: 0,
+  droppableBytes: 0,
+  windowItemBytes: 0,
+  windowBytes: 0,
+  rateLimitTtlBytes: 0,
+};
+
+/** A key under `rateLimitPrefix` that has an expiry. */
+export type ExpiringLimit = {
+  readonly isWindow: boolean;
+  readonly keyLength: number;
+  readonly valueLength: number;
+};
+
+function addLimit(sums: Sums, rules: SizeRules, limit: ExpiringLimit, by: 1 | -1): void {
+  const { isWindow, keyLength, valueLength } = limit;
+  if (isWindow) {
+    sums.windowItemBytes += by * itemBytesBy(rules, keyLength, valueLength);
+    sums.windowBytes += by * entryBytesBy(rules, { keyLength, valueLength, hasTtl: true });
+  } else sums.rateLimitTtlBytes += by * rules.ttlBytes;
+}
+
+/** A part of the key space that extends from `from` to the start of the next segment. */
+type Segment = Sums & {
+  readonly from: string;
   /**
    * `covers` is the number of tracked intervals that contain this segment. `bounds` is the number
    * that start or end at `from`.
@@ -30,10 +63,11 @@ type Segment = {
 };
 
 type Keys = {
+  readonly sizeRules: SizeRules;
   itemBytes(keyLength: number, valueLength: number): number;
   keysFrom(from: string): Iterator<string, undefined>;
   countBetween(from: string, end: string): number;
-  peek(key: string): { readonly value: Uint8Array } | undefined;
+  peek(key: string): { readonly value: Uint8Array; readonly lease: LeaseId } | undefined;
 };
 
 /** A string that sorts after every key, because keys contain only characters up to U+00FF. */
@@ -46,7 +80,7 @@ export const cacheIntervals: Intervals = [prefixInterval(cachesPrefix)];
 export class RangeSizes {
   /** What counts as droppable at the store's feature level. `QueueTable.setLevel` changes it. */
   dropRules: DropRules = { dropsErrors: false };
-  readonly #segments: Segment[] = [{ from: "", bytes: 0, droppableBytes: 0, covers: 0, bounds: 1 }];
+  readonly #segments: Segment[] = [{ from: "", ...noSums, covers: 0, bounds: 1 }];
   readonly #uncounted = new Set<Segment>();
 
   /** Starts tracking the lock and rate limit ranges. The key table must be empty. */
@@ -56,7 +90,15 @@ export class RangeSizes {
   }
 
   add(key: ByteRange, bytes: number): void {
-    if (bytes === 0) return;
+    if (bytes !== 0) this.#segmentOf(key).bytes += bytes;
+  }
+
+  /** Adds (`by` is 1) or removes (`by` is -1) what a key counts in addition to its size. */
+  addExpiringLimit(key: ByteRange, rules: SizeRules, limit: ExpiringLimit, by: 1 | -1): void {
+    addLimit(this.#segmentOf(key), rules, limit, by);
+  }
+
+  #segmentOf(key: ByteRange): Segment {
     const segments = this.#segments;
     let low = 0;
     for (let high = segments.length - 1; low < high; ) {
@@ -64,7 +106,7 @@ export class RangeSizes {
       if (isAtLeast(key, segments[middle]!.from)) low = middle;
       else high = middle - 1;
     }
-    segments[low]!.bytes += bytes;
+    return segments[low]!;
   }
 
   /**
@@ -72,7 +114,7 @@ export class RangeSizes {
    * intersection of tracked intervals.
    */
   bytesIn(intervals: Intervals): number {
-    return this.#sumIn(intervals, "bytes");
+    return this.sumIn(intervals, "bytes");
   }
 
   addDroppable(key: string, bytes: number): void {
@@ -81,10 +123,11 @@ export class RangeSizes {
 
   /** Like `bytesIn`, but counts only the data that the store can drop. */
   droppableBytesIn(intervals: Intervals): number {
-    return this.#sumIn(intervals, "droppableBytes");
+    return this.sumIn(intervals, "droppableBytes");
   }
 
-  #sumIn(intervals: Intervals, field: "bytes" | "droppableBytes"): number {
+  /** Like `bytesIn`, for any of the sums. */
+  sumIn(intervals: Intervals, field: keyof Sums): number {
     let bytes = 0;
     for (const { from, to } of intervals)
       for (let at = this.#find(from), end = this.#find(to); at < end; at++)
@@ -120,13 +163,19 @@ export class RangeSizes {
     for (const segment of this.#uncounted) {
       const end = this.#segments[this.#find(segment.from) + 1]?.from ?? afterAllKeys;
       const remaining = keys.keysFrom(segment.from);
-      segment.bytes = 0;
-      segment.droppableBytes = 0;
+      Object.assign(segment, noSums);
       slices.add(keys.countBetween(segment.from, end), () => {
         const key = remaining.next().value!;
-        const { value } = keys.peek(key)!;
+        const { value, lease } = keys.peek(key)!;
         segment.bytes += keys.itemBytes(key.length, value.length);
         segment.droppableBytes += droppableBytesOf(key, value, this.dropRules);
+        if (lease === noLease || !key.startsWith(rateLimitPrefix)) return;
+        const limit = {
+          isWindow: isWindowKey(key),
+          keyLength: key.length,
+          valueLength: value.length,
+        };
+        addLimit(segment, keys.sizeRules, limit, 1);
       });
     }
     this.#uncounted.clear();
@@ -146,7 +195,7 @@ export class RangeSizes {
     let at = this.#find(from);
     const found = this.#segments[at]!;
     if (found.from !== from) {
-      const second = { from, bytes: 0, droppableBytes: 0, covers: found.covers, bounds: 0 };
+      const second = { from, ...noSums, covers: found.covers, bounds: 0 };
       this.#segments.splice(++at, 0, second);
       if (found.covers > 0) this.#uncounted.add(found).add(second);
     }
@@ -157,8 +206,8 @@ export class RangeSizes {
   #removeBound(at: number): void {
     const segment = this.#segments[at]!;
     if (--segment.bounds > 0) return;
-    this.#segments[at - 1]!.bytes += segment.bytes;
-    this.#segments[at - 1]!.droppableBytes += segment.droppableBytes;
+    for (const field of Object.keys(noSums) as (keyof Sums)[])
+      this.#segments[at - 1]![field] += segment[field];
     this.#segments.splice(at, 1);
   }
 

@@ -24,7 +24,8 @@ export const reserveShares = {
   "new-counter": 1 / 10,
   /**
    * Share of the reserve for rate limits, and for a schedule's one waiting run
-   * (queues/scheduled-runs.ts), at feature level 9 and above.
+   * (queues/scheduled-runs.ts), at feature level 9 and above. Window counters keep the same amount
+   * of space in addition (caches/eviction.ts).
    */
   routine: 1 / 8,
   /** Share of the reserve for completing a job, including the writes made by the job's handler. */

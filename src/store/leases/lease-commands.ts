@@ -11,9 +11,10 @@ import {
 } from "../../operations/command.ts";
 import { isLockKey } from "../../operations/limits.ts";
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
+import { refuseEntry } from "../caches/eviction.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
 import { shortageOfLease, shortageOfWrites } from "../keys/quota.ts";
-import { makeSpace, refuseEntry } from "../queues/make-space.ts";
+import { makeSpace } from "../queues/make-space.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
 import type { StoreClock } from "../time/clock.ts";
 import { realTime, wallClockTimeOf } from "../time/clock.ts";

@@ -15,6 +15,7 @@ import { idLimits } from "../../base/ids.ts";
 import { isCacheKey } from "../../operations/cache-keys.ts";
 import { realTimeMin } from "../../operations/clock-operations.ts";
 import type { LeaseId } from "../../operations/command.ts";
+import { isWindowKey } from "../../operations/counter-keys.ts";
 import { addToHash, hashTtl, removeFromHash } from "../keys/content-hash.ts";
 
 /**
@@ -81,6 +82,8 @@ export class TtlTable {
   size = 0;
   /** How many of these keys are under the caches' prefix. */
   cacheKeys = 0;
+  /** How many of these keys have the mark of a limiter's window. */
+  windowKeys = 0;
   /** The sum of `hashTtl` over all keys with a TTL. */
   hash = 0;
   readonly #keys: HashedKeys;
@@ -161,6 +164,7 @@ export class TtlTable {
     if (isHeld) this.#heldRows -= 1;
     this.size += 1;
     if (isCacheKey(key)) this.cacheKeys += 1;
+    if (isWindowKey(key)) this.windowKeys += 1;
     this.hash = addToHash(this.hash, hashTtl(lease, ttl));
   }
 
@@ -176,6 +180,7 @@ export class TtlTable {
     this.#removeRow();
     this.size -= 1;
     if (isCacheKey(key)) this.cacheKeys -= 1;
+    if (isWindowKey(key)) this.windowKeys -= 1;
     this.hash = removeFromHash(this.hash, hashTtl(lease, ttl));
     return this.has(lease) ? null : ttl;
   }

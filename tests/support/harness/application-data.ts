@@ -17,6 +17,7 @@ import { expectLevel6DataToContinue, writeLevel6Data } from "./level-6-data.ts";
 import { expectLevel7DataToContinue, writeLevel7Data } from "./level-7-data.ts";
 import { expectLevel8DataToContinue, writeLevel8Data } from "./level-8-data.ts";
 import { writeLevel9Data } from "./level-9-data.ts";
+import { writeLevel10Limiters } from "./level-10-limiters.ts";
 import { expectLevel10QueuesToContinue, writeLevel10Queues } from "./level-10-queues.ts";
 import { eventually } from "./real-cluster.ts";
 import { recordedError } from "./recorded-error.ts";
@@ -117,6 +118,7 @@ export async function writeApplicationData(
   if (level >= 8) await writeLevel8Data(boat, part);
   if (level >= 9) await writeLevel9Data(boat, part);
   if (level >= 10) await writeLevel10Queues(boat, part);
+  if (level >= 10) await writeLevel10Limiters(boat, part);
   // This key outlives the abandoned job's lease, so once the key has expired, that lease has too.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>

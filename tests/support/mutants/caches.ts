@@ -34,14 +34,14 @@ export const cacheMutants: readonly Mutant[] = [
   {
     name: "cache-of-another-key-evicted",
     why: "A named key at its quota evicts the entries of other applications.",
-    file: "store/queues/make-space.ts",
-    before: "entries.oldestIn(intervals)",
-    after: "entries.oldest()",
+    file: "store/caches/eviction.ts",
+    before: "owner === null ? byAge.oldest() : byAge.oldestIn(owner.intervals)",
+    after: "byAge.oldest()",
   },
   {
     name: "cache-keeps-older-value",
     why: "A value that cannot be stored leaves the older one in place.",
-    file: "store/queues/make-space.ts",
+    file: "store/caches/eviction.ts",
     before: "if (full !== null) deleteKey(store, entry.key, revision);",
     after: "",
   },

@@ -144,6 +144,8 @@ export const coverageCounters = {
   "evictions-for-named-key": "cache entries evicted for the quota of a named key",
   "evictions-for-lower-quota": "cache entries evicted because the quota fell",
   "entries-unfit": "cache entries that could not be stored",
+  "windows-evicted": "window counters evicted for their share of the store's quota",
+  "windows-evicted-for-named-key": "window counters evicted for their share of a named key's quota",
   "counters-refused": "increments of counters refused for the rate limits' share",
   "counters-in-reserve": "increments of counters that needed the reserve",
   "watch-puts-omitted": "puts of cache entries that a watch omitted",

@@ -10,9 +10,10 @@ import * as flexible2 from "rate-limiter-flexible-2";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { BoatThrottlerStorage } from "../../../src/adapters/nestjs-throttler.ts";
 import { RateLimiterBoat } from "../../../src/adapters/rate-limiter-flexible.ts";
+import { floodCountersAtQuota } from "../../support/harness/level-10-limiters.ts";
 import { atLevel, useWarnings } from "../library/jobs/support.ts";
 import { errorOf, requestsOf, times, useBench } from "../library/recipe-support.ts";
-import { fillStore, restartWithQuota } from "../patterns/support.ts";
+import { fillStore } from "../patterns/support.ts";
 import { loadWithPackage, serve } from "./limiter-support.ts";
 
 const t = useBench();
@@ -56,6 +57,26 @@ describe.each([
     for (let at = 0; at < 2; at++) statuses.push((await serve(limiter)).status);
     await limiter.resetKey("ann");
     expect([...statuses, (await serve(limiter)).status]).toEqual([500, 200, 429, 200]);
+  });
+
+  test.each([
+    { windowMs: 3_600_000 },
+    { max: 1 },
+    { max: () => 2 },
+    { message: "Too many logins" },
+    { skipSuccessfulRequests: true },
+    { keyGenerator: (request) => request.user ?? "ann" },
+  ])("without a prefix, a limiter with %p has its own counters", async (options) => {
+    const limiter = limiterOf(t.boat);
+    for (let at = 0; at < 2; at++) await serve(limiter);
+    expect((await serve(limiterOf(t.boat, options))).status).toBe(200);
+    expect((await serve(limiterOf(t.other, { message: undefined }))).status).toBe(429);
+  });
+
+  test("limiters with the same prefix share their counters", async () => {
+    const storeOf = () => new RateLimitStore(t.boat, { prefix: "rl:" });
+    await serve(limiterOf(t.boat, { store: storeOf() }));
+    expect((await serve(limiterOf(t.boat, { store: storeOf(), max: 1 }))).status).toBe(429);
   });
 
   test("in an outage, a request fails unless `passOnStoreError` is set", async () => {
@@ -109,20 +130,20 @@ describe("the store for express-rate-limit", () => {
     const store = storeOf(t.boat.namespace("app/"), { prefix: "login:" });
     await Promise.all([store.increment("a"), storeOf().increment(7)]);
     expect(await keys()).toEqual([
-      "rate-limit/app/login:a~boat-count",
-      "rate-limit/rl:7~boat-count",
+      "rate-limit/app/login:a~window~boat-count",
+      expect.stringMatching(/^rate-limit\/rl:.{8}:7~window~boat-count$/),
     ]);
     expect(store.prefix).toBe("app/login:");
   });
 
   test("long and odd keys get small counters of their own", async () => {
     const long = "x".repeat(200);
-    const odd = ["", "\ud800", "é\0/", "a", "a~boat-count", "a~boat-count/now"];
+    const odd = ["", "\ud800", "é\0/", "a", "a~boat-count", "a~boat-count/now", "a~window"];
     const names = [...odd, long, `${long}a`, `${long}b`, long.repeat(1e4), `a${"😀".repeat(200)}`];
-    const store = storeOf();
+    const store = storeOf(t.boat, { prefix: "rl:" });
     for (const round of [1, 2])
       for (const name of names) expect((await store.increment(name)).totalHits).toBe(round);
-    expect(await keys()).toContain(`rate-limit/rl:${long}~boat-count`);
+    expect(await keys()).toContain(`rate-limit/rl:${long}~window~boat-count`);
     expect(Math.max(...(await keys()).map((key) => key.length))).toBeLessThan(300);
   });
 
@@ -137,7 +158,7 @@ describe("the store for express-rate-limit", () => {
     expect(resetTime.getTime()).toBeWithin(ms - 90, ms + 1);
   });
 
-  test.each([8])("it works at feature level %d", async (level) => {
+  test.each([8, 9])("it works at feature level %d", async (level) => {
     await t.restart(atLevel(level));
     const store = storeOf();
     await store.increment("a");
@@ -200,6 +221,39 @@ describe.each([
     expect(await outcomeOf(limiter.consume("a"))).toEqual([false, 5, 0, 200]);
     await limiter.block("a", 10);
     expect(await outcomeOf(limiter.get("a"))).toEqual([true, 4, 0, 10]);
+  });
+
+  test.each([9, 10])("at level %d, `block(key, 0)` lasts until `delete`", async (level) => {
+    await t.restart(atLevel(level));
+    const limiter = limiterOf();
+    await limiter.consume("a");
+    await limiter.block("a", 0);
+    expect(await outcomeOf(limiter.consume("a"))).toEqual([false, 5, 0, -1]);
+    await t.cluster.skip("1h");
+    expect(await outcomeOf(limiter.consume("a"))).toEqual([false, 6, 0, -1]);
+    expect([await limiter.delete("a"), await keys()]).toEqual([true, []]);
+  });
+
+  test("`set` replaces a block with a window, which a limiter without a duration keeps", async () => {
+    const limiter = limiterOf({ keyPrefix: "" });
+    await limiter.block("a", 0);
+    await limiter.set("a", 3, 30);
+    const permanent = limiterOf({ keyPrefix: "", duration: 0 });
+    expect(await outcomeOf(permanent.reward("a"))).toEqual([true, 2, 1, 30]);
+    expect(await keys()).toEqual(["rate-limit/a~window~boat-count"]);
+  });
+
+  test("a block that release 0.11.0 stores holds, even beside a window", async () => {
+    const limiter = limiterOf();
+    await limiter.consume("a");
+    await t.boat.increment("rate-limit/rlflx:a~boat-count", 4, { ttlMs: 300_000 });
+    expect(await outcomeOf(limiter.get("a"))).toEqual([true, 4, 0, 300]);
+    expect(await outcomeOf(limiter.consume("a"))).toEqual([false, 5, 0, 300]);
+  });
+
+  test("a name cannot reach the window of another name", async () => {
+    await limiterOf().block("a~window", 60);
+    expect(await outcomeOf(limiterOf().consume("a"))).toEqual([true, 1, 2, 60]);
   });
 
   test("a duration of 0 lasts forever, even if a limiter with a duration counts", async () => {
@@ -286,12 +340,29 @@ describe("@nestjs/throttler", () => {
     expect(await first()).toBe("ok 1 60");
   });
 
-  test("a short block starts again while the window lasts, in one request", async () => {
+  test("the count starts anew when a short block ends, in one request", async () => {
     const hit = await guardOf(t.boat, { limit: 9, blockDuration: 10_000 });
     const burst = await Promise.all(times(11, hit));
     expect(burst.slice(8)).toEqual(["ok 0 60", 10, 10]);
     await t.cluster.skip("15s");
-    expect(await requestsOf(async () => expect(await hit()).toBe(10))).toEqual(["txn"]);
+    expect(await requestsOf(async () => expect(await hit()).toBe("ok 8 60"))).toEqual(["txn"]);
+  });
+
+  test.each([0, 90_000])("with a block of %d ms, refused hits are not counted", async (ms) => {
+    const storage = new BoatThrottlerStorage(t.boat);
+    const hit = (limit = 2) => storage.increment("a", 60_000, limit, ms, "default");
+    const burst = await Promise.all(times(5, () => hit()));
+    expect(burst.map(({ totalHits }) => totalHits)).toEqual([1, 2, 3, 3, 3]);
+    if (ms > 0) await t.cluster.skip("70s");
+    expect((await hit()).timeToBlockExpire).toBe(ms > 0 ? 20 : 60);
+    await t.cluster.skip("21s");
+    expect(await hit(9)).toMatchObject({ totalHits: ms > 0 ? 1 : 3, isBlocked: false });
+  });
+
+  test("a restored counter that is beyond its limit refuses hits", async () => {
+    await t.boat.put("rate-limit/throttler:a:x:hits~window~boat-count", "2", { ttlMs: 30_000 });
+    const record = await new BoatThrottlerStorage(t.boat).increment("a", 60_000, 2, 1000, "x");
+    expect(record).toMatchObject({ isBlocked: true, timeToBlockExpire: 30 });
   });
 
   test("in an outage, the guard throws the client's error", async () => {
@@ -313,7 +384,7 @@ describe("@nestjs/throttler", () => {
       const storage = new BoatThrottlerStorage(t.boat);
       const [isBlocked, timeToBlockExpire] = outcome;
       expect(await storage.increment("a", "60000", limit, ms, "default")).toEqual({
-        ...{ totalHits: 1, timeToExpire: 60, isBlocked, timeToBlockExpire },
+        ...{ totalHits: 1, timeToExpire: timeToBlockExpire || 60, isBlocked, timeToBlockExpire },
       });
     },
   );
@@ -322,14 +393,14 @@ describe("@nestjs/throttler", () => {
     await new BoatThrottlerStorage(t.boat).increment("a", 1000, 0, 1000, "short");
     await new BoatThrottlerStorage(t.boat, { prefix: "p/" }).increment("a", 1000, 1, 1000, "long");
     expect(await keys()).toEqual([
-      "rate-limit/p/a:long:hits~boat-count",
+      "rate-limit/p/a:long:hits~window~boat-count",
       "rate-limit/throttler:a:short:blocked~boat-count",
-      "rate-limit/throttler:a:short:hits~boat-count",
     ]);
   });
 
   test("a key whose block does not fit waits for the end of its window", async () => {
-    const secret = await t.boat.createKey("app", { write: "throttler:", quotaBytes: 250 });
+    const secret = await t.boat.createKey("app", { write: "throttler:", quotaBytes: 3000 });
+    await t.boat.put("rate-limit/throttler:filler", "x".repeat(500));
     const hit = await guardOf(await t.cluster.connect({ secret }), {
       limit: 1,
       blockDuration: 1e6,
@@ -343,8 +414,51 @@ describe("@nestjs/throttler", () => {
   });
 });
 
-test("all three limiters work in a full store", async () => {
-  await restartWithQuota(t);
+test("a flood evicts only windows, and stops neither limiters nor other writes", async () => {
+  const secret = await t.boat.createKey("shop", { write: "shop/", quotaBytes: 20_000 });
+  const shop = (await t.cluster.connect({ secret })).namespace("shop/");
+  const limiter = new RateLimiterBoat({ storeClient: shop, points: 1, duration: 60 });
+  const storage = new BoatThrottlerStorage(shop);
+  const store = new RateLimitStore(shop);
+  await limiter.block("blocked", 60);
+  await limiter.set("permanent", 1, 0);
+  await limiter.consume("early");
+  await storage.increment("blocked", 60_000, 0, 60_000, "default");
+  for (const hit of [
+    (name) => store.increment(name),
+    (name) => limiter.consume(name),
+    (name) => storage.increment(name, 60_000, 5, 60_000, "default"),
+  ])
+    await Promise.all(times(100, (at) => hit(`${at}`)));
+  const counts = await Promise.all(
+    ["blocked", "permanent", "early"].map((key) => limiter.get(key)),
+  );
+  expect(counts.map((count) => count?.consumedPoints)).toEqual([2, 1, undefined]);
+  expect((await storage.increment("blocked", 60_000, 5, 60_000, "default")).isBlocked).toBe(true);
+  await shop.put("session", "x".repeat(15_000));
+  expect((await shop.rateLimit("login", { limit: 5, windowMs: 60_000 })).allowed).toBe(true);
+});
+
+test("permanent counters that fill their share get an error that names them", async () => {
+  const secret = await t.boat.createKey("app", { write: "rlflx:", quotaBytes: 1000 });
+  const storeClient = await t.cluster.connect({ secret });
+  const limiter = new RateLimiterBoat({ storeClient, points: 1, duration: 60 });
+  await limiter.set("a", 0, 0);
+  expect((await errorOf(limiter.set("b", 0, 0))).message).toContain("counters without a TTL");
+  await limiter.consume("c");
+  await limiter.delete("a");
+  await limiter.set("b", 0, 0);
+});
+
+test("the sample data of level 10 fills both shares", async () => {
+  const secret = await t.boat.createKey("app", { write: "first-flood/", quotaBytes: 4000 });
+  await floodCountersAtQuota(await t.cluster.connect({ secret }), "first-flood/");
+});
+
+test.each([9, 10])("at level %d, all three limiters work in a full store", async (level) => {
+  const capacity = { memoryBytes: 200_000, diskBytes: 1e9, historyBytes: 1 << 20 };
+  await t.restart(atLevel(level, (server) => (server.capacity = capacity)));
+  await t.cluster.advance("4s");
   await fillStore(t.boat);
   const limiter = new RateLimiterBoat({ storeClient: t.boat, points: 1, duration: 60 });
   await limiter.block("a", 60);
@@ -366,8 +480,7 @@ describe.each([
   ],
 ])("%s", (name, create) => {
   test.each([
-    [{ sendCommand: 1 }, "`sendCommand` is unknown"],
-    [{ prefix: 1 }, "`prefix`"],
+    ...(name === "RateLimiterBoat" ? [] : [[{ prefix: 1 }, "`prefix`"]]),
     [{ timeoutMs: 0 }, "`timeoutMs` must be a positive number"],
     [{ timeoutMs: "1" }, "`timeoutMs` must be a positive number"],
   ])("rejects %j", async (options, text) => {
@@ -379,7 +492,16 @@ describe.each([
     ]);
   });
 
+  test("accepts the options that the library's own store ignores", () => {
+    create(t.boat, { sendCommand: 1, rejectIfRedisNotReady: true, signupPoints: 3 });
+  });
+
   test("rejects a client that was not awaited", () => {
     expect(() => create(Promise.resolve(t.boat))).toThrow("`await connect()`");
   });
+});
+
+test("options that are not an object are rejected", () => {
+  expect(() => new RateLimitStore(t.boat, "login:")).toThrow("the options must be an object");
+  expect(() => new RateLimiterBoat(null)).toThrow("the options must be an object");
 });

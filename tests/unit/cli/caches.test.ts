@@ -6,6 +6,7 @@ import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { Boat } from "../../../src/library/boat.ts";
+import { windowKeyOf } from "../../../src/operations/counter-keys.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 import { client } from "./client-support.ts";
 
@@ -54,6 +55,21 @@ test("`status` and the metrics show the caches' size and evictions, and no warni
   ]);
   await cache.clear();
   expect(await lastLine()).toBe("Caches use 0 bytes in 0 entries, with 7 evictions.");
+});
+
+test("`status` and the metrics count the evictions of window counters, with no warning", async () => {
+  const { boat, status } = await start();
+  for (let at = 0; at < 150; at++) await boat.increment(windowKeyOf(`${at}`), 1, { ttlMs: 1e6 });
+  const { bytes, counters, evictions } = (await status()).json().space.windowCounters;
+  expect([counters, evictions]).toEqual([131, 19]);
+  expect((await status()).text().split("\n").slice(-2)).toEqual([
+    expect.stringMatching(/^node1 /),
+    "The limiters' windows use 38.9 KiB in 131 counters, with 19 evictions.",
+  ]);
+  expect((await boat.metrics()).match(/^rusty_boat_window_.*/gm)).toEqual([
+    `rusty_boat_window_counter_bytes{node="1"} ${bytes}`,
+    'rusty_boat_window_counter_evictions_total{node="1"} 19',
+  ]);
 });
 
 test.each([

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { featureLevel, logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import { cacheLevel } from "../../../src/machine/feature-level.ts";
+import { cacheLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
 import {
   type Operation,
@@ -124,6 +124,9 @@ class Run {
   step(): void {
     const drawn = this.#random.below(60);
     if (drawn === 0) this.#changeQuota();
+    // A snapshot is never written across a change of level.
+    else if (drawn > 57 && this.model.level < latestLevel && this.#snapshot === null)
+      this.#raise(latestLevel);
     else if (drawn === 1) this.#send({ kind: "lease-grant", ttlMs: 500, lease: 0 });
     else if (drawn === 2)
       this.#send({ kind: "keep-history", durationMs: pick(this.#random, [0, 900]) });
@@ -149,7 +152,7 @@ class Run {
     if (this.#snapshot === null && this.#random.below(8) === 0) {
       const expected = new SlowSnapshot(this.#restarted).finish();
       this.#snapshot = { slow: new SlowSnapshot(this.#busy), expected };
-      const loader = storeDefinition().restore(cacheLevel);
+      const loader = storeDefinition().restore(featureLevel(this.model.level));
       for (const block of expected) loader.add(block);
       this.#restarted = must(loader.finish(), "the snapshot is valid");
     } else if (this.#snapshot?.slow.advance() === false) {
@@ -167,7 +170,7 @@ class Run {
   }
 }
 
-test("a store with caches follows the model through snapshots, changing quotas and a named key", () => {
+test("a store with caches follows the model through snapshots, changing quotas, a named key and a new level", () => {
   for (let seed = 1; seed <= sweep({ sample: 10, whole: 150 }); seed++) {
     const run = new Run(seed);
     for (let step = 0; step < 200; step++) run.step();

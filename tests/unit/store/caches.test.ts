@@ -10,6 +10,7 @@ import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { childSchema } from "../../../src/operations/access-commands.ts";
 import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
 import { getOperation, putOperation } from "../../../src/operations/command.ts";
+import { windowKeyOf } from "../../../src/operations/counter-keys.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { covers, keyInterval, prefixGrants } from "../../../src/operations/rights.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
@@ -185,8 +186,8 @@ describe("completed jobs", () => {
   test.each([
     ["an entry", entry("new")],
     ["another key", "other"],
-  ])("%s takes the oldest data of jobs before any entry is evicted", (_, key) => {
-    const bench = new Bench();
+  ])("at level 9, %s takes the oldest data of jobs before any entry is evicted", (_, key) => {
+    const bench = new Bench(9);
     bench.write(put(entry("old"), 1000));
     for (let at = 1; at <= 9; at++) bench.complete(at);
     bench.write(put("filler", 50_000));
@@ -199,6 +200,34 @@ describe("completed jobs", () => {
     expect(bench.write(put(key, 10_500)).kind).toBe("store-full");
   });
 
+  test.each([
+    ["an entry", entry("new")],
+    ["another key", "other"],
+  ])("%s takes the data of jobs only once all older entries are evicted", (_, key) => {
+    const bench = new Bench();
+    for (let at = 1; at <= 5; at++) bench.complete(at);
+    for (const name of "abc") bench.write(put(entry(name), 1000));
+    bench.write(put("filler", 50_000));
+    bench.setQuota(usedBytesWithCaches(bench.store));
+    const older = () => bench.entries().filter((name) => name !== "new");
+    expect(bench.write(put(key, 2000)).kind).toBe("written");
+    expect([bench.jobsWithData, older()]).toEqual([[1, 2, 3, 4, 5], ["c"]]);
+    expect(bench.write(put(key, 5000)).kind).toBe("written");
+    expect([bench.jobsWithData, older()]).toEqual([[3, 4, 5], []]);
+  });
+
+  test("a flood of window counters takes no data of jobs", () => {
+    const bench = new Bench();
+    bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
+    for (let at = 1; at <= 5; at++) bench.complete(at);
+    bench.write(put("filler", 500_000));
+    bench.setQuota(usedBytesWithCaches(bench.store));
+    for (let at = 0; at < 200; at++)
+      bench.write({ kind: "incr", key: windowKeyOf(`${at}`), by: 1, ttlMs: 1e6 });
+    expect(bench.store.keys.windowCounters.evictions).toBeGreaterThan(0);
+    expect(bench.jobsWithData).toEqual([1, 2, 3, 4, 5]);
+  });
+
   test("a job that completes in a full store keeps its data", () => {
     const bench = new Bench();
     bench.write(put("filler", 50_000));
@@ -208,23 +237,26 @@ describe("completed jobs", () => {
     expect([bench.jobsWithData, bench.entries()]).toEqual([[1], ["b", "c"]]);
   });
 
-  test("a named key at its quota frees only its own data and entries", () => {
-    const bench = new Bench();
-    bench.complete(1, "other");
-    bench.write(put(entry("a", "other"), 100));
-    bench.complete(2, "web/q");
-    bench.complete(3, "web/q");
-    const write = createKey(bench, "web", ["web/"], 5000);
-    const putOwn = (name, bytes) => write(put(entry(name, "web/c"), bytes)).kind;
-    expect([putOwn("a", 2000), putOwn("b", 1000)]).toEqual(["written", "written"]);
-    expect([bench.jobsWithData, bench.entries("web/c")]).toEqual([
-      [1, 3],
-      ["a", "b"],
-    ]);
-    expect([putOwn("c", 4500), putOwn("d", 4800)]).toEqual(["written", "store-full"]);
-    expect([bench.jobsWithData, bench.entries("web/c")]).toEqual([[1], ["c"]]);
-    expect(bench.entries("other")).toEqual(["a"]);
-  });
+  test.each([
+    [9, [1, 3], ["a", "b"]],
+    [10, [1, 2, 3], ["b"]],
+  ])(
+    "at level %d, a named key at its quota frees only its own data and entries",
+    (level, ...kept) => {
+      const bench = new Bench(level);
+      bench.complete(1, "other");
+      bench.write(put(entry("a", "other"), 100));
+      bench.complete(2, "web/q");
+      bench.complete(3, "web/q");
+      const write = createKey(bench, "web", ["web/"], 5000);
+      const putOwn = (name, bytes) => write(put(entry(name, "web/c"), bytes)).kind;
+      expect([putOwn("a", 2000), putOwn("b", 1000)]).toEqual(["written", "written"]);
+      expect([bench.jobsWithData, bench.entries("web/c")]).toEqual(kept);
+      expect([putOwn("c", 4500), putOwn("d", 4800)]).toEqual(["written", "store-full"]);
+      expect([bench.jobsWithData, bench.entries("web/c")]).toEqual([[1], ["c"]]);
+      expect(bench.entries("other")).toEqual(["a"]);
+    },
+  );
 
   test("a named key without entries keeps its jobs' data while it uses its reserve", () => {
     const bench = new Bench();
@@ -456,7 +488,7 @@ describe("what operators see", () => {
   const status = (bench) => fullStatus.format(storeDefinition().describeInFull(bench.machine));
 
   test("the status has the caches' size and evictions, or the keys that block level 9", () => {
-    const [current, old] = [new Bench().setQuota(4000), new Bench(8)];
+    const [current, old] = [new Bench(9).setQuota(4000), new Bench(8)];
     expect(status(old)).toBe("(node)");
     for (const bench of [current, old])
       for (const name of "abc") bench.write(put(entry(name), 1000));

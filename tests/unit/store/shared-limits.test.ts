@@ -8,7 +8,6 @@ import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { Operation, TxnOperation } from "../../../src/operations/command.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
@@ -125,7 +124,7 @@ test("new rate limits may use a fifth of the quota and existing ones a quarter, 
   setQuota(bench, 100_000);
   const admit = (at: number) =>
     bench.write({ kind: "admit", key: `rate-limit/${at}`, limit: 1e6, windowMs: 1e6, cost: 1 });
-  const taken = () => bench.store.keys.sizes.bytesIn(rateLimitIntervals);
+  const taken = () => usedBytes(bench.store);
   const names = repeatUntilRefused(admit);
   expect(taken()).toBeWithin(19_700, 20_001);
   bench.restart();

@@ -9,7 +9,7 @@ import type { Operation, StoreCommand } from "../../../../src/operations/command
 import { decodeCommand } from "../../../../src/operations/encoding.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
 import { limitsOf } from "../../../../src/simulator/server.ts";
-import { cacheBytes, usedBytes } from "../../../../src/store/keys/quota.ts";
+import { cacheBytes, usedBytes, windowCounterBytes } from "../../../../src/store/keys/quota.ts";
 import { StoreMachine } from "../../../../src/store/machine.ts";
 import type { Store } from "../../../../src/store/store.ts";
 import { computeContentHash } from "../../harness/content-hash.ts";
@@ -110,6 +110,8 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
     return `has size ${usedBytes(store)} instead of ${model.size}`;
   if (cacheBytes(store) !== model.cacheSize)
     return `has caches of size ${cacheBytes(store)} instead of ${model.cacheSize}`;
+  if (windowCounterBytes(store) !== model.windowCountersSize)
+    return `has window counters of size ${windowCounterBytes(store)} instead of ${model.windowCountersSize}`;
   if (!valuesEqual(store.identity, model.identity)) return "has another identity";
   if ((store.lineage.origin?.by === "operator") !== model.isRestoredByOperator)
     return "has another origin";

@@ -178,7 +178,7 @@ export class StoreModel {
     return { ...limits, historyBytesMax, replyBytesMax };
   }
 
-  /** The store's size without its cache entries. */
+  /** The store's size without its cache entries and window counters. */
   get size(): number {
     return this.#sizeWith(new Map());
   }
@@ -219,6 +219,24 @@ export class StoreModel {
     return sum(this.#entries.map((entry) => entrySize(entry.key, entry)));
   }
 
+  #isWindowCounter(key: string, { lease }: ModelWrite): boolean {
+    return this.level >= 10 && lease !== 0 && /^rate-limit\/.*~window~boat-count$/s.test(key);
+  }
+
+  /** The window counters, oldest write first. */
+  get #windowCounters(): readonly (StoredValue & { readonly key: string })[] {
+    return this.keys
+      .flatMap((key) => {
+        const held = this.#valueAt(key, Number.POSITIVE_INFINITY);
+        return held !== null && this.#isWindowCounter(key, held) ? { ...held, key } : [];
+      })
+      .sort((a, b) => a.revision - b.revision);
+  }
+
+  get windowCountersSize(): number {
+    return sum(this.#windowCounters.map((counter) => entrySize(counter.key, counter)));
+  }
+
   get #quotaBytes(): number {
     const { memoryBytes = Infinity, diskBytes = Infinity } = this.quota ?? {};
     return Math.min(memoryBytes, diskBytes);
@@ -239,13 +257,13 @@ export class StoreModel {
     return (this.level >= 6 ? 72 + key.length : 160 + 2 * key.length) + value.length;
   }
 
-  /** Returns the size of the sender's keys after `writes`, without its cache entries. */
+  /** Returns the size of the sender's keys after `writes`, without evictable ones. */
   #senderSizeWith(writes: ReadonlyMap<string, ModelWrite | null>): number {
     let size = 0;
     for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
       const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
-      if (held != null && this.#belongsToSender(key) && !this.isEntry(key))
-        size += this.#itemSize(key, held);
+      if (held == null || this.isEntry(key) || this.#isWindowCounter(key, held)) continue;
+      if (this.#belongsToSender(key)) size += this.#itemSize(key, held);
     }
     return size;
   }
@@ -306,6 +324,27 @@ export class StoreModel {
     const isOver = (): boolean =>
       this.cacheSize > Math.min(this.#cacheShareBytes, this.#quotaBytes - this.size);
     while (isOver() && evictOldest(false));
+    if (sender !== undefined) this.#evictWindowCounters(index, sender);
+    this.#evictWindowCounters(index, null);
+  }
+
+  /**
+   * Keeps the window counters within a fifth of a named key's quota, or of the store's. The
+   * simulator's quotas are so small that this share always fits in the counters' reserve, so they
+   * never give way to other data.
+   */
+  #evictWindowCounters(index: LogIndex, owner: NamedKey | null): void {
+    const counters = this.#windowCounters.filter(
+      ({ key }) => owner === null || this.#belongsToSender(key),
+    );
+    const shareBytes = Math.floor(0.2 * (owner?.quotaBytes ?? this.#quotaBytes));
+    let size = sum(counters.map((counter) => entrySize(counter.key, counter)));
+    for (const counter of counters) {
+      if (size <= shareBytes || this.versionAt(counter.key, index)!.index === index) continue;
+      size -= entrySize(counter.key, counter);
+      this.#change(index, counter.key, null, { hasAuthor: false });
+      this.#coverage.add(owner === null ? "windows-evicted" : "windows-evicted-for-named-key");
+    }
   }
 
   #changeAccess(change: Extract<Operation, { kind: "access" }>["change"]): Reply {
@@ -343,6 +382,12 @@ export class StoreModel {
     for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
       const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
       if (held == null || this.isEntry(key)) continue;
+      if (this.#isWindowCounter(key, held)) {
+        if (!isAttached(held)) continue;
+        size += 88 + key.length;
+        leases.add(held.lease);
+        continue;
+      }
       size += this.level >= 6 && !isAttached(held) ? 72 + key.length : 160 + 2 * key.length;
       size += held.value.length;
       if (held.expiresAt === undefined) leases.add(held.lease);
@@ -386,19 +431,32 @@ export class StoreModel {
 
   /** Returns a `store-full` reply if the counters would outgrow the rate limits' share. */
   #refusalOfCounts(counts: Sums): Reply | null {
-    if (counts.size === 0) return null;
-    const sizeWith = (values: Sums): number =>
+    const sizeWith = (writes: Sums, { isOwn = false, ttlBytes = this.level >= 10 ? 80 : 0 }) =>
       sum(
-        [...new Set([...this.keys, ...values.keys()])].map((key) => {
-          const value = values.get(key) ?? this.#valueAt(key, Number.POSITIVE_INFINITY)?.value;
-          const isCounted = value !== undefined && key.startsWith("rate-limit/");
-          return isCounted ? this.#itemSize(key, { value, lease: 0 }) : 0;
+        [...new Set([...this.keys, ...writes.keys()])].map((key) => {
+          const held = writes.get(key) ?? this.#valueAt(key, Number.POSITIVE_INFINITY);
+          if (held === null || !key.startsWith("rate-limit/")) return 0;
+          if (this.#isWindowCounter(key, held) || (isOwn && !this.#belongsToSender(key))) return 0;
+          return this.#itemSize(key, held) + (held.lease === 0 ? 0 : ttlBytes);
         }),
       );
-    const quotaBytes = Math.floor(this.#quotaBytes * (this.#hasNewKey(counts) ? 0.2 : 0.25));
-    if (sizeWith(counts) <= Math.max(quotaBytes, sizeWith(new Map()))) return null;
-    this.#coverage.add("counters-refused");
-    return { kind: "store-full", resource: "rate-limits", quotaBytes };
+    const hasNewName = [...counts].some(([key, write]) => {
+      const held = this.#valueAt(key, Number.POSITIVE_INFINITY);
+      return !this.#isWindowCounter(key, write) && (!held || this.#isWindowCounter(key, held));
+    });
+    const refusal = (bytes: number, isOwn: boolean): Reply | null => {
+      const quotaBytes = Math.floor(bytes * (hasNewName ? 0.2 : 0.25));
+      const before = sizeWith(new Map(), { isOwn });
+      if (sizeWith(counts, { isOwn }) <= Math.max(quotaBytes, before)) return null;
+      // In a share that is already exceeded, existing counters are held to the rule of level 9.
+      const fitsLevel9 = isOwn || sizeWith(counts, { ttlBytes: 0 }) <= quotaBytes;
+      if (!hasNewName && before > quotaBytes && fitsLevel9) return null;
+      this.#coverage.add("counters-refused");
+      return { kind: "store-full", resource: "rate-limits", quotaBytes };
+    };
+    if (counts.size === 0) return null;
+    const ownBytes = this.level >= 10 ? this.#sender?.quotaBytes : undefined;
+    return refusal(this.#quotaBytes, false) ?? refusal(ownBytes ?? Infinity, true);
   }
 
   #hasNewKey(counts: Sums): boolean {
@@ -424,7 +482,9 @@ export class StoreModel {
       ({ lease, bytes }) => this.leases.findOpen(lease)?.origin === "grant" && bytes <= 1024,
     );
     if (endWithSession) return 0.75;
-    if ([...writes].some(([key, write]) => write !== null && write.value !== counts.get(key)))
+    if (
+      [...writes].some(([key, write]) => write !== null && write.value !== counts.get(key)?.value)
+    )
       return 0;
     this.#coverage.add("counters-in-reserve");
     return this.#hasNewKey(counts) ? 0.1 : 0.125;
@@ -912,7 +972,7 @@ export class StoreModel {
           ? this.leases.expiryOf(lease, index)
           : this.leases.expiryOfNew(created, index);
       const write = { value, lease: created === null ? lease : unopenedLease, ...expiry };
-      const sums: Sums = new Map(operation.kind === "incr" ? [[key, value]] : []);
+      const sums: Sums = new Map(operation.kind === "incr" ? [[key, write]] : []);
       if (!this.isEntry(key)) return this.#refusal(new Map([[key, write]]), 0, sums);
       if (isAttached(write)) return noLeaseForEntry;
       const full = this.#unfitEntries(new Map([[key, write]])).get(key) ?? null;
@@ -1190,8 +1250,8 @@ type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId } & Expi
  */
 type NewLease = { readonly ttlMs: number; readonly deadline?: number; readonly isMoment?: boolean };
 
-/** The value that the last increment of each key wrote. */
-type Sums = ReadonlyMap<string, Uint8Array>;
+/** What the last increment of each key wrote. */
+type Sums = ReadonlyMap<string, ModelWrite>;
 
 const isCounter = (key: string): boolean => /^rate-limit\/.*~boat-count$/s.test(key);
 
@@ -1241,7 +1301,7 @@ class TransactionModel {
   readonly writes = new Map<string, ModelWrite | null>();
   /** The last value that the transaction has put into each key. */
   readonly lastPuts = new Map<string, Uint8Array>();
-  readonly sums = new Map<string, Uint8Array>();
+  readonly sums = new Map<string, ModelWrite>();
   /** The leases that the transaction creates. Writes with the same TTL share one lease. */
   readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
   readonly #store: TransactionStart;
@@ -1364,8 +1424,9 @@ class TransactionModel {
           expiry !== null && takesExpiry(held, key, this.#store.level)
             ? this.#leaseFor(key, expiry)
             : (held?.lease ?? 0);
-        this.sums.set(key, encodeUtf8(`${result}`));
-        this.#put(key, this.sums.get(key)!, lease);
+        const value = encodeUtf8(`${result}`);
+        this.sums.set(key, { value, lease });
+        this.#put(key, value, lease);
         return { kind: "incremented", revision, value: Number(result) };
       }
       case "delete":

@@ -7,12 +7,14 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../../src/operations/command.ts";
-import { clockKeyOf, counterKeyOf } from "../../../../src/operations/counter-keys.ts";
+import { clockKeyOf, counterKeyOf, windowKeyOf } from "../../../../src/operations/counter-keys.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 
-/** The names start with `prefix`. There are more of them than fit in the rate limits' share. */
+/** The names start with `prefix`. There are more of them than fit in either share. */
 export function drawCounterWrite(random: Random, prefix: string): Operation {
-  const key = counterKeyOf(prefix + random.below(10));
+  const drawKey = (): string =>
+    pick(random, [counterKeyOf, windowKeyOf])(prefix + random.below(10));
+  const key = drawKey();
   const ttlMs = pick(random, [400, 3000, 3000, 0]);
   const by = pick(random, [1, 1, -1, 999, 10 ** 14]);
   const increment = { kind: "incr", key, by, ...(ttlMs === 0 ? {} : { ttlMs }) } as const;
@@ -34,12 +36,14 @@ export function drawCounterWrite(random: Random, prefix: string): Operation {
     increment,
     increment,
     txn(increment, getOperation(key), ...readClock),
-    txn(increment, { ...increment, key: counterKeyOf(prefix + random.below(10)) }),
+    txn(increment, { ...increment, key: drawKey() }),
     txn(remove, increment),
+    txn(...[0, 1].map(() => ({ ...increment, key: windowKeyOf(prefix + random.below(10)) }))),
     txn(increment, put),
     txn(increment, putOperation(`${prefix}0`, new Uint8Array(100))),
     { ...increment, key: `rate-limit/${prefix}plain` },
     put,
+    { ...put, expiry: { kind: "ttl", ttlMs: 3000 } },
     remove,
     { kind: "delete-range", prefix: `rate-limit/${prefix}`, from: "", to: "" },
   ]);
