@@ -66,12 +66,12 @@ test("every document that the code mentions exists", () => {
   expect(missing).toEqual([]);
 });
 
-test("only docs/reference/old-releases.md mentions commit hashes", () => {
+test("only docs/reference/old-data.md mentions commit hashes", () => {
   // A commit hash is a hex string with at least one digit and one letter. Hex strings at the start
   // of a table cell are skipped, because they are bytes of a binary format.
   const commit = /(?<!\| `)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g;
   const found = documents
-    .filter((document) => document !== "docs/reference/old-releases.md")
+    .filter((document) => document !== "docs/reference/old-data.md")
     .flatMap((document) =>
       (proseOf(document).match(commit) ?? []).map((name) => `${document}: ${name}`),
     );
@@ -125,7 +125,7 @@ test("the index links to every page", () => {
   expect(unlisted.toSorted()).toEqual(["docs/README.md"]);
 });
 
-const historyPages = ["docs/reference/old-releases.md", "docs/reference/changelog-archive.md"];
+const historyPages = ["docs/reference/old-data.md", "docs/reference/changelog-archive.md"];
 const manual = filesOf(
   "README.md",
   "docs/{guides,patterns,operations,deploy,reference}/*.md",

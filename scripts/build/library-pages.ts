@@ -92,7 +92,7 @@ function indexPage(entries: readonly ReferenceEntry[]): readonly string[] {
       "- All fields of the types are read-only.",
       "- A parameter `options?` without a type is [`CallOptions`](library/client.md#calloptions).",
       "- In the examples, `boat` is a client from `connect` or `open`, `cluster` is a [test cluster](library/testing.md), and `assert` is `node:assert/strict`. A test runs every example.",
-      "- [Older releases](old-releases.md#below-the-latest-level) lists the calls that need an upgraded cluster.",
+      "- [Old data](old-data.md#below-the-latest-level) lists what differs until a cluster is upgraded.",
     ].join("\n"),
   ];
 }

@@ -1,4 +1,4 @@
-/** Builds released commits from this repository's history (see docs/reference/old-releases.md). */
+/** Builds released commits from this repository's history (see docs/reference/old-data.md). */
 import {
   existsSync,
   mkdirSync,

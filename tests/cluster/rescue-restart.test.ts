@@ -86,7 +86,7 @@ async function refusalOf(data: string, options = {}): Promise<string> {
 
 const [recoverInManual, startEmptyInManual, renamedInManual] = [
   ...blocksIn("operations/lost-files.md#Recover a saved store"),
-  ...blocksIn("reference/old-releases.md#Stores saved by 0.9.0"),
+  ...blocksIn("reference/old-data.md#Stores saved by 0.9.0"),
 ].map((commands) => `set -e\n${commands}`);
 
 posixTest(

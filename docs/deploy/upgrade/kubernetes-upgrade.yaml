@@ -1,4 +1,5 @@
-# Raises the feature level of the nodes from kubernetes-embedded.yaml. ../kubernetes-embedded.md has the steps.
+# Raises the nodes from kubernetes-embedded.yaml to the latest feature level, which rules out a rollback.
+# ../kubernetes-embedded.md has the steps.
 # This file has its own folder so that `kubectl apply -f docs/deploy/` does not run it.
 apiVersion: batch/v1
 kind: Job

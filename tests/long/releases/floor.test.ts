@@ -81,8 +81,8 @@ describe.skipIf(lacksRelease(oldRelease) || lacksRelease(lastRelease))(
         cluster.start(3, executable);
         await reaches(previousReleaseLevel);
         await eventually("the doctor reports the level", async () => {
-          const { exit, stdout } = await cluster.run(executable, "cluster", "doctor");
-          return (exit === 1 && stdout.includes("run `cluster upgrade`")) || null;
+          const { exit, stdout } = await cluster.run(executable, "cluster", "doctor", "--json");
+          return (exit === 1 && stdout.includes("still at feature level")) || null;
         });
       });
       await step("the previous release still runs every node", async () => {
@@ -141,6 +141,8 @@ describe.skipIf(lacksRelease(oldRelease) || lacksRelease(lastRelease))(
       const words = [
         "cluster",
         "recover",
+        "--size",
+        "1",
         "--from",
         "1",
         "--data",

@@ -41,7 +41,7 @@ const kinds = {
 };
 export const kindNames = Object.keys(kinds);
 
-/** The kinds that can count more than at level 5, as docs/reference/old-releases.md says. */
+/** The kinds that can count more than at level 5, as docs/reference/old-data.md says. */
 const costlierKinds = kindNames.slice(-3);
 
 /**
