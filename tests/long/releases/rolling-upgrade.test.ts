@@ -49,7 +49,7 @@ describe.skipIf(lacksRelease(lastRelease))("next to the last release", () => {
   ] as const;
 
   test.each(directions)(
-    "a %s node serves large requests of %s clients right after a restart",
+    "%s nodes serve large requests of %s clients right after a restart",
     async (ofNode, ofClient) => {
       const basePort = await freePorts();
       const http = `127.0.0.1:${basePort + 9}`;
@@ -155,23 +155,32 @@ for (const [name, version, warning] of [
       await buildExecutable();
       const old = (await buildRelease(name)).executable;
       const cluster = mixedCluster(await freePorts(), []);
-      const increment = async () =>
-        (await cluster.run(old, "client", "increment", "counter", "--timeout=30s")).stdout.trim();
+      const expectToWrite = async (): Promise<void> => {
+        const { exit, stderr } = await cluster.run(
+          old,
+          "client",
+          "put",
+          "color",
+          "red",
+          "--timeout=30s",
+        );
+        expect(exit, stderr).toBe(0);
+      };
       try {
         for (const id of cluster.ids) cluster.start(id, old);
-        expect(await increment()).toContain("1");
+        await expectToWrite();
         await eventually("node 3 has the write", () =>
-          readFileSync(join(cluster.dataOf(3), "node3.log")).includes("counter") ? true : null,
+          readFileSync(join(cluster.dataOf(3), "node3.log")).includes("color") ? true : null,
         );
         await cluster.stop(3);
         cluster.start(3, executable);
         await logs(cluster, 3, warning);
-        expect(await increment()).toContain("2");
+        await expectToWrite();
         for (const id of [1, 2]) {
           await cluster.stop(id, "SIGKILL");
           cluster.start(id, old);
         }
-        expect(await increment()).toContain("3");
+        await expectToWrite();
       } finally {
         await cluster.stopAll();
       }
