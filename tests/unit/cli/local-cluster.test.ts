@@ -398,7 +398,8 @@ describe("events and dashboard", () => {
     expect(key("\u001b[B", 3)).toEqual({ kind: "select", node: nodeId(1) });
     expect(key("\u001b[A", 1)).toEqual({ kind: "select", node: nodeId(3) });
     expect(key("9")).toBeNull();
-    expect(key("\u0003")).toEqual({ kind: "quit" });
+    expect(key("q")).toEqual({ kind: "quit" });
+    expect(key("\u0003")).toEqual({ kind: "interrupt" });
   });
 
   test("keystrokes that arrive together are split apart", () => {

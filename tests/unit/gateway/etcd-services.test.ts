@@ -20,8 +20,8 @@ const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1)
  * Starts a store with `count` leases, where lease N has a TTL of 10 + N seconds. `sent` records the
  * kind of each request that is committed afterward.
  */
-async function startWithLeases(count: number, level = 2) {
-  const { store, client } = await simulatedEtcd(1, level);
+async function startWithLeases(count: number) {
+  const { store, client } = await simulatedEtcd();
   await Promise.all(upTo(count).map((ID) => grantLease(store, { ID, TTL: 10 + ID })));
   const sent: string[] = [];
   const { request } = client;
@@ -33,27 +33,20 @@ async function startWithLeases(count: number, level = 2) {
   return { store, sent };
 }
 
-test.each([
-  [2, 1],
-  [1, 51],
-])(
-  "at level %d, a stream's renewals need %d requests and are answered in order",
-  async (level, requests) => {
-    const { store, sent } = await startWithLeases(50, level);
-    const ids = [7, 999, ...upTo(50).toReversed(), 7];
-    const responses: [number, number][] = [];
-    const error = await new Promise((end) => {
-      const send = async ({ ID, TTL }: { ID: number; TTL: number }) =>
-        void responses.push([ID, TTL]);
-      const stream = openKeepAlive(store, { send, end });
-      for (const ID of ids) stream.receive({ ID });
-      stream.finish();
-    });
-    expect(error).toBeNull();
-    expect(responses).toEqual(ids.map((ID) => [ID, ID === 999 ? 0 : 10 + ID]));
-    expect(sent).toHaveLength(requests);
-  },
-);
+test("a stream's renewals share one request and are answered in order", async () => {
+  const { store, sent } = await startWithLeases(50);
+  const ids = [7, 999, ...upTo(50).toReversed(), 7];
+  const responses: [number, number][] = [];
+  const error = await new Promise((end) => {
+    const send = async ({ ID, TTL }: { ID: number; TTL: number }) => void responses.push([ID, TTL]);
+    const stream = openKeepAlive(store, { send, end });
+    for (const ID of ids) stream.receive({ ID });
+    stream.finish();
+  });
+  expect(error).toBeNull();
+  expect(responses).toEqual(ids.map((ID) => [ID, ID === 999 ? 0 : 10 + ID]));
+  expect(sent).toHaveLength(1);
+});
 
 test("a revoke does not overtake the keep-alives that precede it in the same packet", async () => {
   const { store } = await startWithLeases(2);
