@@ -41,7 +41,12 @@ export function writeDeclarations(folder: string): void {
     { cwd: root },
   );
   if (exitCode !== 0) throw new Error(`tsc failed: ${stdout}`);
-  const paths = [...Object.values(entryPoints), "operations/queues/queue-limits"];
+  const paths = [
+    ...Object.values(entryPoints),
+    "operations/queues/queue-limits",
+    "adapters/socket.io/emitter",
+    "adapters/socket.io/options",
+  ];
   const typed = new Set(paths.map((path) => `${path}.d.ts`));
   for (const path of globSync("**/*.d.ts", { cwd: folder })) {
     const file = join(folder, path);
