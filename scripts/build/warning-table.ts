@@ -6,7 +6,8 @@ import type { WarningCode } from "../../src/library/recipes/warnings.ts";
 import { table } from "./reference-pages.ts";
 
 const meanings: Readonly<Record<WarningCode, string>> = {
-  "cache-failing": "`getOrLoad` cannot read from its cache, or cannot write to it.",
+  "cache-failing":
+    "`getOrLoad` cannot read from its cache or write to it, or a value is too large for a cache.",
   "job-failed": "A job has failed permanently.",
   "job-not-added": "`tx.add` skipped a duplicate ID.",
   "lock-not-released": "`dispose` left a lock to expire after its TTL.",

@@ -246,6 +246,7 @@ test("a server that lacks the namespace answers for it", async () => {
   expect(await namespace.serverSideEmitWithAck("ask")).toEqual([]);
   expect(await namespace.timeout(30_000).emitWithAck("ask")).toEqual([]);
   expect(await namespace.local.timeout(30_000).emitWithAck("ask")).toEqual([]);
+  expect(await namespace.adapter.serverCount()).toBe(2);
 });
 
 test("`onMissed` can call `fetchSockets`", async () => {
