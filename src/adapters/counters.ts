@@ -19,8 +19,9 @@ import type {
   TxnStep,
   VersionCondition,
 } from "../library/transaction.ts";
-import { clockKeyOf, counterKeyOf, windowKeyOf, windowMark } from "../operations/counter-keys.ts";
+import { counterKeyOf, windowKeyOf, windowMark } from "../operations/counter-keys.ts";
 import { storeLimits } from "../operations/limits.ts";
+import { StoreTime } from "./store-time.ts";
 
 /** A counter's value, and the time until it expires, which may be infinite. */
 export type Count = { readonly value: number; readonly resetMs: number };
@@ -44,6 +45,7 @@ export class Counters {
   readonly #root: Boat;
   readonly #prefix: string;
   readonly #options: CallOptions;
+  readonly #time: StoreTime;
 
   /** `adapter` is the class that error messages name. */
   constructor(adapter: string, boat: Boat, { prefix, timeoutMs }: Settings) {
@@ -60,6 +62,7 @@ export class Counters {
     this.#root = scope.root;
     this.#prefix = scope.prefix + prefix;
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
+    this.#time = new StoreTime(this.#root, this.#options);
   }
 
   /**
@@ -69,8 +72,8 @@ export class Counters {
   async addToWindow(name: string, by: number, ttlMs: number): Promise<Count> {
     const { window, lasting } = this.#keysOf(name);
     const key = ttlMs === Infinity ? lasting : window;
-    const { results } = await this.#send({ do: addSteps(key, by, ttlMs) });
-    return countOf(results[1], results)!;
+    const { results } = await this.#sendForCount({ do: addSteps(key, by, ttlMs) });
+    return (await this.#countOf(results[1], ttlMs))!;
   }
 
   /** Adds to a counter or a block. `ttlMs` applies only if this call creates the counter. */
@@ -78,23 +81,23 @@ export class Counters {
     const { window, lasting } = this.#keysOf(name);
     const isWindow: TxnCondition[] = [{ key: lasting, exists: false }];
     if (ttlMs === Infinity) isWindow.push({ key: window, exists: true });
-    const { results } = await this.#send({
+    const { succeeded, results } = await this.#sendForCount({
       if: isWindow,
       do: addSteps(window, by, ttlMs),
       else: addSteps(lasting, by, ttlMs),
     });
-    return countOf(results[1], results)!;
+    return (await this.#countOf(results[1], succeeded ? ttlMs : Infinity))!;
   }
 
   /** Counts a hit unless the window is used up. The counter must not be changed in any other way. */
   async hit({ name, limit, ttlMs }: Window): Promise<Hit> {
     const key = this.#keysOf(name).window;
-    const { succeeded, results } = await this.#send({
+    const { succeeded, results } = await this.#sendForCount({
       if: [isBelow(key, limit)],
       do: addSteps(key, 1, ttlMs),
-      else: [{ get: key }, ...readClock(key)],
+      else: [{ get: key }],
     });
-    return { isCounted: succeeded, count: countOf(results[succeeded ? 1 : 0], results) };
+    return { isCounted: succeeded, count: await this.#countOf(results.at(-1), ttlMs) };
   }
 
   /**
@@ -104,13 +107,14 @@ export class Counters {
   async hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
     const key = this.#keysOf(window.name).window;
     const blockKey = this.#keysOf(block.name).lasting;
-    const { succeeded, results } = await this.#send({
+    const { succeeded, results } = await this.#sendForCount({
       if: [isBelow(key, window.limit), { key: blockKey, exists: false }],
       do: addSteps(key, 1, window.ttlMs),
       else: [{ get: key }, { delete: key }, ...addSteps(blockKey, 0, block.ttlMs)],
     });
-    const hit = { isCounted: succeeded, count: countOf(results[succeeded ? 1 : 0], results) };
-    return [hit, succeeded ? null : countOf(results[3], results)];
+    const count = await this.#countOf(results[succeeded ? 1 : 0], window.ttlMs);
+    const blocked = succeeded ? null : await this.#countOf(results.at(-1), block.ttlMs);
+    return [{ isCounted: succeeded, count }, blocked];
   }
 
   /** Subtracts 1 from the counter that `addToWindow` uses for this TTL, unless it has expired. */
@@ -137,9 +141,12 @@ export class Counters {
 
   async get(name: string): Promise<Count | null> {
     const { window, lasting } = this.#keysOf(name);
-    const steps = [{ get: lasting }, { get: window }, ...readClock(lasting)];
-    const { results } = await this.#send({ do: steps });
-    return countOf(results[0] ?? results[1], results);
+    const { results } = await this.#sendForCount({
+      do: [{ get: lasting }, { get: window }],
+      // This step never runs. It makes the call a write, which need not wait for the earlier hits.
+      else: [{ delete: window }],
+    });
+    return await this.#countOf(results[0] ?? results[1], Infinity);
   }
 
   /** Returns whether the counter existed. */
@@ -156,6 +163,22 @@ export class Counters {
     const isKept = name.length <= nameLengthMax && !kept.endsWith(windowMark);
     const full = isKept ? kept : kept + createHash("sha256").update(name).digest("base64url");
     return { window: windowKeyOf(full), lasting: counterKeyOf(full) };
+  }
+
+  /** Converts the result of a `get` step. `ttlMs` is the longest that the key is expected to last. */
+  async #countOf(result: unknown, ttlMs: number): Promise<Count | null> {
+    if (result === null) return null;
+    const entry = result as Entry;
+    const resetMs =
+      entry.expiresAt === undefined
+        ? Infinity
+        : await this.#time.msUntil(entry.expiresAt, Math.max(ttlMs, leaseMsMin));
+    return { value: Number(entry.text()), resetMs: Math.max(1, resetMs) };
+  }
+
+  #sendForCount(transaction: Transaction): Promise<TxnResult> {
+    this.#time.prepare();
+    return this.#send(transaction);
   }
 
   #send(transaction: Transaction): Promise<TxnResult> {
@@ -177,32 +200,14 @@ const clampTtl = (ttlMs: number): number => Math.min(Math.max(ttlMs, leaseMsMin)
 const increment = (key: string, by: number, ttlMs: number): TxnStep =>
   ttlMs === Infinity ? { increment: key, by } : { increment: key, by, ttlMs: clampTtl(ttlMs) };
 
-/** Returns steps that add to a counter. The second one reads it. */
+/** Returns steps that add to a counter. The last one reads it. */
 const addSteps = (key: string, by: number, ttlMs: number): TxnStep[] => [
   increment(key, by, ttlMs),
   { get: key },
-  ...readClock(key),
 ];
 
 /** Values are compared as bytes, not as numbers, but the key's version also counts the hits. */
 function isBelow(key: string, limit: number): TxnCondition {
   const versionBelow = Math.min(Math.max(0, Math.floor(limit)), idLimits.uint48Max);
   return { key, versionBelow } satisfies VersionCondition as never;
-}
-
-/** Converts the result of a `get` step. The steps of `readClock` must come last. */
-function countOf(result: unknown, results: TxnResult["results"]): Count | null {
-  if (result === null) return null;
-  const entry = result as Entry;
-  const now = (results.at(-2) as Entry).expiresAt! - leaseMsMin;
-  return { value: Number(entry.text()), resetMs: Math.max(1, (entry.expiresAt ?? Infinity) - now) };
-}
-
-/**
- * Returns steps that read the store's clock and leave nothing behind. A reply tells when a key
- * expires but not what time it is, and the application's clock may be wrong.
- */
-function readClock(counterKey: string): TxnStep[] {
-  const key = clockKeyOf(counterKey);
-  return [{ put: key, value: "", ttlMs: leaseMsMin }, { get: key }, { delete: key }];
 }

@@ -44,9 +44,3 @@ function hasTextAt({ bytes, from, to }: ByteRange, start: number, text: string):
     if (bytes[start + at] !== text.charCodeAt(at)) return false;
   return true;
 }
-
-/**
- * Returns the key with which a counter's transactions read the store's clock. It is no counter's key,
- * and exists only inside those transactions.
- */
-export const clockKeyOf = (counterKey: string): string => `${counterKey}/now`;

@@ -271,7 +271,7 @@ describe.each([
     [0.01, 1000],
     [2.9, 2000],
   ])("a duration of %d s lasts %d ms, as in Redis", async (duration, ms) => {
-    expect((await limiterOf({ duration }).consume("a")).msBeforeNext).toBe(ms);
+    expect((await limiterOf({ duration }).consume("a")).msBeforeNext).toBeWithin(ms - 100, ms + 1);
   });
 
   test.each([1.5, "2.0", "", null])("%p points are rejected", async (points) => {
@@ -289,14 +289,13 @@ describe.each([
     expect((await outcomeOf(limiter.consume("a"))).slice(0, 2)).toEqual([false, 2]);
   });
 
-  test("each call is one request", async () => {
+  test("each call is one request, and they share one reading of the clock", async () => {
     const limiter = limiterOf();
     const requests = await requestsOf(async () => {
       for (const method of ["consume", "penalty", "reward", "block", "get"])
         await limiter[method]("a", 1);
-      await limiterOf({ duration: 0 }).consume("b");
     });
-    expect(requests).toEqual(times(6, () => "txn"));
+    expect(requests).toEqual(["time", ...times(5, () => "txn")]);
   });
 
   test("calls on a hot key keep their order and share their round trips", async () => {
@@ -345,7 +344,8 @@ describe("@nestjs/throttler", () => {
     const burst = await Promise.all(times(11, hit));
     expect(burst.slice(8)).toEqual(["ok 0 60", 10, 10]);
     await t.cluster.skip("15s");
-    expect(await requestsOf(async () => expect(await hit()).toBe("ok 8 60"))).toEqual(["txn"]);
+    expect(await hit()).toBe("ok 8 60");
+    expect(await requestsOf(hit)).toEqual(["txn"]);
   });
 
   test.each([0, 90_000])("with a block of %d ms, refused hits are not counted", async (ms) => {

@@ -1,6 +1,6 @@
 /** Tests that increments of counters keep to their shares of the quota and of the reserve. */
 import { describe, expect, test } from "bun:test";
-import { clockKeyOf, counterKeyOf, windowKeyOf } from "../../../src/operations/counter-keys.ts";
+import { counterKeyOf, windowKeyOf } from "../../../src/operations/counter-keys.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { mustTrimCaches } from "../../../src/store/caches/eviction.ts";
 import {
@@ -22,6 +22,8 @@ const txn = (...success) => ({
   failure: [],
 });
 const incr = (key, by = 1) => ({ kind: "incr", key, by, ttlMs: 1e6 });
+/** The key with which the adapters of release 0.11.0 read the clock. */
+const clockKeyOf = (key) => `${key}/now`;
 const remove = (key) => ({ kind: "delete", key });
 
 function createStore({ level = 9, memoryBytes = quotaBytes, isFull = false } = {}) {

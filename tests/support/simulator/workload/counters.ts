@@ -7,7 +7,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../../src/operations/command.ts";
-import { clockKeyOf, counterKeyOf, windowKeyOf } from "../../../../src/operations/counter-keys.ts";
+import { counterKeyOf, windowKeyOf } from "../../../../src/operations/counter-keys.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 
 /** The names start with `prefix`. There are more of them than fit in either share. */
@@ -20,7 +20,8 @@ export function drawCounterWrite(random: Random, prefix: string): Operation {
   const increment = { kind: "incr", key, by, ...(ttlMs === 0 ? {} : { ttlMs }) } as const;
   const remove = { kind: "delete", key } as const;
   const put = putOperation(key, encodeUtf8(pick(random, ["7", "not a number"])));
-  const clockKey = clockKeyOf(key);
+  // The adapters of release 0.11.0 read the clock in this way.
+  const clockKey = `${key}/now`;
   const readClock: TxnOperation[] = [
     putOperation(clockKey, new Uint8Array(0), { expiry: { kind: "ttl", ttlMs: 100 } }),
     getOperation(clockKey),
