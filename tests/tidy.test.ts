@@ -6,6 +6,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import manifest from "../package.json";
+import * as levels from "../src/machine/feature-level.ts";
 import { findFiles } from "./support/harness/find-files.ts";
 
 /** The layers, from lowest to highest. A layer may import only itself and the layers before it. */
@@ -261,7 +262,39 @@ test("Raft, the store and the client never check whether a stream exists", () =>
   }
 });
 
+const lowNames = Object.entries(levels).flatMap(([name, level]) =>
+  typeof level === "number" && level < levels.floorLevel ? name : [],
+);
+const lowNumber = `[1-${levels.floorLevel - 1}]\\b`;
+
+/** Matches code that names a feature level below the floor, or the limits of such a level. */
+const namesLowLevel = new RegExp(
+  [
+    `\\b(${lowNames.join("|")})\\w*`,
+    `featureLevel\\(${lowNumber}`,
+    `[lL]evel(Min|Max)? *([<>]=?|[!=]==|\\?\\?|[:=])? *${lowNumber}`,
+  ].join("|"),
+);
+
+test("the client's folders name no feature level below the floor", () => {
+  const clientFiles = [
+    ...filesIn("client", "connection", "library", "adapters", "backup", "gateway", "page"),
+    ...files.filter((file) => file.startsWith("cli/commands/client/")),
+  ];
+  // A status is also read from nodes that do not serve, and those can be at any level.
+  const checked = clientFiles.filter((file) => file !== "client/status/node-status.ts");
+  expect(findMatches(namesLowLevel, checked, codeOf)).toEqual([]);
+});
+
 test("the rules in this file detect sample violations", () => {
+  for (const code of [
+    "level < timeLevel",
+    "featureLevel(2)",
+    "node.level >= 5",
+    "needsLevel3(keys)",
+  ])
+    expect(code).toMatch(namesLowLevel);
+  expect("level < featureLevel(10) || level === 10").not.toMatch(namesLowLevel);
   expect("if (transport.streamTo(node) !== null) send();").toMatch(asksForStream);
   expect(
     findCircle(

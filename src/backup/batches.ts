@@ -1,6 +1,5 @@
 /** Divides the changes of an import or a restore into batches. */
-import { firstLevelLimits } from "../operations/command.ts";
-import type { KeyChange } from "./live-keys.ts";
+import { batchKeysMax, type KeyChange } from "./live-keys.ts";
 
 /**
  * Maximum total size of the keys and values in a batch. A single key-value pair that exceeds this
@@ -13,7 +12,7 @@ export class Batches {
   #bytes = 0;
   readonly #keysMax: number;
 
-  constructor(keysMax = firstLevelLimits.txnOperationsMax) {
+  constructor(keysMax = batchKeysMax) {
     this.#keysMax = keysMax;
   }
 

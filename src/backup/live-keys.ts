@@ -24,7 +24,6 @@ import { pluralize } from "../base/plural.ts";
 import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
 import {
   type Compare,
-  firstLevelLimits,
   getOperation,
   type LeaseId,
   type ListedLease,
@@ -43,6 +42,9 @@ import {
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import { expiryOf } from "./saved-expiry.ts";
+
+/** Maximum number of keys in a batch, which keeps each transaction short. */
+export const batchKeysMax = 512;
 
 /**
  * A key to write or delete. If `value` is null, the key is deleted, and `lease` is its current
@@ -232,7 +234,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       }
     }
     for (let rest = [...groups.values()]; rest.length > 0; ) {
-      const part = rest.splice(0, firstLevelLimits.txnOperationsMax);
+      const part = rest.splice(0, batchKeysMax);
       rest = [...(await this.#write(part, origin, sorted)), ...rest];
     }
     return sorted;
@@ -242,7 +244,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     if (this.#options.isDryRun === true) return;
     const names = [...this.#queues].flatMap(([name, own]) => (own === null ? [] : name));
     while (names.length > 0) {
-      const part = names.splice(0, firstLevelLimits.txnOperationsMax);
+      const part = names.splice(0, batchKeysMax);
       const deletes = part.map((name): TxnOperation => ({ kind: "delete", key: markKey(name) }));
       await this.#destination.expect(txn(always, deletes), "transacted");
     }

@@ -11,13 +11,7 @@ import { decodeUtf8, fromBinaryString } from "../base/bytes.ts";
 import { withFlags } from "../base/data-flag.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
 import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
-import {
-  firstLevelLimits,
-  type Operation,
-  type Reply,
-  storeLimits,
-  type TxnRefusal,
-} from "../operations/command.ts";
+import { type Operation, type Reply, storeLimits, type TxnRefusal } from "../operations/command.ts";
 import { addedJobBytes } from "../operations/queues/indexed-keys.ts";
 import { parseGroup, queueNameOf } from "../operations/queues/queue-keys.ts";
 import { type InvalidOperationReason, invalidOperationReasons } from "../operations/validation.ts";
@@ -497,7 +491,7 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
     case "lease-limit":
       return reply.of === "leases"
         ? `the cluster has reached the limit of ${storeLimits.leasesMax} leases`
-        : `a cache entry cannot have a lease, and at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys totaling ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB`;
+        : "a cache entry cannot have a lease";
     case "store-full": {
       if (reply.resource === "named-key")
         return `the data under this named key's prefixes would exceed its quota of ${formatBytes(reply.quotaBytes)}`;
@@ -526,7 +520,7 @@ function explainRangeLimit(operation: Operation | undefined): string {
 const operationProblems: Readonly<Record<TxnRefusal, string>> = {
   "not-an-integer": "the value is not a decimal integer",
   "out-of-range": `the result would be outside -${Number.MAX_SAFE_INTEGER} to ${Number.MAX_SAFE_INTEGER}`,
-  "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes (${firstLevelLimits.txnReplyBytesMax} at feature level 1)`,
+  "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes`,
   "no-such-lease": "the lease does not exist; it may have expired or been revoked",
   "no-such-key": "the key does not exist",
   aborted: "it aborts the transaction",

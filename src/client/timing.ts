@@ -3,11 +3,6 @@ import { assert } from "../base/assert.ts";
 import { storeLimits } from "../operations/command.ts";
 
 export const clientTiming = {
-  /**
-   * Time after which the client rechecks a node that reported an old release, in case the node has
-   * been upgraded.
-   */
-  oldReleaseMs: 1000,
   /** Interval between repeated lookups of the nodes' host names. */
   namesMs: 500,
   /** Response timeout before any round trip has been measured. */

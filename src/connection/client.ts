@@ -121,8 +121,6 @@ export class Client {
   readonly heapBytesMax: ClientMachine["heapBytesMax"];
   /** See `ClientMachine.containerMemoryBytes`. */
   readonly containerMemoryBytes: ClientMachine["containerMemoryBytes"];
-  /** See `ClientMachine.unixMs`. */
-  readonly unixMs: () => number;
   readonly #core: ClientCore;
   readonly #socket: SecureSocket;
   readonly #loop: EventLoop;
@@ -150,9 +148,8 @@ export class Client {
   readonly #keys: RoleKeys;
 
   private constructor(core: ClientCore, socket: SecureSocket, target: ClientTarget) {
-    const { clock, heapBytesMax, containerMemoryBytes, unixMs = Date.now } = machineOf(target);
+    const { clock, heapBytesMax, containerMemoryBytes } = machineOf(target);
     this.#keys = target.keys;
-    this.unixMs = unixMs;
     this.heapBytesMax = heapBytesMax;
     this.containerMemoryBytes = containerMemoryBytes;
     this.clock = clock;
@@ -189,14 +186,6 @@ export class Client {
    */
   get #keyInfo(): KeyInfo | undefined {
     return this.#keys.of("named")[0]?.keyInfo;
-  }
-
-  get levelMax(): number {
-    return this.#core.levelMax;
-  }
-
-  get level(): number {
-    return this.#core.level;
   }
 
   get replyBytesMax(): number | null {

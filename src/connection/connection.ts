@@ -1,10 +1,8 @@
 /**
  * The layer between `Client` and its users: the library, the CLI, backups and the gateways. This
- * layer sends requests, classifies the results (client/failure.ts), and tracks which features the
- * cluster supports (features.ts).
+ * layer sends requests and classifies the results (client/failure.ts).
  *
- * Operations that need more than one request are implemented in pages.ts, along with their
- * fallbacks.
+ * Operations that need more than one request are implemented in pages.ts.
  */
 import { assert } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";
@@ -13,7 +11,6 @@ import type { RenewalHost } from "../client/locks/lease-renewals.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../client/request.ts";
 import type { Operation } from "../operations/command.ts";
 import type { Client } from "./client.ts";
-import { type Feature, featureLevels, ifSupported } from "./features.ts";
 
 /**
  * A result that contains the store's reply. The reply itself can still be an error (see
@@ -40,7 +37,7 @@ export function toFailed(result: Exclude<RequestResult, Committed>, operation: O
 }
 
 /** The part of `Client` that a connection needs. */
-export type RequestClient = Pick<Client, "now" | "submit" | "levelMax"> &
+export type RequestClient = Pick<Client, "now" | "submit"> &
   Partial<Pick<Client, "onStoreReplaced">>;
 
 export class Connection<Own extends RequestClient = RequestClient> implements RenewalHost {
@@ -79,21 +76,5 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
         (result) => resolve(toOutcome(result, operation)),
       ),
     );
-  }
-
-  /**
-   * Returns false if the cluster's feature level is known to be too low for `feature`, and true
-   * otherwise.
-   */
-  supports(feature: Feature): boolean {
-    return featureLevels[feature] <= this.client.levelMax;
-  }
-
-  /**
-   * Performs a write that needs `feature`. If the cluster does not support it, the write has no
-   * effect and the result is null.
-   */
-  async using<Result>(feature: Feature, write: () => Promise<Result>): Promise<Result | null> {
-    return this.supports(feature) ? ifSupported(write()) : null;
   }
 }

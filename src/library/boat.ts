@@ -152,7 +152,6 @@ export class Boat {
         wait: machine.wait,
         holder: holderOf(machine),
         writablePrefixes: namedKeys.writablePrefixes(calls),
-        supports: (feature) => calls.connection.supports(feature),
         unixMs: machine.unixMs ?? Date.now,
         clusterFlags: () => calls.clusterFlags,
         readSpace: (limitMs) => machine.wait(querySpace(calls.currentTarget(), limitMs)),
@@ -283,7 +282,7 @@ export class Boat {
   /**
    * Gives an existing key a new TTL, and returns whether the key exists. The call keeps the value
    * and never creates a key. Like a `put`, it raises the key's revision, notifies watches, and
-   * replaces the key's previous TTL or lease. Requires feature level 2.
+   * replaces the key's previous TTL or lease.
    */
   expire(key: string, options: ExpireOptions): Promise<boolean> {
     return writes.expire(this.#requests, key, options);
@@ -316,7 +315,7 @@ export class Boat {
 
   /**
    * Returns the store's wall-clock time in Unix milliseconds, like `Date.now()`. The time follows
-   * the clocks of a majority of the nodes. Requires feature level 3.
+   * the clocks of a majority of the nodes.
    */
   async now(options: CallOptions = {}): Promise<number> {
     return (await this.readTime(options)).unixMs;
@@ -447,7 +446,7 @@ export class Boat {
   /**
    * Checks a sliding-window rate limit. If fewer than `limit` calls with this name were counted in
    * the last `windowMs`, the call is allowed and counted. Pass `cost: 0` to check the limit without
-   * counting a call. Requires feature level 2.
+   * counting a call.
    */
   rateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return rateLimit(this.#host, name, options);
@@ -455,7 +454,7 @@ export class Boat {
 
   /**
    * Refunds `cost` to a rate limit by removing the most recent calls from its window. Returns the
-   * resulting state, as `rateLimit` with `cost: 0` would. Requires feature level 3.
+   * resulting state, as `rateLimit` with `cost: 0` would.
    */
   refundRateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return refundRateLimit(this.#host, name, options);
@@ -679,9 +678,7 @@ export class Boat {
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
    * again.
    */
-  dispose<Outcome extends { cutJobs: CutJob[] }>(options: DisposeOptions): Promise<Outcome>;
-  // A test may mock `dispose` with `async () => {}`, and that mock must type-check against both
-  // overloads. The overload above is generic only to allow such mocks.
+  dispose(options: DisposeOptions): Promise<{ cutJobs: CutJob[] }>;
   dispose(): Promise<void>;
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });

@@ -36,9 +36,6 @@ export const cacheLevel: FeatureLevel = featureLevel(9);
 /** The first level at which a store reports the messages of channels to watches. */
 export const channelLevel: FeatureLevel = featureLevel(9);
 
-/** Every release that supports this level deletes a key right behind a write with a past expiry. */
-export const promptExpiryLevel: FeatureLevel = featureLevel(9);
-
 /** The first level at which an increment gives its expiry to an existing key that has none. */
 export const incrementExpiryLevel: FeatureLevel = featureLevel(10);
 

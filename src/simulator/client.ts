@@ -209,10 +209,6 @@ export class SimClient {
       get store() {
         return core.store;
       },
-      unixMs: clock.unixMs,
-      get level() {
-        return core.level;
-      },
       get replyBytesMax() {
         return core.replyBytesMax;
       },
@@ -275,10 +271,6 @@ export class SimClient {
 
   onOtherStore(listener: (text: string) => void): void {
     this.#core.onOtherStore(listener);
-  }
-
-  get levelMax(): number {
-    return this.#core.levelMax;
   }
 
   get watchCounters(): Watches["counters"] {

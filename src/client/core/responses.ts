@@ -30,7 +30,7 @@ import type { Watches } from "../watches/watches.ts";
 import type { BusyLeader } from "./busy-leader.ts";
 import type { CoreClock } from "./core-clock.ts";
 import type { InternalRequests } from "./internal-requests.ts";
-import { fallbackOf, rejectionOf, unreadableStatus } from "./older-levels.ts";
+import { rejectionOf, unreadableStatus } from "./level-checks.ts";
 import type { Replied, Results } from "./results.ts";
 import type { Retries } from "./retries.ts";
 import type { Sessions } from "./sessions.ts";
@@ -71,7 +71,7 @@ export class Responses {
     const { node, message } = received;
     if (message.kind === "other-cluster") return this.#onOtherCluster(node, message);
     storeChanges.onOwnCluster();
-    const store = stores.onDatagram(datagram.sender, storeTagIn(message), clock.now);
+    const store = stores.onDatagram(datagram.sender, storeTagIn(message));
     this.#onMessage(node, store, message);
   }
 
@@ -215,7 +215,6 @@ export class Responses {
         if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
         sessions.add(outcome.reply.session, clock.now);
-        storeChanges.onSession();
         return internal.complete(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);
@@ -340,7 +339,7 @@ export class Responses {
   }
 
   #onRefused(pending: Call, rejection: Rejection, isLastAttempt: boolean): void {
-    const { requests, results, internal, retries, nodes } = this.#options;
+    const { requests, results, internal, retries } = this.#options;
     const { spec } = pending;
     switch (spec.kind) {
       case "register":
@@ -354,12 +353,6 @@ export class Responses {
         if (pending.state === "sent") retries.retryLater(pending);
         return;
       case "command":
-        if (rejection.kind === "level-too-low" && pending.settings.fallbacks !== undefined) {
-          // An earlier attempt may have carried the write that a fallback has replaced.
-          if (!isLastAttempt) return;
-          nodes.onLevelTooLow(rejection.level);
-          if (fallbackOf(pending, nodes.levelMax) !== null) return requests.enqueue(pending);
-        }
         if (!isWrite(spec) || !hasUnknownOutcome(pending)) results.reject(pending, rejection);
         else if (isLastAttempt) this.#cancelRefused(pending, rejection);
         return;

@@ -72,8 +72,6 @@ export class Results {
 
   reject(pending: Call, reason: Rejection): void {
     const { statusWaits, requests } = this.#options;
-    if (reason.kind === "level-too-low" && pending.spec.kind === "command")
-      this.#options.nodes.onLevelTooLow(reason.level);
     statusWaits.forget(pending);
     acknowledgeSequence(pending);
     const nodes = this.reports();

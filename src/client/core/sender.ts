@@ -8,7 +8,6 @@ import { must, unreachable } from "../../base/assert.ts";
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import { slowedWrites } from "../../machine/slowdown.ts";
-import { entryLimits } from "../../protocol/entry.ts";
 import type { RoundTrip } from "../../protocol/round-trip.ts";
 import type { Attempt, Call, Link } from "../call.ts";
 import { noLinks, predecessorsOf, requestOf } from "../link.ts";
@@ -24,7 +23,7 @@ import type { ClientTransport } from "../transport.ts";
 import type { BusyLeader } from "./busy-leader.ts";
 import type { CoreClock } from "./core-clock.ts";
 import type { InternalKind, InternalRequests } from "./internal-requests.ts";
-import { checkLargeCommand, checkLevelMin, checkRequest, fallbackOf } from "./older-levels.ts";
+import { checkLevelMin, checkRead } from "./level-checks.ts";
 import type { Results } from "./results.ts";
 import type { Retries } from "./retries.ts";
 import { SendBatch } from "./send-batch.ts";
@@ -59,8 +58,8 @@ type Obstacle =
   /** The predecessor is not in flight. */
   | { readonly kind: "follow"; readonly earlier: Call }
   | { readonly kind: "needs-internal"; readonly request: InternalKind }
-  /** The leader must first report the cluster's feature level, or the level that it supports. */
-  | { readonly kind: "needs-level" | "needs-supported-level" }
+  /** The leader must first report the cluster's feature level. */
+  | { readonly kind: "needs-level" }
   /** The send window of the leader's stream is full. */
   | { readonly kind: "needs-space" };
 
@@ -132,7 +131,7 @@ export class Sender {
   }
 
   #onObstacle(pending: Call, obstacle: Obstacle): void {
-    const { clock, results, internal, transport, retries, leaderFinder } = this.#options;
+    const { clock, results, internal, retries, leaderFinder } = this.#options;
     const { target } = leaderFinder;
     switch (obstacle.kind) {
       case "reject":
@@ -148,9 +147,6 @@ export class Sender {
         return internal.start(obstacle.request, pending.deadline);
       case "needs-level":
         return this.#askForLevel(pending);
-      case "needs-supported-level":
-        transport.requestMembers(target);
-        return this.wakeAt(addMs(clock.now, clientTiming.timeoutMsMin));
       case "needs-space":
         // The requests that fill the stream may have ended, and then none of them times out.
         if (retries.isStalled(target)) retries.onStalled(target);
@@ -237,7 +233,7 @@ export class Sender {
    */
   #prepareCommand(pending: Call, batch: SendBatch): Obstacle | null {
     const { storeChanges, clock, sessions, leaderFinder, rtt, internal, stores } = this.#options;
-    const { nodes, random, transport } = this.#options;
+    const { random, transport } = this.#options;
     let session: ClientSession | null = null;
     if (pending.requestId === null) {
       if (pending.takesToken && !storeChanges.canTakeToken(pending, clock.now))
@@ -257,12 +253,6 @@ export class Sender {
       pending.store = stores.current;
       pending.requestId = { session: session.id, sequence: session.nextSequence(clock.now) };
     }
-    // A fallback keeps the request ID, so later writes still follow it, and only one form is applied.
-    const fallback = pending.settings.fallbacks && fallbackOf(pending, nodes.levelMax);
-    if (fallback) {
-      pending.spec = { kind: "command", operation: fallback };
-      pending.body = null;
-    }
     pending.body ??= bodyOf(pending, random);
     const bytes = commandBytes(pending);
     if (session !== null && bytes > slowedWrites.smallBytesMax) session.markLarge();
@@ -273,11 +263,6 @@ export class Sender {
   #admitLargeCommand(pending: Call, batch: SendBatch): Obstacle | null {
     const { leaderFinder, clock, busyLeader } = this.#options;
     const { target } = leaderFinder;
-    if (commandBytes(pending) > entryLimits.firstLevelBytesMax) {
-      const verdict = checkLargeCommand(target, pending);
-      if (verdict === "ask-status") return { kind: "needs-supported-level" };
-      if (verdict !== "send") return { kind: "reject", rejection: verdict };
-    }
     if (!batch.hasSpace(target, pending)) return { kind: "needs-space" };
     const isSlowed = target.slowdown !== null;
     const obstacle = this.#checkTime(busyLeader.pace(pending, isSlowed, clock.now));
@@ -289,7 +274,7 @@ export class Sender {
     const { clock, results, random, retries, requests, nodes, leaderFinder } = this.#options;
     const { transport, stores, splitCheck, statusWaits } = this.#options;
     const { spec } = pending;
-    const verdict = checkRequest(node, pending, clock.now);
+    const verdict = checkRead(node, pending);
     if (typeof verdict !== "string") return results.reject(pending, verdict);
     const body = spec.kind === "node-query" ? null : (pending.body ?? bodyOf(pending, random));
     this.counters.attempts++;
@@ -315,7 +300,7 @@ export class Sender {
       statusWaits.hold(pending);
       return transport.requestMembers(node);
     }
-    const onBehalfOf = verdict === "send-without-user" ? undefined : pending.onBehalfOf;
+    const { onBehalfOf } = pending;
     const sequences = after.length > 0 ? after.map(sequenceOf) : undefined;
     batch.add(attempt, { id: attempt.id, body, onBehalfOf, after: sequences }, isLarge);
   }

@@ -3,21 +3,18 @@
  * after a new installation, a restore or a recovery.
  *
  * Every batch of responses and every status identifies the sending node's store. A single node can
- * lag, so the client only switches to another store after a reply that required a quorum. Below
- * feature level 3, stores have no ID. The client then recognizes a store by the nodes' data
- * folders.
+ * lag, so the client only switches to another store after a reply that required a quorum.
  */
-import { addMs, type Millis, noRevision, noStore, type StoreId } from "../../base/ids.ts";
+import { noRevision, noStore, type StoreId } from "../../base/ids.ts";
 import type { Compare, Operation } from "../../operations/command.ts";
 import type { StoreTag } from "../../operations/identity.ts";
 import { jumpedRevisionMin } from "../../operations/revision-jump.ts";
 import { operandsOf } from "../../operations/validation.ts";
 import type { Endpoint } from "../../protocol/datagram.ts";
-import { clientTiming } from "../timing.ts";
 
 /**
  * A store that the client has talked to. The client keeps the same object until the store is
- * replaced. `id` can change once, when an upgrade gives the store its first ID.
+ * replaced. `id` can change once, when the store gets its first ID.
  */
 export type KnownStore = {
   id: StoreId;
@@ -52,13 +49,6 @@ export type NodeStore = {
   readonly incarnation: number;
   /** Identifies the node's store. Null until the node reports it. */
   tag: StoreTag | null;
-  /**
-   * True if the client cannot tell whether this node still has the same store. If a store has no
-   * ID, the client can recognize it only by the nodes' data folders. The flag is set when a node
-   * responds with a new data folder. It is cleared when another node responds with an unchanged
-   * folder.
-   */
-  isInDoubt: boolean;
 };
 
 export class StoreTracker {
@@ -77,54 +67,27 @@ export class StoreTracker {
   readonly #trusted = new Set<StoreId>();
   /** The stores from which another store has been restored or recovered. */
   readonly #superseded = new Set<StoreId>();
-  #doubtSince: Millis | null = null;
-
-  readonly #nodeCount: () => number;
-
-  /** `nodeCount` returns the number of nodes that the client knows about. */
-  constructor(nodeCount: () => number) {
-    this.#nodeCount = nodeCount;
-  }
 
   /**
    * Records a datagram from a node in the client's cluster, and returns what is known about that
    * node's store.
    */
-  onDatagram({ node, incarnation }: Endpoint, tag: StoreTag | null, now: Millis): NodeStore {
+  onDatagram({ node, incarnation }: Endpoint, tag: StoreTag | null): NodeStore {
     let known = this.#byNode.get(node);
     if (known?.incarnation !== incarnation) {
-      const isUnnamed = this.current?.id === noStore;
-      // If a node has a new data folder, either the whole cluster was reinstalled or only this
-      // member was replaced. To tell which, the client checks whether another node's folder has
-      // changed too. It can only do so if it has heard from another node before.
-      const isTelling = known !== undefined && (this.#byNode.size > 1 || this.#nodeCount() === 1);
-      const isInDoubt = isUnnamed && (isTelling || this.#doubtSince !== null);
-      if (isInDoubt) this.#doubtSince ??= now;
-      known = { incarnation, tag, isInDoubt };
+      known = { incarnation, tag };
       this.#byNode.set(node, known);
-    } else if (this.#doubtSince !== null && !known.isInDoubt) this.#endDoubt();
+    }
     known.tag = tag ?? known.tag;
     return known;
-  }
-
-  /**
-   * True if the client still needs to hear from a second node.
-   *
-   * When a node's data folder changes, either that member was replaced or the whole cluster was
-   * reinstalled. The client needs a second node to tell these cases apart. A reinstalled cluster
-   * reuses session IDs, so a client that missed the reinstallation could receive another client's
-   * reply to a write.
-   */
-  get needsSecondNode(): boolean {
-    return this.current?.id === noStore && this.#byNode.size === 1;
   }
 
   /**
    * Returns whether the node has the current store. The first store reported by any node becomes
    * the current one.
    */
-  isCurrent({ tag, isInDoubt }: NodeStore): boolean {
-    if (tag === null || isInDoubt) return false;
+  isCurrent({ tag }: NodeStore): boolean {
+    if (tag === null) return false;
     this.current ??= this.#knownStoreOf(tag);
     if (this.current.id === noStore && this.#revision <= tag.unnamedUntil) this.current.id = tag.id;
     return this.current.id === tag.id;
@@ -169,20 +132,7 @@ export class StoreTracker {
   forget(): void {
     this.current = null;
     this.#revision = 0;
-    this.#endDoubt();
     this.#byNode.clear();
-  }
-
-  /**
-   * Returns whether the node should be treated as having a different store. Returns false while it
-   * is still possible that only the node was replaced, not the store. Call this only for a node
-   * that has a quorum and for which `isCurrent` is false.
-   */
-  isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
-    if (!isInDoubt || this.#doubtSince === null) return true;
-    if (tag !== null && tag.id !== noStore && tag.unnamedUntil < this.#revision) return true;
-    const areAllNew = [...this.#byNode.values()].every((node) => node.isInDoubt);
-    return areAllNew || now >= addMs(this.#doubtSince, clientTiming.replacedMs);
   }
 
   /**
@@ -197,21 +147,11 @@ export class StoreTracker {
     // The new store's revision must get past every revision of the old store. Other clients may
     // have seen higher revisions than this one has, so require a large jump, like the one that a
     // restore makes.
-    //
-    // No jump is required if the old store had no ID. In that case, the "new" store may really be
-    // the old one, in a cluster whose members have all been replaced.
-    const needsJump = this.#revision > 1 && this.current?.id !== noStore;
-    const jumped = needsJump ? jumpedRevisionMin : 0;
+    const jumped = this.#revision > 1 ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);
     this.current = by?.tag == null ? null : this.#knownStoreOf(by.tag);
     this.#revision = 0;
-    this.#endDoubt();
     for (const [id, node] of this.#byNode) if (node !== by) this.#byNode.delete(id);
-  }
-
-  #endDoubt(): void {
-    this.#doubtSince = null;
-    for (const node of this.#byNode.values()) node.isInDoubt = false;
   }
 }
 

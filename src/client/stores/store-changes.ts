@@ -38,7 +38,6 @@ type CoreActions = {
    */
   probe(deadline: Millis): void;
   wakeAt(time: Millis): void;
-  hasSession(): boolean;
   endSessions(): void;
   moveTo(node: Node): void;
   restart(pending: Call): void;
@@ -162,7 +161,7 @@ export class StoreChanges {
   }
 
   onStatus(node: Node, store: NodeStore, status: StoreStatus, now: Millis): void {
-    const { nodes, transport, core } = this.#options;
+    const { nodes } = this.#options;
     this.#stores.onSuccessorOf(status.identity?.parent ?? noStore);
     // If a new client took a joining node's empty store for the cluster's, a restore from long ago
     // would look like a replacement.
@@ -175,14 +174,6 @@ export class StoreChanges {
     if (hearsMajority(status)) nodes.forgetFormer(status.addresses, now);
     this.#reportedAt = now;
     this.#release(node, store, now);
-    // The client may have just learned about more nodes from this status. If it still needs a
-    // response from a second node to identify the store, query all the other nodes now.
-    if (core.hasSession() && this.#stores.needsSecondNode)
-      for (const other of nodes.all) if (other !== node) transport.requestMembers(other);
-  }
-
-  onSession(): void {
-    if (this.#stores.needsSecondNode) this.#askAllNodes();
   }
 
   /**
@@ -264,24 +255,18 @@ export class StoreChanges {
     // The attempt may have been sent before the client switched to the current store, or before
     // that store was assigned its ID.
     const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
-    // All stores that have no store ID issue the same sequence of session IDs. If neither the old
-    // store nor the new one has an ID, another client may now have our session ID, and the reply
-    // could be meant for that client.
-    const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
-    const isOwnReply = spec.kind === "command" && !mayBeForeign;
-    if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
-      pending.mayHaveApplied = true;
-    if (!isStale && !isLate && this.#stores.isOtherStore(store, now)) {
+    const isCommand = spec.kind === "command";
+    if (isWrite(spec) && reply.kind !== "session-unknown") pending.mayHaveApplied = true;
+    if (!isStale && !isLate) {
       // A store that knows the client's session continues the current store, as after a restore.
-      const knowsSession = isOwnReply && reply.kind !== "session-unknown";
+      const knowsSession = isCommand && reply.kind !== "session-unknown";
       if (!knowsSession && this.#options.splitCheck.delaysSwitch(pending, now))
         return "ask-another-node";
       this.#replace(store);
       this.#noteRevision(attempt, reply);
-      return spec.kind !== "command" || isOwnReply ? "counts" : "ignored";
+      return "counts";
     }
-    if (isLate && isOwnReply) return "counts";
-    if (store.isInDoubt) this.#askAllNodes();
+    if (isLate && isCommand) return "counts";
     if (isStale) this.#probe(now);
     return "ask-another-node";
   }
@@ -317,33 +302,11 @@ export class StoreChanges {
 
   #replace(by: NodeStore | null): void {
     const { nodes, watches, core } = this.#options;
-    const wasUnnamed = this.#stores.current?.id === noStore;
     this.#stores.replace(by);
     this.#reportedAt = distantPast;
     nodes.forgetLevel();
     watches.onStoreReplaced();
-    const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
     core.endSessions();
-    // Discard the request IDs only if both the old and the new store lack a store ID. A store that
-    // has an ID automatically rejects sessions from earlier stores.
-    if (wasUnnamed && isUnnamed) this.#dropRequestIds();
-  }
-
-  /**
-   * Discards the IDs of all pending requests. Called when the cluster's store has been replaced.
-   * Stores that have no store ID all issue the same sequence of session IDs, so an old request ID
-   * could collide with another client's request ID in the new store.
-   */
-  #dropRequestIds(): void {
-    const { requests, core } = this.#options;
-    for (const pending of requests.active) {
-      if (pending.requestId === null) continue;
-      if (!isWrite(pending.spec) || !hasUnknownOutcome(pending)) core.restart(pending);
-      else {
-        pending.requestId = null;
-        core.onReplyLost(pending);
-      }
-    }
   }
 }
 
@@ -353,9 +316,9 @@ const hasNoDataYet = ({ addresses, identity, revision }: StoreStatus): boolean =
 
 /** Stands in for a node of the cluster that the client moves to, so that its store is known at once. */
 const storeOfOtherCluster = (tag: StoreTag | null | undefined): NodeStore | null =>
-  tag == null || tag.id === noStore ? null : { incarnation: 0, tag, isInDoubt: false };
+  tag == null || tag.id === noStore ? null : { incarnation: 0, tag };
 
-type ReplyVerdict = "counts" | "ignored" | "ask-another-node";
+type ReplyVerdict = "counts" | "ask-another-node";
 
 /** Returns false for a node that is starting, removed or cut off, whose member list may be old. */
 function hearsMajority({ id, addresses, unheard = [], isReplaying }: StoreStatus): boolean {

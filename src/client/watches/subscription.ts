@@ -18,7 +18,6 @@
 import {
   addMs,
   distantPast,
-  featureLevel,
   type Millis,
   millis,
   minRevision,
@@ -81,9 +80,6 @@ type Connection = {
    */
   parts: { readonly revision: Revision; next: number; readonly events: KeyVersion[] } | null;
 };
-
-/** A node understands the `watch-filters` message if its release supports this feature level. */
-const filtersLevel = featureLevel(2);
 
 /**
  * Maximum number of out-of-order batches to buffer, which matches the number that a node keeps in
@@ -263,7 +259,7 @@ export class Subscription implements Progress {
     this.#freshness.onServed(current, now);
   }
 
-  /** Called when a node's status arrives, with its member list and supported feature level. */
+  /** Called when a node's status arrives, with its member list. */
   onStatus(node: Node, { id, status }: NodeResponseMessage, now: Millis): void {
     this.#freshness.onRun(now);
     const isOwn = this.#isOwn(node);
@@ -364,7 +360,6 @@ export class Subscription implements Progress {
         filters: this.#index.filters().map(toShortFilter),
       });
     } else transport.sendWatchRequest(node, request);
-    if (this.#needsFilters && node.supportedLevel === null) transport.requestMembers(node);
     if (!this.#hasNewEvents) nodes.onRequestSent(node, now);
     this.#hasNewEvents = false;
     const isUrgent = lastResponseAt === null || this.#freshness.isResuming(now);
@@ -452,8 +447,7 @@ export class Subscription implements Progress {
    * If access to a key range is denied, only the watches on exactly that range end. Possibly no
    * watch ends, because the denied range may be the common prefix that the subscription requested
    * for all of its watches. The subscription then sends filters that list the exact range of each
-   * remaining watch, so that those watches can continue. Every node that supports named keys
-   * understands these filters.
+   * remaining watch, so that those watches can continue.
    *
    * Any other kind of denial ends the whole subscription.
    */
@@ -469,7 +463,6 @@ export class Subscription implements Progress {
       watch.ended = { kind: "denied", next: watch.next, denial };
       this.#host.onUpdate(watch);
     }
-    this.node.supportedLevel ??= filtersLevel;
     this.#needsFilters = true;
     this.#connection.filtersSentAt = null;
     this.#connection.lastResponseAt = now;
@@ -580,10 +573,7 @@ export class Subscription implements Progress {
   }
 
   #areFiltersDue(): boolean {
-    const { node, filtersSentAt } = this.#connection;
-    return (
-      this.#needsFilters && filtersSentAt === null && (node.supportedLevel ?? 0) >= filtersLevel
-    );
+    return this.#needsFilters && this.#connection.filtersSentAt === null;
   }
 
   #evict(watch: Watch): void {

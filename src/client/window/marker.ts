@@ -9,9 +9,9 @@
  */
 import { must } from "../../base/assert.ts";
 import { addMs, type Millis, noRevision, type Revision } from "../../base/ids.ts";
-import { type GetOperation, type Operation, setsPastExpiry } from "../../operations/command.ts";
+import type { GetOperation, Operation } from "../../operations/command.ts";
 import { type Call, createCall, isUnsent, type Link } from "../call.ts";
-import { createLink, findLinks, replaceLink, requestOf } from "../link.ts";
+import { createLink, findLinks, replaceLink } from "../link.ts";
 import type { Rejection, RequestResult } from "../request.ts";
 import { backlogLimits } from "./backlog.ts";
 
@@ -46,18 +46,6 @@ const linkOf = ({ link }: Call): Link => must(link, "a following read has a link
 /** Returns the links that a read must follow, and that its marker must therefore follow. */
 export const writesBefore = (read: Call): readonly Link[] =>
   findLinks(linkOf(read).after, ({ kind, state }) => kind !== "read" && state !== "closed");
-
-/**
- * Returns true for a transaction behind a write whose expiry time has already passed. A leader of
- * 0.10.0 deletes such a key only after it has applied the write, so a marker read would still find
- * it, whereas that release's own transactions do not.
- *
- * Under such a leader, an unawaited `get` or write finds the key with any client. Only upgrading the
- * leader corrects that. Holding back the writes behind a `get` would make calls on a hot key fail.
- */
-export const followsPastExpiry = (read: Call, unixMs: number): boolean =>
-  read.operation.kind === "txn" &&
-  writesBefore(read).some((write) => setsPastExpiry(requestOf(write).operation, unixMs));
 
 /** Creates the marker for these reads. Whatever had to follow them now follows the marker. */
 export function createMarker(reads: readonly Call[], now: Millis): Call {

@@ -46,9 +46,6 @@ export class OwnNode {
       get now() {
         return client.now;
       },
-      get levelMax() {
-        return client.levelMax;
-      },
       submit: (request, onResult) => client.submit({ ...request, consistency }, onResult),
     });
     const throwIfAborted = (): void => signal.throwIfAborted();

@@ -141,7 +141,7 @@ export function describeJob(
         ? {}
         : (record.end ?? failedAt);
   const { worker, ...times }: Partial<NonNullable<JobRecord["end"]>> = run ?? {};
-  // Workers at feature level 2 store only the message of the last error.
+  // Workers at feature level 2 stored only the message of the last error.
   const {
     errors = error === undefined ? [] : [{ attempt: failures, name: "Error", message: error }],
   } = record;

@@ -162,8 +162,7 @@ export type JobRecord = {
   /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
   /**
-   * True if the job should be listed under `recent/` after it completes. Workers at feature level 2
-   * ignore this field, so `keepIdMs` is also set to 0 for their benefit.
+   * True if the job should be listed under `recent/` after it completes. `keepIdMs` is then 0.
    */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;

@@ -9,7 +9,6 @@ import { millis, type Revision } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { StorePin } from "../../client/stores/known-store.ts";
 import type { CallWindow } from "../../client/window/call-window.ts";
-import type { Feature } from "../../connection/features.ts";
 import { addAbortListener, removeAbortListener } from "../abort.ts";
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
@@ -63,8 +62,6 @@ export type Host = {
    * be determined.
    */
   readonly writablePrefixes: () => Promise<readonly string[]>;
-  /** Returns whether the cluster supports a feature, as far as the client knows. */
-  readonly supports: (feature: Feature) => boolean;
   /** Returns this machine's wall-clock time in Unix milliseconds. */
   readonly unixMs: () => number;
   /** Returns the flags that a suggested CLI command needs to reach the cluster. */

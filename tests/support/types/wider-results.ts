@@ -51,11 +51,10 @@ export async function serveAny<Data, Result, Other>(
   await exports.work(async () => ({ rows: await some<Other>() }));
 }
 
-// Test doubles must still compile for methods that have gained an overload or a type parameter.
+// Test doubles must still compile for methods that have gained a type parameter.
 export const worker: Pick<typeof exports, "work"> = {
   work: (_handler: (job: Job<number>, context: never) => unknown) => some(),
 };
-export const client: Pick<Boat, "dispose"> = { dispose: async () => {} };
 (await boat.dispose({ timeoutMs: 1 })).cutJobs[0]?.id satisfies string | undefined;
 export const { cutJobs } = await boat.dispose({});
 cutJobs.length satisfies number;

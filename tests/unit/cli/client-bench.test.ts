@@ -22,7 +22,6 @@ const mixOf = (text: string) => must(mixType.parse(text), "the mix is valid");
  * Answers each request after a chosen latency, on a simulated clock that advances in small steps.
  */
 class TimedCluster implements ClusterClient {
-  levelMax = Infinity;
   readonly requests: { readonly at: number; readonly request: Request }[] = [];
   readonly #pending: { readonly at: number; readonly complete: () => void }[] = [];
   readonly #latency: (at: number) => number;

@@ -34,7 +34,6 @@ export type ClusterBehavior =
   | ((request: Request) => RequestResult);
 
 export class FakeCluster implements ClusterClient {
-  levelMax = Infinity;
   behavior: ClusterBehavior = "answers";
   readonly store = createStore();
   readonly requests: Request[] = [];

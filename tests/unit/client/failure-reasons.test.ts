@@ -213,11 +213,7 @@ test.each([
   [{ kind: "lease-exists", lease: 7 }, "lease-exists", /^lease 7 already exists/],
   [{ kind: "lease-unknown", lease: 7 }, "lease-unknown no-such-lease", /^lease 7 does not exist/],
   [{ kind: "lease-limit", of: "leases" }, "lease-limit", /limit of \d+ leases/],
-  [
-    { kind: "lease-limit", of: "keys" },
-    "lease-limit",
-    /^a cache entry cannot have a lease, and at feature level 1, a lease can have at most \d+ keys/,
-  ],
+  [{ kind: "lease-limit", of: "keys" }, "lease-limit", /^a cache entry cannot have a lease$/],
   [
     { kind: "store-full", resource: "memory", quotaBytes: 1 << 20 },
     "store-full",

@@ -59,71 +59,18 @@ test("a reply from before the store got its ID may arrive after the status that 
   expect(store).toEqual({ id, isReplaced: false, isRestored: false });
 });
 
-test.each([
-  { nodes: 3, heard: [1], isInDoubt: false },
-  { nodes: 3, heard: [1, 2], isInDoubt: true },
-  { nodes: 1, heard: [1], isInDoubt: true },
-])(
-  "whether a new data folder on node 1 casts doubt on a store without an ID, after hearing from $heard of $nodes nodes: $isInDoubt",
-  ({ nodes, heard, isInDoubt }) => {
-    const tracker = new StoreTracker(() => nodes);
-    const tag = { id: 0, unnamedUntil: 0 };
-    for (const node of heard)
-      tracker.isCurrent(tracker.onDatagram({ node, incarnation: 1 }, tag, 0));
-    expect(tracker.onDatagram({ node: 1, incarnation: 2 }, tag, 0).isInDoubt).toBe(isInDoubt);
-  },
-);
-
-/**
- * Returns a tracker that has heard from all three nodes of a store that has no ID and is at
- * revision 9. At time 100, node 1 reports a new data folder.
- */
-function doubt(tag = { id: 0, unnamedUntil: 0 }) {
-  const tracker = new StoreTracker(() => 3);
-  const unnamed = { id: 0, unnamedUntil: 0 };
-  const hear = (node: number, incarnation: number, now = 200) =>
-    tracker.onDatagram({ node, incarnation }, unnamed, now);
-  for (const node of [1, 2, 3]) tracker.isCurrent(hear(node, 1, 0));
-  for (const revision of [9, 4]) tracker.onRevision(revision);
-  return { tracker, hear, first: tracker.onDatagram({ node: 1, incarnation: 2 }, tag, 100) };
-}
-
-test("a response from a node with its original data folder confirms that only a member was replaced, not the store", () => {
-  const { tracker, hear, first } = doubt();
-  hear(1, 2);
-  expect([tracker.isCurrent(first), tracker.isOtherStore(first, 200)]).toEqual([false, false]);
-  hear(2, 1);
-  expect([tracker.isCurrent(first), hear(4, 1).isInDoubt]).toEqual([true, false]);
-});
-
-test("the store counts as replaced if all nodes have new data folders, or if no original node responds for 5 s", () => {
-  const { tracker, hear, first } = doubt();
-  hear(2, 2);
-  expect([5099, 5100].map((now) => tracker.isOtherStore(first, now))).toEqual([false, true]);
-  hear(3, 2);
-  expect(tracker.isOtherStore(first, 200)).toBe(true);
+test("a replaced store is marked, and the new node's store becomes the current one", () => {
+  const tracker = new StoreTracker();
+  const hear = (store: number) =>
+    tracker.onDatagram({ node: 1, incarnation: store }, { id: store, unnamedUntil: 1 });
+  tracker.isCurrent(hear(id));
   const old = tracker.current;
-  tracker.replace(first);
-  expect([old.isReplaced, tracker.current]).toEqual([
-    true,
-    { id: 0, isReplaced: false, isRestored: false },
-  ]);
-  expect(tracker.isCurrent(first)).toBe(true);
+  expect(tracker.isCurrent(hear(id + 1))).toBe(false);
+  tracker.replace(hear(id + 1));
+  expect([old.isReplaced, tracker.isCurrent(hear(id + 1))]).toEqual([true, true]);
   tracker.replace(null);
   expect(tracker.current).toBeNull();
 });
-
-test.each([
-  [{ id, unnamedUntil: 8 }, true],
-  [{ id, unnamedUntil: 9 }, false],
-  [null, false],
-])(
-  "whether a node with a new data folder that reports the tag %j has a different store: %p",
-  (tag, isOther) => {
-    const { tracker, first } = doubt(tag);
-    expect(tracker.isOtherStore(first, 200)).toBe(isOther);
-  },
-);
 
 const put = { kind: "put", key: "k", condition: { kind: "always" }, expiry: null };
 const number = (field: string, operand: number) => ({ kind: "number", field, operand });
@@ -159,13 +106,13 @@ test.each([
 
 test.each([
   [id, [9, 10, 2 ** 32], [true, true, false]],
-  [0, [8, 9], [true, false]],
+  [0, [9, 2 ** 32], [true, false]],
 ])(
   "after store %d reached revision 9, whether a new store at revisions %j is behind it: %j",
   (earlier, revisions, expected) => {
-    const tracker = new StoreTracker(() => 1);
+    const tracker = new StoreTracker();
     const hear = (store: number) =>
-      tracker.onDatagram({ node: 1, incarnation: store }, { id: store, unnamedUntil: 1 }, 0);
+      tracker.onDatagram({ node: 1, incarnation: store }, { id: store, unnamedUntil: 1 });
     tracker.isCurrent(hear(earlier));
     tracker.onRevision(9);
     // The client still remembers the first store after a second replacement.

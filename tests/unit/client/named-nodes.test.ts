@@ -2,7 +2,7 @@
  * Tests that a running client uses a node's host name to find the node after it has moved, even if
  * no other node responds. Also tests a client that knows a node both by name and by IP address.
  */
-import { expect, mock, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
 import {
   addMs,
   distantPast,
@@ -15,6 +15,8 @@ import { ClientCore } from "../../../src/client/client-core.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import * as levels from "../../../src/operations/levels.ts";
 import {
   watchEndSchema,
   watchEventsSchema,
@@ -95,7 +97,9 @@ const text = `(node 1 (addresses (1 "db-1:7101")) (supported-level 7) (level 7))
 const sender = { role: "peer", cluster: 9, node: 1, incarnation: 1 };
 
 test("a read that needs a node's feature level is sent to a node that is also known by name", () => {
-  const body = statusResponseSchema.encode({ id: membersRequestId, text });
+  using _ = spyOn(levels, "levelOfOperation").mockReturnValue(latestLevel);
+  const current = text.replace("supported-level 7", `supported-level ${latestLevel}`);
+  const body = statusResponseSchema.encode({ id: membersRequestId, text: current });
   // The seed decides which of the two entries the client tries first.
   for (let seed = 1; seed <= 8; seed++) {
     const options = { ...optionsAt(() => from.host), nodes, random: seededRandom(seed) };

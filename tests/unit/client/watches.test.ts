@@ -2,13 +2,15 @@
  * Tests how a client manages multiple watches, and what it sends to nodes with and without support
  * for filters.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { addMs, millis, nodeId, revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import { watchTiming, watchWindowBytes } from "../../../src/client/watches/watch.ts";
 import { subscriptionLimits } from "../../../src/client/watches/watches.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { type KeyVersion, listAllKeys } from "../../../src/operations/command.ts";
+import * as levels from "../../../src/operations/levels.ts";
 import {
   type WatchRequest,
   watchCancelSchema,
@@ -38,12 +40,11 @@ class Harness {
     this.now,
   );
   readonly sent: DatagramKind[] = [];
-  lastBody: Uint8Array = new Uint8Array();
   readonly subscriptions = new Set<number>();
   filters: readonly string[] = [];
   readonly #changes: KeyVersion[] = [];
 
-  constructor(public supportedLevel: number | null = 2) {}
+  constructor(public supportedLevel: number = latestLevel) {}
 
   watch(prefix: string) {
     return this.core.watches.add({ prefix, from: revision(this.#changes.length + 2) }, this.now);
@@ -73,7 +74,6 @@ class Harness {
 
   #serve(kind: DatagramKind, body: Uint8Array): void {
     this.sent.push(kind);
-    this.lastBody = body;
     if (kind === "watch-cancel") this.subscriptions.delete(watchCancelSchema.decode(body)!.id);
     if (kind === "watch-request") this.#answer(watchRequestSchema.decode(body)!);
     if (kind === "watch-filters") {
@@ -82,7 +82,7 @@ class Harness {
       this.#answer(request);
     }
     if (kind !== "status-request") return;
-    const level = this.supportedLevel === null ? "" : `(supported-level ${this.supportedLevel})`;
+    const level = `(supported-level ${this.supportedLevel})`;
     const text = `(node 1 ${level} (addresses (1 "127.0.0.1:7101")))`;
     this.#send("status-response", statusResponseSchema.encode({ id: 0, text }));
   }
@@ -126,16 +126,6 @@ test("watches that start one at a time are soon merged into a few subscriptions,
   expect(harness.subscriptions.size).toBe(0);
 });
 
-test("filters are not sent to a release that does not support them, and each watch still receives only its own keys", () => {
-  const harness = new Harness(null);
-  const watches = [harness.watch("a"), harness.watch("b")];
-  for (const key of ["a", "c", "b"]) harness.put(key);
-  harness.advance(2000);
-  expect(harness.sent).not.toContain("watch-filters");
-  const keys = watches.map((watch) => harness.core.watches.drainEvents(watch, harness.now));
-  expect(keys).toMatchObject([[{ key: "a" }], [{ key: "b" }]]);
-});
-
 test("when an unwanted change arrives, the filters are resent without those of the removed watches", () => {
   const harness = new Harness();
   const [, ended] = [harness.watch("a"), harness.watch("b")];
@@ -168,7 +158,8 @@ test("a watch that is not being read uses little memory, does not delay other wa
 });
 
 test("a read that needs a higher feature level is sent only once the node reports that level, such as after an upgrade", () => {
-  const harness = new Harness(null);
+  const harness = new Harness(latestLevel - 1);
+  using _ = spyOn(levels, "levelOfOperation").mockReturnValue(latestLevel);
   const count = () => {
     const operation = { ...listAllKeys, kind: "count" } as never;
     const deadline = addMs(harness.now, 5000);
@@ -180,26 +171,12 @@ test("a read that needs a higher feature level is sent only once the node report
   };
   count();
   expect(harness.sent).toEqual(["status-request"]);
-  expect(harness.results).toMatchObject([{ reason: { kind: "level-too-low", level: 2 } }]);
-  harness.supportedLevel = 2;
+  expect(harness.results).toMatchObject([
+    { reason: { kind: "level-too-low", level: latestLevel } },
+  ]);
+  harness.supportedLevel = latestLevel;
   count();
   expect(harness.sent.slice(1)).toEqual(["status-request", "request-batch"]);
-});
-
-test("the etcd caller's identity is not sent to an old release, but is sent once the node has been upgraded", () => {
-  const harness = new Harness(null);
-  const isCallerSent = () => {
-    const deadline = addMs(harness.now, 100);
-    const request = { operation: listAllKeys, deadline, retryOf: null, onBehalfOf: "//alice" };
-    harness.core.submit({ ...request, consistency: "linearizable" }, harness.now);
-    harness.advance(20);
-    expect(harness.sent.at(-1)).toBe("request-batch");
-    return Buffer.from(harness.lastBody).includes("alice");
-  };
-  expect(isCallerSent()).toBe(false);
-  harness.supportedLevel = 2;
-  harness.advance(1100);
-  expect(isCallerSent()).toBe(true);
 });
 
 test("many watches that start together are split into full subscriptions, with each watch in exactly one", () => {

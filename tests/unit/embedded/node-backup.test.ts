@@ -31,7 +31,6 @@ function instance(status = leader) {
   const state = { status, makesBackup: true, lines: [], runs: [], catchUp: mock(async () => {}) };
   const client = {
     now: 50,
-    levelMax: 3,
     close: mock(),
     report: () => [],
     timeOutAll: mock(),
@@ -81,8 +80,8 @@ test("a status request to the instance's own node times out after one second", a
   expect([address, deadline - 50]).toEqual(["n2", 1000]);
   client.submitToNode.mockResolvedValue({ kind: "node-response", response: { kind: "other" } });
   expect(await own.status()).toBeNull();
-  const { now, levelMax } = own.access(AbortSignal.abort()).connection.client;
-  expect([now, levelMax]).toEqual([50, 3]);
+  const { now } = own.access(AbortSignal.abort()).connection.client;
+  expect(now).toBe(50);
 });
 
 test("the backup runs only in the designated process while its node is the leader, and continues if the node stops responding", async () => {

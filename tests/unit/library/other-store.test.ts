@@ -5,10 +5,8 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { Calls } from "../../../src/library/calls.ts";
-import { putOperation, storeLimits } from "../../../src/operations/command.ts";
+import { putOperation, } from "../../../src/operations/command.ts";
 import { chooseJump, chooseSuccessor } from "../../../src/operations/revision-jump.ts";
-import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
@@ -245,41 +243,19 @@ describe("a client", () => {
 
   // With seeds 11 and 13, the client contacts the leader first and needs no other node for its
   // write.
-  test.each([2, 3].flatMap((level) => [3, 11, 13].map((seed) => [level, seed])))(
-    "of a store without an ID never gets another client's reply from a new store at level %d (seed %d)",
-    (level, seed) => {
+  test.each([3, 11, 13])(
+    "of a store without an ID never gets another client's reply from a new store (seed %d)",
+    (seed) => {
       const { cluster, install, run } = start(2, seed);
       const old = cluster.client();
       run(old, put("first"));
-      install(level);
+      install(3);
       const young = cluster.client();
       for (const key of ["a", "b"]) run(young, put(key));
       const isStored = (key) => cluster.leaders()[0].replica.machine.store.keys.has(key);
       const { kind } = run(old, put("second"));
       expect(kind === "committed" ? isStored("second") : kind === "unknown").toBe(true);
       expect([run(old, put("third")).kind, isStored("third")]).toEqual(["committed", true]);
-    },
-  );
-
-  test.each([3, 11, 13])(
-    "that knows only the leader's address never gets another client's reply from a new store (seed %d)",
-    (seed) => {
-      const { cluster, install, run } = start(2, seed);
-      const { id } = cluster.leaders()[0];
-      const old = new SimClient({
-        ...{ clock: cluster.clock, network: cluster.network, random: cluster.random },
-        ...{ cluster: 0, keys: wellKnownKeys, datagramBytesMax: 1200, storeLimits },
-        address: { ...cluster.addressOf(id), port: 60_000 },
-        nodes: [{ id, address: cluster.addressOf(id) }],
-      });
-      run(old, put("first"));
-      cluster.clock.advance(100);
-      install(2);
-      const young = cluster.client();
-      for (const key of ["a", "b"]) run(young, put(key));
-      const { kind } = run(old, put("second"));
-      const isStored = cluster.leaders()[0].replica.machine.store.keys.has("second");
-      expect(kind).toBe(isStored ? "committed" : "unknown");
     },
   );
 

@@ -13,7 +13,7 @@ test.each([
   [{ kind: "lease-unknown", lease: 7 }, "lease-unknown", "no-such-lease", "lease 7 does not exist"],
   [{ kind: "lease-exists", lease: 7 }, "lease-exists", "lease-exists", "lease 7 already exists"],
   [{ kind: "lease-limit", of: "leases" }, "lease-limit", "lease-limit", "100000 leases"],
-  [{ kind: "lease-limit", of: "keys" }, "lease-limit", "lease-limit", "10000 keys"],
+  [{ kind: "lease-limit", of: "keys" }, "lease-limit", "lease-limit", "a cache entry"],
   [
     { kind: "revision-unavailable", revision: 3 },
     "revision-unavailable",

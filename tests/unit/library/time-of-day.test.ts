@@ -4,7 +4,6 @@
  */
 
 import { describe, expect, test } from "bun:test";
-import { featureLevel } from "../../../src/base/ids.ts";
 import { statusOf } from "../../../src/client/status/cluster-activity.ts";
 import { explainClockJump, latestClockJump } from "../../../src/client/status/cluster-clocks.ts";
 import { diagnoseCluster } from "../../../src/diagnostics/diagnosis.ts";
@@ -268,15 +267,6 @@ test.each([
   expect(await boat.count({ prefix: "" })).toBe(3);
   await cluster.advance("6s");
   expect(await boat.count({ prefix: "" })).toBe(0);
-});
-
-test("`now` fails with level-too-low until the feature level is raised", async () => {
-  const prepare = (server: SimServer): void => {
-    if (server.id === 3) server.changeRelease(featureLevel(2));
-  };
-  await bench.restart({ nodes: 3, prepare });
-  bench.cluster.kill(3);
-  expect((await errorOf(bench.boat.now())).code).toBe("level-too-low");
 });
 
 test("entries, versions and changes report `changedAt`, even after a restart", async () => {

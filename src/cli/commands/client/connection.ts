@@ -17,7 +17,7 @@ import type { Messages } from "../../output/output.ts";
 import type { SignalName } from "../../signals.ts";
 
 /** The part of `Client` that the commands use. */
-export type ClusterClient = Pick<Client, "now" | "submit" | "levelMax" | "timeOutAll" | "close"> &
+export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close"> &
   Partial<Pick<Client, "store" | "onOtherStore">>;
 
 export type CommandConnection = {

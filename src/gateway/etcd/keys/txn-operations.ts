@@ -4,7 +4,6 @@
  */
 import { assert } from "../../../base/assert.ts";
 import {
-  firstLevelLimits,
   listAllKeys,
   noLease,
   type PutOperation,
@@ -49,12 +48,14 @@ const toNested = ({ compare, success, failure }: TxnRequest, past: PastRanges): 
   failure: failure.flatMap((operation) => toOperations(operation, past)),
 });
 
+const repeatedKeyBytesMax = 1024;
+
 /**
  * Returns whether the keys must be read after the transaction, because they are long. A list
  * operation inside it would contain the keys a second time, and the request could become too large.
  */
 export const isReadLater = ({ key, rangeEnd }: Keys): boolean =>
-  key.length + rangeEnd.length > firstLevelLimits.keyBytesMax;
+  key.length + rangeEnd.length > repeatedKeyBytesMax;
 
 export const keyOfPut = ({ key }: PutRequest): Keys => ({ key, rangeEnd: "" });
 

@@ -116,7 +116,7 @@ async function discard(
 ): Promise<void> {
   const entry = await root.get(keys.failed + id, limits);
   const currentKey = entry && failureKey(keys, failedJob(keys, entry).record);
-  // A client at feature level 2 leaves the index key behind when it retries or discards a job.
+  // A client at feature level 2 left the index key behind when it retried or discarded a job.
   // Unless we delete that key, it is chosen again every time.
   if (indexKey !== null && indexKey !== currentKey)
     await root.txn({ do: [{ delete: indexKey }] }, limits);

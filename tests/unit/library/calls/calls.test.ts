@@ -33,7 +33,6 @@ function play(embedded?) {
   const client = {
     clock,
     now: 1000,
-    levelMax: 4,
     report: () => nodes,
     timeOutAll: mock(),
     close: mock(),
