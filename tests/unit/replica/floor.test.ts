@@ -176,6 +176,7 @@ test.each([4, 9])("a cluster of level %d can be rolled back until it is upgraded
 test("an uncommitted end of the log is applied at its old level, also by a member that returns late", () => {
   const cluster = new OldCluster(2);
   const { network } = cluster.simulated;
+  expect(cluster.call(put("finds the leader"))).toBe("written");
   cluster.server(3).kill();
   const dropsAnswers: DropRule = (_, kind) => kind === "append-response";
   network.rules.add(dropsAnswers);
