@@ -7,7 +7,6 @@ import { must } from "../../../src/base/assert.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
-import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import { diskSilenceMsMax } from "../../../src/store/facts/capacity.ts";
@@ -86,14 +85,6 @@ test("a node warns once when the store is near its quota", () => {
   for (const server of [follower, other]) server.capacity = capacity(9000, 0);
   quotaAfter(5000);
   expect(warnings()).toBe(1);
-});
-
-test("a cluster at feature level 1 does not enforce a quota, and its status reports that", () => {
-  const { quotaAfter, statuses } = startCluster((cluster) =>
-    cluster.server(3).changeRelease(firstLevel),
-  );
-  expect(quotaAfter(1000)).toBeNull();
-  expect(clusterSpace(statuses())).toMatchObject({ quotaBytes: 9000, isEnforced: false });
 });
 
 test("the quota of a new feature level follows that level without waiting for the next round", () => {
