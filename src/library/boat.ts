@@ -199,7 +199,7 @@ export class Boat {
     // Request each node's status now, because the reply lists all cluster members. If the
     // configured nodes fail later, the client can switch to the other members.
     for (const { address } of target.nodes)
-      void client.submitToNode({ address, deadline, query: { kind: "status" } });
+      void client.submitToNode({ address, deadline, query: { kind: "status", isShort: true } });
     return new Boat(calls);
   }
 

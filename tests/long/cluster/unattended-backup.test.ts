@@ -45,7 +45,7 @@ beforeAll(async () => {
   await buildExecutable();
   folder = await createApplication(await packLibrary(), { "app.cjs": application });
   current = { executable, library: join(folder, "node_modules/rusty-boat") };
-  released = lacksRelease("b07268c6") ? current : await buildRelease("b07268c6");
+  released = lacksRelease(lastRelease) ? current : await buildRelease(lastRelease);
 });
 
 afterEach(async () => {

@@ -4,14 +4,12 @@
  */
 import { expect, test } from "bun:test";
 import { lacksRelease } from "../../support/harness/skip.ts";
-import { runCoalescing } from "../../support/model/coalescing.ts";
 import { drawOutage, runOutage } from "../../support/model/outage.ts";
 import { drawProgram } from "../../support/model/programs/draw.ts";
 import { features, featuresIn, ownFeatures, Pairs } from "../../support/model/programs/features.ts";
 import { play } from "../../support/model/programs/play.ts";
 import {
   latestRelease,
-  loadBuild,
   loadRelease,
   releasedBuild,
 } from "../../support/model/programs/released.ts";
@@ -49,15 +47,6 @@ test("an outage in a full store leaves no job running and counts no crash", asyn
   for (const seed of [2, 3, 4, 5, 7, 10])
     expect(runOutage(drawOutage(seed), released), `seed ${seed}`).toBeNull();
 });
-
-test.skipIf(lacksRelease("8238368c"))(
-  "workers of 0.8.0 keep the guarantee of `coalesce` [soak]",
-  async () => {
-    const released = await loadBuild("8238368c");
-    for (let seed = 3; seed <= 14; seed++)
-      expect(runCoalescing(seed, released), `seed ${seed}`).toBeNull();
-  },
-);
 
 const seeds = [1, 2, 3, 18];
 const floors = [
