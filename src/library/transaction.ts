@@ -23,7 +23,6 @@ import {
   type InvalidOperationReason,
   invalidOperationReasons,
   payloadBytes,
-  validateOperation,
 } from "../operations/validation.ts";
 import {
   type Argument,
@@ -315,16 +314,14 @@ export function encodeTransaction(
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");
   checkCondition(transaction, { call, name: "if" }, "pass an array of conditions");
   const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
-  const size: TxnSize = { conditions: 0, steps: 0, bytes: 0 };
-  const operation: Operation = {
+  // The "and" that joins the conditions counts as one of them.
+  const size: TxnSize = { conditions: 1, steps: 0, bytes: 0 };
+  return {
     kind: "txn",
     compare: { kind: "and", operands: encodeEach(conditions, "if", toCompare, size) },
     success: encodeEach(steps, "do", toOperation, size),
     failure: encodeEach(otherwise, "else", toOperation, size),
   };
-  const problem = validateOperation(operation);
-  if (problem !== null) throw invalidError(problem);
-  return operation;
 }
 
 const tracedValue = Symbol("traced value");
@@ -379,7 +376,9 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
       throw fieldError({ call, name: path }, `an object, not ${describeValue(part)}`);
     const encoded = encode(part, path);
     size.bytes += payloadBytes(encoded.kind === "not" ? encoded.operand : encoded, storeLimits);
-    if (size.bytes > requestBytesMax) throw invalidError("transaction-too-large");
+    if (encoded.kind === "not") size.conditions += 1;
+    if (size.bytes > requestBytesMax || size.conditions > compareNodesMax)
+      throw invalidError("transaction-too-large");
     all[at] = isAbsolute(part) ? markAbsolute(encoded) : encoded;
   }
   return all;

@@ -68,7 +68,7 @@ import { leaseTagMax } from "./lease-tags.ts";
 import { expiryTtlsMax } from "./limits.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
 import { hasThirdLevelField, type TimedStep } from "./queues/timed-steps.ts";
-import { assertValid, validateOperation } from "./validation.ts";
+import { validateOperation } from "./validation.ts";
 
 const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;
 
@@ -146,7 +146,7 @@ const compare: Schema<Compare> = union({
 
 const by = integer(-incrementMax, incrementMax);
 const txnOperations: Schema<readonly TxnOperation[]> = array(
-  recursive(() => operationSchema).convert<TxnOperation>(
+  recursive(() => uncheckedOperation).convert<TxnOperation>(
     (operation) => operation,
     (decoded) => (isTxnOperation(decoded) ? decoded : undefined),
   ),
@@ -237,10 +237,10 @@ const operationFields = {
 export const operationKinds: readonly string[] = Object.keys(operationFields);
 
 /**
- * The encoding of operations. Decoding accepts only operations that are within the limits
- * (`validateOperation`).
+ * The encoding of operations, without the checks of `validateOperation`. The steps of a transaction
+ * use it, because validating the transaction covers them.
  */
-export const operationSchema: Schema<Operation> = union({
+const uncheckedOperation: Schema<Operation> = union({
   ...operationFields,
   "incr-with-ttl": [18, { key, by, ttlMs }],
   "incr-until": [77, { key, by, expiresAt: uint }],
@@ -307,16 +307,18 @@ export const operationSchema: Schema<Operation> = union({
       // The level 3 encoding is accepted only if the step uses a level 3 field. Without this check,
       // a command that requires only feature level 2 could enter the log in a form that level 2
       // releases cannot decode.
-      return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
+      return hasThirdLevelField(step) ? step : undefined;
     }
-    const operation: Operation =
-      decoded.kind === "incr-with-ttl" || decoded.kind === "incr-until"
-        ? { ...decoded, kind: "incr" }
-        : decoded.kind === "reversed-list"
-          ? { ...decoded, kind: "list", isReversed: true }
-          : decoded;
-    return validateOperation(operation) === null ? operation : undefined;
+    if (decoded.kind === "incr-with-ttl" || decoded.kind === "incr-until")
+      return { ...decoded, kind: "incr" };
+    if (decoded.kind === "reversed-list") return { ...decoded, kind: "list", isReversed: true };
+    return decoded;
   },
+);
+
+/** The encoding of operations. Decoding accepts only operations that are within the limits. */
+export const operationSchema: Schema<Operation> = uncheckedOperation.where(
+  (operation) => validateOperation(operation) === null,
 );
 
 function withoutNulls(fields: Record<string, unknown>, kind: TimedStep["kind"]): TimedStep {
@@ -544,13 +546,12 @@ export const replySchema: Schema<Reply> = union({
   ],
 });
 
-/** Encodes a command for the log. Asserts that its operation is valid (`validateOperation`). */
+/** Encodes a command for the log. Its operation must be valid (`validateOperation`). */
 export function encodeCommand(toEncode: StoreCommand): Uint8Array {
   if ("author" in toEncode && toEncode.author !== undefined) {
     const { author, ...sent } = toEncode;
     return withAuthor(encodeAuthor(author), encodeCommand(sent));
   }
-  if (toEncode.kind === "request") assertValid(toEncode.operation);
   if (isPlainPut(toEncode)) {
     packer.begin();
     writePut(toEncode);

@@ -100,9 +100,14 @@ export const levelTable: LevelTable = {
 
 /**
  * Returns the feature level that a command requires, taking into account its kind, its author and
- * its operation.
+ * its operation. The result is at least `levelMin`. A caller that passes the store's level saves
+ * checking the operation against the limits of the levels below.
  */
-export function levelOfCommand(command: StoreCommand, table = levelTable): FeatureLevel {
+export function levelOfCommand(
+  command: StoreCommand,
+  table = levelTable,
+  levelMin = 1,
+): FeatureLevel {
   return featureLevel(
     Math.max(
       table.commands[command.kind],
@@ -111,7 +116,7 @@ export function levelOfCommand(command: StoreCommand, table = levelTable): Featu
         ? 3
         : 1,
       command.kind === "quota" && command.quota.surchargeBytes !== undefined ? 6 : 1,
-      command.kind === "request" ? levelIn(table, command.operation) : 1,
+      command.kind === "request" ? levelIn(table, command.operation, levelMin) : levelMin,
     ),
   );
 }
@@ -125,13 +130,14 @@ export const levelOfOperation = (operation: Operation): FeatureLevel =>
 
 /**
  * Implements `levelOfOperation` for a given table. The operation's size is not checked against the
- * highest level's limits, because that level accepts everything that can be decoded.
+ * highest level's limits, because they accept everything that can be decoded.
  */
-function levelIn(table: LevelTable, operation: Operation): number {
-  let level = levelOfParts(table, operation);
-  while (level < table.limits.length && validateOperation(operation, table.limits[level - 1]))
-    level += 1;
-  return level;
+function levelIn(table: LevelTable, operation: Operation, levelMin = 1): number {
+  const highest = table.limits.at(-1);
+  for (let level = Math.max(levelMin, levelOfParts(table, operation)); ; level++) {
+    const limits = table.limits[level - 1] ?? highest;
+    if (limits === highest || validateOperation(operation, limits) === null) return level;
+  }
 }
 
 function levelOfParts(table: LevelTable, operation: Operation): number {

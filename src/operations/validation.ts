@@ -1,9 +1,9 @@
 /**
- * Checks operations against the store's limits. The checks run before an operation is encoded and
- * again after it is decoded.
+ * Checks operations against the store's limits. The checks run once in the client, when a call is
+ * sent (`ClientCore.send`), and once on the node, when it is decoded (`operationSchema`).
  */
 
-import { assert, unreachable } from "../base/assert.ts";
+import { unreachable } from "../base/assert.ts";
 import { formatDuration } from "../base/duration.ts";
 import { isUint48 } from "../base/ids.ts";
 import { keyNameRule } from "../protocol/named-keys.ts";
@@ -75,10 +75,6 @@ export const invalidOperationReasons = {
 } as const;
 
 export type InvalidOperationReason = keyof typeof invalidOperationReasons;
-
-export function assertValid(toEncode: Operation): void {
-  assert(validateOperation(toEncode) === null, "an operation is validated before it is encoded");
-}
 
 export function validateOperation(
   operation: Operation,

@@ -207,7 +207,14 @@ for (const [description, operation, problem] of table) {
       operation,
     } as const;
     if (problem !== null) {
-      expect(() => encodeCommand(command)).toThrow("validated before");
+      const nested = (step: Operation): Operation => ({
+        kind: "txn",
+        compare: { kind: "and", operands: [] },
+        success: [],
+        failure: [step as TxnOperation],
+      });
+      for (const sent of [operation, nested(operation), nested(nested(operation))])
+        expect(decodeCommand(encodeCommand({ ...command, operation: sent }))).toBeNull();
       return;
     }
     const encoded = encodeCommand(command);
