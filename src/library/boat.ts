@@ -227,6 +227,11 @@ export class Boat {
     return writes.put(this.#requests, { key, value }, options);
   }
 
+  /** @internal Replaces the value and expiry of a key. Returns false if the key does not exist. */
+  putIfPresent(key: string, value: Value, options: ExpireOptions): Promise<boolean> {
+    return writes.putIfPresent(this.#requests, { key, value }, options);
+  }
+
   /**
    * Deletes one key or all keys in a range, and returns the number of keys deleted. To delete every
    * key, pass `{ prefix: "" }`. A range bound that is `undefined` is rejected. Throws a

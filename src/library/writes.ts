@@ -10,6 +10,7 @@ import {
   type Operation,
   type PutCondition,
   putOperation,
+  type UpdateOperation,
 } from "../operations/command.ts";
 import {
   checkArgument,
@@ -210,10 +211,36 @@ export async function expire(
   checkOptions(options, ["ttlMs", "expiresAt", ...callOptions], call);
   const expiry = encodeExpiry(options, call);
   checkArgument(expiry !== null, "`ttlMs` or `expiresAt` is required", call);
+  const change = { key: checkedKey(key, { call, name: "key" }), value: null, expiry };
+  return await update(calls, change, options);
+}
+
+/** @internal */
+export async function putIfPresent(
+  calls: Requests,
+  { key, value }: { readonly key: string; readonly value: Value },
+  options: ExpireOptions,
+): Promise<boolean> {
+  const call = "put";
+  checkOptions(options, ["ttlMs", "expiresAt", ...callOptions], call);
+  const change = {
+    key: checkedKey(key, { call, name: "key" }),
+    value: encodeValue(value, { call, name: "value" }),
+    expiry: encodeExpiry(options, call),
+  };
+  return await update(calls, change, options);
+}
+
+/** Changes a key if it exists, and returns whether it does. A null `value` keeps the value. */
+async function update(
+  calls: Requests,
+  { key, value, expiry }: Pick<UpdateOperation, "key" | "value" | "expiry">,
+  options: CallOptions,
+): Promise<boolean> {
   const operation: Operation = {
     kind: "update",
-    key: checkedKey(key, { call, name: "key" }),
-    value: null,
+    key,
+    value,
     condition: { kind: "always" },
     expiry,
   };
