@@ -2,6 +2,7 @@
 
 import { describeValue } from "../base/describe-value.ts";
 import type { Millis } from "../base/ids.ts";
+import type { Random } from "../base/random.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import {
   formatLockName,
@@ -67,6 +68,8 @@ const namedLocksMax = 20;
 /** @internal */
 export class Holdings {
   readonly #calls: Calls;
+  /** Shared by all locks, because a new generator fetches a whole pool of random bytes. */
+  readonly #random: Random;
   readonly #services: LockServices;
   /** Every lock that is currently held or being waited for. */
   readonly #locks = new Set<Lock>();
@@ -82,6 +85,7 @@ export class Holdings {
 
   constructor(calls: Calls) {
     this.#calls = calls;
+    this.#random = calls.machine.random();
     const { client, connection } = calls;
     this.#nested = new NestedLocks(client.clock);
     this.#services = lockServicesOf({
@@ -235,6 +239,7 @@ export class Holdings {
         client: this.#calls.client,
         services: this.#services,
         machine: this.#calls.machine,
+        random: this.#random,
         name,
         limit,
         value,
