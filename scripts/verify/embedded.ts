@@ -15,7 +15,7 @@ import {
 import { integer, parseCommandLine, pattern } from "../shared/command-line.ts";
 import { Program, report, until } from "../shared/processes.ts";
 import { buildExecutable, executable, say } from "../shared/programs.ts";
-import { buildRelease, hasRelease } from "../shared/releases.ts";
+import { buildRelease, hasRelease, lastRelease } from "../shared/releases.ts";
 
 const { flags } = parseCommandLine({
   name: "verify embedded",
@@ -227,15 +227,15 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
     assert.equal(await run("first.mjs").output(), "start number 2\n");
   },
 
-  async "an earlier release never shares a folder"({ hold, command }) {
-    if (!hasRelease("f6f3598a")) return say("  skipped: this clone has no history");
-    const old = (await buildRelease("f6f3598a")).executable;
+  async "the last release never shares a folder"({ hold, command }) {
+    if (!hasRelease(lastRelease)) return say("  skipped: this clone has no history");
+    const old = (await buildRelease(lastRelease)).executable;
     const line = (data: string, port = 1): string =>
       `node --id 1 --data ${data} --listen ${address(port)} --peers 1=${address(1)} --secret-file secret`;
     await hold({ data: "state" }).printed(/^opened/m);
     assert.equal(await command(line("state"), old).exit(), 7);
     const released = await command(line("old"), old).printed(/is leader/);
-    await hold({ data: "old" }).printed(/^refused level-too-low/m);
+    await hold({ data: "old" }).printed(/^refused folder-locked/m);
     await command(line("old", 2)).printed(/already running/);
     await released.exit("SIGKILL");
     const current = await command(line("old")).printed(/is leader/);

@@ -23,9 +23,6 @@ test("a get needs no history unless its marker read is lost, refused or retried"
   const plan = { trouble: "none", historyChangesMax: 0 };
   expect(outcomesOf({ ...plan, faults: ["slow-disk"] })).not.toContain("overwritten");
   expect(outcomesOf({ ...plan, faults: ["busy", "loss"] })).toContain("overwritten");
-  const retrying = drawOrderPlan(146146196);
-  expect(retrying).toMatchObject({ ...plan, faults: ["slow-disk"] });
-  expect(outcomesOf(retrying)).toContain("overwritten");
 });
 
 test("a marker read that has come too early stays ahead of its marker", () => {

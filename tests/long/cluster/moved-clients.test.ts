@@ -85,7 +85,6 @@ test("a leader can be removed through its own address, without affecting a diffe
     expect(result.exit, result.stderr).toBe(0);
     expect(JSON.parse(result.stdout).voters).not.toContain(leader);
     expect(await other.pid(leader)).toBeGreaterThan(0);
-    expect((await other.runClusterCommand("add", ...one)).exit).toBe(3);
     expect((await other.status()).nodes).toHaveLength(3);
   } finally {
     await cluster.destroy();

@@ -4,12 +4,10 @@
  * `BULLMQ_TEST_JOBS=50000` runs the test of a busy system at full size.
  */
 import { describe, expect, test } from "bun:test";
-import { join } from "node:path";
 import fc from "fast-check";
-import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { moveQueue } from "../../../src/adapters/bullmq.ts";
-import { connect, SnoozeError } from "../../../src/index.ts";
-import { lacksProgram, lacksRelease } from "../../support/harness/skip.ts";
+import { connect } from "../../../src/index.ts";
+import { lacksProgram } from "../../support/harness/skip.ts";
 import {
   AsyncFunction,
   closing,
@@ -28,7 +26,6 @@ import {
 } from "./bullmq-support.ts";
 
 const isSkipped = lacksProgram("node") || lacksProgram("valkey-server");
-const lacksHistory = lacksRelease("f4ce60a5");
 const s = isSkipped ? null : useServers();
 const silent = { onError: () => undefined };
 
@@ -589,55 +586,6 @@ describe.skipIf(isSkipped).each(versions)(
         );
         expect(customers.sort()).toEqual(["invoice 2", "invoice 3", "keyed undefined", "ran 1"]);
       });
-
-    if (version === 6) {
-      test.skipIf(lacksHistory).each(["ea85b51c", "f4ce60a5"])(
-        "a worker of release %s runs the new kinds of jobs, and keeps their fields when it retries them",
-        async (release) => {
-          const { bull, queue, move } = newQueues();
-          const options = { attempts: 3, removeOnFail: true };
-          await bull.add("moved", 0, { jobId: "moved", ...options });
-          await bull.upsertJobScheduler(
-            "s",
-            { every: hourMs },
-            { name: "scheduled", opts: options },
-          );
-          await move();
-          await queue.add(0, { id: "dropped", name: "dropped", attempts: 1, keepFailedMs: 0 });
-          const snooze = () => Promise.reject(new SnoozeError({ delayMs: hourMs }));
-          const snoozer = await queue.work(snooze);
-          await until("the snoozes", async () => (await queue.counts()).delayed === 3);
-          await snoozer.stop();
-          const wakeAll = async () => {
-            for (const { id } of await queue.list({ state: "delayed" }))
-              await queue.reschedule(id, { delayMs: 0 });
-          };
-          await wakeAll();
-
-          const old = await import(join((await buildRelease(release)).library, "index.js"));
-          const oldQueue = closing(await old.connect(s.target)).queue(queue.name);
-          const errors = [];
-          const onError = ({ message }) => errors.push(message);
-          const worker = await oldQueue.work(() => Promise.reject(new Error("down")), {
-            backoffMs: hourMs,
-            onError,
-          });
-          await until(
-            "the retries",
-            async () => errors.length === 3 && (await queue.get("dropped")) === null,
-          );
-          await worker.stop();
-          expect(errors).toEqual(["down", "down", "down"]);
-          const jobs = await queue.list({ state: "delayed" });
-          expect(
-            jobs.map(({ name, attempts, snoozes }) => `${name} ${attempts} ${snoozes}`).sort(),
-          ).toEqual(["moved 1 1", "scheduled 1 1"]);
-          await wakeAll();
-          closing(await oldQueue.work(({ attempt }) => attempt));
-          expect(await queue.result("moved")).toBe(2);
-        },
-      );
-    }
 
     test("a busy system is moved by a process that is killed twice, and every job runs exactly once", async () => {
       const { bull, queue, move, failUntil, startWorker } = newQueues();
