@@ -60,6 +60,7 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         me: { cluster: 5, node: 1, incarnation: 7 },
         keys,
         random: thisMachine.random(),
+        streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false },
         transmit: (datagrams) => sent.push(...datagrams.map((one) => bytes(one.bytes))),
       });
       return {
