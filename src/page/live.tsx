@@ -2,7 +2,9 @@
 import { signal } from "@preact/signals";
 import { render } from "preact";
 import { errorMessage } from "../base/error.ts";
+import { ignoreRepeatedClicks } from "./components/repeated-clicks.ts";
 import { Console } from "./console/console.tsx";
+import { drafts } from "./console/editor.tsx";
 import { keepFocus } from "./console/focus.ts";
 import { type Route, readAddress } from "./console/route.ts";
 import { upperFirst } from "./format.ts";
@@ -53,8 +55,14 @@ function onUpdate(): void {
   }, waitMs);
 }
 
-function onEnded(reason: string): void {
+/** Removes the user's key and unsaved edits, so that the next user of this tab finds neither. */
+function forgetUser(): void {
   sessionStorage.removeItem(keyName);
+  drafts.clear();
+}
+
+function onEnded(reason: string): void {
+  forgetUser();
   refusal.value = reason;
   access.value = "needs-key";
 }
@@ -75,7 +83,7 @@ async function open(key: string): Promise<void> {
 }
 
 function signOut(): void {
-  sessionStorage.removeItem(keyName);
+  forgetUser();
   location.reload();
 }
 
@@ -83,7 +91,10 @@ function KeyForm() {
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
-    open(`${form.get("key")}`.trim().split(/\s/)[0]!);
+    const text = `${form.get("key")}`.trim();
+    const fragment = /#(\S*)/.exec(text)?.[1];
+    // The user may paste the whole link instead of the key in it.
+    open(new URLSearchParams(fragment).get("key") ?? text.split(/\s/)[0]!);
   };
   return (
     <form class="key-form" onSubmit={submit}>
@@ -137,10 +148,12 @@ const key = openAddress() ?? sessionStorage.getItem(keyName) ?? "";
 addEventListener("popstate", () => {
   const other = openAddress();
   if (other === null) return;
+  forgetUser();
   sessionStorage.setItem(keyName, other);
   location.reload();
 });
 render(<Page />, document.getElementById("page")!);
 keepFocus(document.getElementById("page")!);
+ignoreRepeatedClicks();
 open(key);
 startFrames();

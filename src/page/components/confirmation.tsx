@@ -1,50 +1,81 @@
 /**
- * Confirmation dialog for actions that would lose the quorum or delete data. Both Enter and Escape
- * cancel the action.
+ * Dialog that asks before an action that would lose the quorum or delete data, or that can be done
+ * in several ways. Both Enter and Escape cancel the action.
  */
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 
-export type Question = {
+type Prompt = {
   readonly title: ComponentChildren;
   /** Explanation of the action's consequences. */
   readonly text: ComponentChildren;
-  /** Label of the confirm button. */
-  readonly action: string;
   /** Label of the button that closes the dialog without acting. Defaults to "Cancel". */
   readonly dismissal?: string;
 };
 
-const open = signal<(Question & { readonly answer: (isConfirmed: boolean) => void }) | null>(null);
+export type Question = Prompt & {
+  /** Label of the confirm button. */
+  readonly action: string;
+};
 
-export const askForConfirmation = (question: Question): Promise<boolean> =>
-  new Promise((answer) => {
-    open.value?.answer(false);
-    open.value = { ...question, answer };
+export type Choice = { readonly label: string };
+
+type OpenPrompt = Prompt & {
+  readonly choices: readonly Choice[];
+  readonly answer: (chosen: Choice | null) => void;
+};
+
+const open = signal<OpenPrompt | null>(null);
+
+function settle(chosen: Choice | null): void {
+  open.value?.answer(chosen);
+  open.value = null;
+}
+
+/** Resolves with the user's choice, or with null if the user cancels. */
+export const askToChoose = <Chosen extends Choice>(
+  prompt: Prompt,
+  choices: readonly Chosen[],
+): Promise<Chosen | null> =>
+  new Promise((resolve) => {
+    settle(null);
+    open.value = { ...prompt, choices, answer: (chosen) => resolve(chosen as Chosen | null) };
   });
+
+export const askForConfirmation = async (question: Question): Promise<boolean> =>
+  (await askToChoose(question, [{ label: question.action }])) !== null;
 
 export function Confirmation() {
   const dialog = useRef<HTMLDialogElement>(null);
-  const question = open.value;
-  useLayoutEffect(() => dialog.current?.showModal(), [question]);
-  if (question === null) return null;
-  const close = (isConfirmed: boolean): void => {
+  const prompt = open.value;
+  useLayoutEffect(() => dialog.current?.showModal(), [prompt]);
+  // The next user must not find this user's question.
+  useEffect(() => () => settle(null), []);
+  if (prompt === null) return null;
+  const close = (chosen: Choice | null): void => {
     dialog.current?.close();
-    open.value = null;
-    question.answer(isConfirmed);
+    settle(chosen);
   };
+  const { title, text, dismissal = "Cancel", choices } = prompt;
   return (
-    <dialog ref={dialog} aria-labelledby="question-title" onCancel={() => close(false)}>
-      <h2 id="question-title">{question.title}</h2>
-      <p>{question.text}</p>
+    <dialog ref={dialog} aria-labelledby="question-title" onCancel={() => close(null)}>
+      <h2 id="question-title">{title}</h2>
+      <p>{text}</p>
       <div class="actions">
-        <button type="button" onClick={() => close(false)}>
-          {question.dismissal ?? "Cancel"}
+        <button type="button" onClick={() => close(null)}>
+          {dismissal}
         </button>
-        <button type="button" class="danger" onClick={() => close(true)}>
-          {question.action}
-        </button>
+        {choices.map((choice) => (
+          <button
+            key={choice.label}
+            type="button"
+            class={choices.length === 1 ? "danger" : undefined}
+            onClick={() => close(choice)}
+          >
+            {choice.label}
+          </button>
+        ))}
       </div>
     </dialog>
   );

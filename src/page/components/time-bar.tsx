@@ -116,6 +116,7 @@ function Playback() {
     <div class="playback">
       <button
         type="button"
+        data-repeats
         aria-label="Previous event"
         title="Previous event"
         onClick={() => step(-1)}
@@ -125,7 +126,13 @@ function Playback() {
       <button type="button" class="run" onClick={toggle}>
         {isRunning.value ? "Pause" : "Run"}
       </button>
-      <button type="button" aria-label="Next event" title="Next event" onClick={() => step(1)}>
+      <button
+        type="button"
+        data-repeats
+        aria-label="Next event"
+        title="Next event"
+        onClick={() => step(1)}
+      >
         ›
       </button>
       <select

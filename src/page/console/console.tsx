@@ -41,6 +41,7 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
   useEffect(() => {
     document.title = `${titles[view]} · rusty-boat`;
   }, [view]);
+  useEffect(() => () => lastRoutes.clear(), []);
   return (
     <>
       <header class="masthead">

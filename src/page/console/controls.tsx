@@ -61,6 +61,7 @@ export function Pager<Position>(props: {
     <span class="actions">
       <button
         type="button"
+        data-repeats
         disabled={from === first}
         onClick={() => onChange({ from: earlier.at(-1) ?? first, earlier: earlier.slice(0, -1) })}
       >
@@ -68,6 +69,7 @@ export function Pager<Position>(props: {
       </button>
       <button
         type="button"
+        data-repeats
         disabled={next === null}
         onClick={() => next !== null && onChange({ from: next, earlier: [...earlier, from] })}
       >
@@ -113,6 +115,8 @@ export function Message() {
   const close = (): void => {
     message.value = null;
   };
+  // The next user must not find this user's message.
+  useEffect(() => close, []);
   return (
     <div class="message" role="status">
       {value === null ? null : (

@@ -16,7 +16,6 @@ import {
   remedyOf,
   type TopUser,
 } from "../../machine/shared-limits.ts";
-import { rightsOf } from "../../operations/rights.ts";
 import { remainderOf } from "../../operations/sizes/sizes-read.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
 import { formatNumber, upperFirst } from "../format.ts";
@@ -92,7 +91,7 @@ const measure = (read: Read, prefix: string): Promise<PrefixSizes> =>
   readPrefixSizes(async (operation) => expectReply(await read(operation), "sizes-listed"), {
     prefix,
     count: shownMax,
-    readable: rightsOf(liveCluster().self.grants).read,
+    readable: liveCluster().rights.read,
   });
 
 export function Sizes() {

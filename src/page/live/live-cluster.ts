@@ -28,10 +28,12 @@ import { errorOf, fetchWithKey } from "./store-connection.ts";
 
 type Listeners = {
   readonly onUpdate: () => void;
-  /** Called when the named key that the user signed in with is revoked or expires. */
+  /** Called when the key that the user signed in with is no longer accepted. */
   readonly onEnded: (reason: string) => void;
 };
 
+const noLongerAccepted =
+  "the cluster no longer accepts your key; if it has been restarted, open the new link that it printed";
 const reconnectMs = 1000;
 /**
  * Polling interval and response timeout for querying the nodes directly. The UI polls the nodes
@@ -81,11 +83,12 @@ export class LiveCluster implements ClusterSource {
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
   constructor(session: Session, { onUpdate, onEnded }: Listeners) {
-    const { key, self, requests, nodes, controlsProcesses, linkKey, dataFolder } = session;
+    const { key, self, requests, nodes, controlsProcesses, linkKey, dataFolder, hasCaches } =
+      session;
     const isOperator = self.role === "operator";
     this.requests = requests;
     this.self = self;
-    this.rights = rightsOf(self.grants);
+    this.rights = rightsOf(self.grants, { hasCaches });
     this.#key = key;
     this.#linkKey = linkKey;
     this.clusterFlags = dataFolder === undefined ? remoteFlags : [dataFlag(dataFolder)];
@@ -95,7 +98,7 @@ export class LiveCluster implements ClusterSource {
       processes: isOperator && controlsProcesses,
     };
     this.#onUpdate = onUpdate;
-    if (nodes === null) this.#readFeed();
+    if (nodes === null) this.#readFeed(onEnded);
     else this.#observe(nodes, onEnded);
   }
 
@@ -158,10 +161,11 @@ export class LiveCluster implements ClusterSource {
     }
   }
 
-  async #readFeed(): Promise<void> {
+  async #readFeed(onEnded: Listeners["onEnded"]): Promise<void> {
     for (;;) {
       try {
         const response = await fetchWithKey("feed", { key: this.#key });
+        if (response.status === 401) return onEnded(noLongerAccepted);
         if (!response.ok || response.body === null) throw new Error(await errorOf(response));
         // The server's feed begins by replaying the nodes' entire retained history, so start a new
         // recording to avoid duplicates.

@@ -12,14 +12,17 @@ import type { ClientTarget } from "../../connection/client.ts";
 import { readSelf, type Self } from "../../connection/named-keys.ts";
 import type { PageSession } from "../../gateway/access.ts";
 import type { Requests } from "../../library/calls.ts";
-import { BoatError } from "../../library/errors.ts";
-import { prefixGrants } from "../../operations/rights.ts";
+import { BoatError, hasCode } from "../../library/errors.ts";
+import { listAllKeys } from "../../operations/command.ts";
+import { covers, prefixGrants, rightsOf } from "../../operations/rights.ts";
 import { parseSecret } from "../../platform/secret-text.ts";
 import { connectToNodes, errorOf, fetchWithKey, throughGateway } from "./store-connection.ts";
 
 export type Session = Omit<PageSession, "role"> & {
   readonly key: string;
   readonly self: Omit<Self, "kind">;
+  /** Whether the key's prefixes also cover the caches and channels with such names. */
+  readonly hasCaches: boolean;
   readonly requests: Requests;
   /**
    * The nodes that the UI polls directly for their activity. Null unless the user signed in with a
@@ -44,6 +47,20 @@ export async function openSession(key: string): Promise<Session> {
 export const askSelf = (requests: Requests): Promise<Self> =>
   readSelf(async (operation) => (await requests.read(operation, { timeoutMs: selfMs })).reply);
 
+/** Asks a node, because the answer depends on the cluster's feature level. */
+async function coversCaches(requests: Requests, { grants }: Self): Promise<boolean> {
+  const withoutCaches = rightsOf(grants).read;
+  const added = rightsOf(grants, { hasCaches: true }).read.find(
+    (one) => !covers(withoutCaches, one),
+  );
+  if (added === undefined) return true;
+  const probe = { ...listAllKeys, from: added.from, to: added.to, limit: 1 };
+  return await requests.read(probe, { timeoutMs: selfMs }).then(
+    () => true,
+    (error: unknown) => (hasCode(error, "not-permitted") ? false : Promise.reject(error)),
+  );
+}
+
 async function openNamed(key: string): Promise<Session> {
   const { calls, target } = await connectToNodes(key).catch(() => {
     throw new Error(
@@ -52,7 +69,16 @@ async function openNamed(key: string): Promise<Session> {
   });
   try {
     const self = await askSelf(calls);
-    return { key, self, requests: calls, nodes: target, controlsProcesses: false, linkKey: null };
+    const hasCaches = await coversCaches(calls, self);
+    return {
+      key,
+      self,
+      hasCaches,
+      requests: calls,
+      nodes: target,
+      controlsProcesses: false,
+      linkKey: null,
+    };
   } catch (error) {
     calls.close();
     throw errorMessage(error).includes(otherSecretText) ? new Error(notAccepted) : error;
@@ -81,6 +107,7 @@ async function openRole(key: string): Promise<Session> {
     ...session,
     key,
     self: { role, name: null, grants, expiresAt: null },
+    hasCaches: true,
     requests,
     nodes: null,
   };

@@ -6,6 +6,7 @@ import { signal } from "@preact/signals";
 import { render } from "preact";
 import { App } from "../../../../src/page/components/app.tsx";
 import { Keys } from "../../../../src/page/components/keys.tsx";
+import { ignoreRepeatedClicks } from "../../../../src/page/components/repeated-clicks.ts";
 import { isRunning, startFrames } from "../../../../src/page/playback.ts";
 import {
   chosenTime,
@@ -165,4 +166,5 @@ render(
   <App title={<Title />} settings={<Settings />} keys={<Keys />} locks={<Locks />} />,
   document.getElementById("page")!,
 );
+ignoreRepeatedClicks();
 startFrames();
