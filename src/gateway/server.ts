@@ -12,6 +12,7 @@
  *    GET  /feed            a stream of all nodes' activity, one JSON object per line
  *    GET  /client          a WebSocket that relays a client's datagrams (relay.ts)
  *    POST /request         a store operation in its wire encoding (operations/encoding.ts)
+ *                          or with `?batch`, several reads (read-batch.ts)
  *    POST /control         kill, partition and other actions, as JSON (ControlAction)
  * ```
  *
@@ -38,7 +39,7 @@ import { otherSecretText } from "../client/request.ts";
 import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
 import { Client, type ClientMachine, realMachine } from "../connection/client.ts";
 import { ClusterObserver } from "../connection/cluster-observer.ts";
-import { type Committed, Connection } from "../connection/connection.ts";
+import { type Committed, Connection, type Failed } from "../connection/connection.ts";
 import { Members } from "../connection/members.ts";
 import { diagnoseCluster } from "../diagnostics/diagnosis.ts";
 import { formatMetrics, metricsContentType } from "../diagnostics/metrics.ts";
@@ -46,7 +47,7 @@ import { requestError } from "../library/errors.ts";
 import { keyCallsOf } from "../library/key-calls.ts";
 import { QueueMetrics } from "../library/monitoring/queue-metrics.ts";
 import { floorLevel } from "../machine/feature-level.ts";
-import { type Operation, storeLimits } from "../operations/command.ts";
+import { type Operation, type Reply, storeLimits } from "../operations/command.ts";
 import { isReadOperation } from "../operations/declarations.ts";
 import { operationSchema, replySchema } from "../operations/encoding.ts";
 import { replyWithoutTimes } from "../operations/key-timestamps.ts";
@@ -71,6 +72,7 @@ import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
 import { addKeyHeaders, authorizationsOf, challenge } from "./key-header.ts";
+import { readBatchLimits, readsSchema, repliesSchema } from "./read-batch.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -503,30 +505,64 @@ export class Gateway {
     role: HttpRole | null,
     query: URLSearchParams,
   ): Promise<Response> {
-    const operation = operationSchema.decode(new Uint8Array(await request.arrayBuffer()));
-    if (operation === null) return errorResponse(400, "the body is not an operation");
-    if (!isReadOperation(operation) && !includesRole(role, "client"))
+    const body = new Uint8Array(await request.arrayBuffer());
+    const isBatch = query.has("batch");
+    const operations = isBatch ? readsSchema.decode(body) : [operationSchema.decode(body)];
+    if (operations === null || !operations.every((operation) => operation !== null))
+      return errorResponse(400, `the body is not ${isBatch ? "a batch" : "an operation"}`);
+    const hasWrite = !operations.every(isReadOperation);
+    if (hasWrite && isBatch) return errorResponse(400, "a batch can contain only reads");
+    if (hasWrite && !includesRole(role, "client"))
       return errorResponse(403, "a reader cannot write");
-    if (needsOperator(operation) && role !== "operator")
+    if (operations.some(needsOperator) && role !== "operator")
       return errorResponse(403, "only an operator key may manage named keys");
     const timeout = query.get("timeout") ?? `${httpLimits.requestMs}`;
     if (!/^[1-9]\d*$/.test(timeout))
       return errorResponse(400, "the timeout must be a positive number of milliseconds");
-    const timeoutMs = Math.min(Number(timeout), httpLimits.requestMs);
-    const { cluster } = await this.#connection;
-    const consistency = query.has("stale") ? "stale" : "linearizable";
-    // A cluster below the floor level would store a queue's pause or limits without acting on them.
-    const levelMin = operation.kind === "txn" ? floorLevel : undefined;
-    const outcome = await cluster.send({ operation, consistency, levelMin }, timeoutMs);
-    if (outcome.kind === "committed") {
+    const { replies, failure } = await this.#sendAll(operations, {
+      consistency: query.has("stale") ? "stale" : "linearizable",
+      timeoutMs: Math.min(Number(timeout), httpLimits.requestMs),
+    });
+    if (replies.length > 0 || failure === null) {
       // The timestamps of keys are only included on request, because clients written for an earlier
       // release cannot decode them.
-      const reply = query.has("times") ? outcome.reply : replyWithoutTimes(outcome.reply);
-      return new Response(replySchema.encode(reply), { headers: binary });
+      const shown = query.has("times") ? replies : replies.map(replyWithoutTimes);
+      const encoded = isBatch ? repliesSchema.encode(shown) : replySchema.encode(shown[0]!);
+      return new Response(encoded, { headers: binary });
     }
-    const { applied, reason, kind: code } = outcome.failure;
+    const { applied, reason, kind: code } = failure;
     const effect = applied === "no" ? "nothing was changed" : "the outcome is unknown";
     return Response.json({ error: `${effect}: ${reason}`, code, applied }, { status: 503 });
+  }
+
+  /** Returns the replies up to the first failure. It stops early once they are large or late. */
+  async #sendAll(
+    operations: readonly Operation[],
+    how: { readonly consistency: "stale" | "linearizable"; readonly timeoutMs: number },
+  ): Promise<{ readonly replies: readonly Reply[]; readonly failure: Failed["failure"] | null }> {
+    const { consistency, timeoutMs } = how;
+    const { cluster } = await this.#connection;
+    const send = (operation: Operation) => {
+      // A cluster below the floor level would store a queue's pause or limits without acting on them.
+      const levelMin = operation.kind === "txn" ? floorLevel : undefined;
+      return cluster.send({ operation, consistency, levelMin }, timeoutMs);
+    };
+    const deadline = performance.now() + timeoutMs;
+    const replies: Reply[] = [];
+    let bytes = 0;
+    while (replies.length < operations.length && bytes < readBatchLimits.bytesMax) {
+      const next = operations.slice(
+        replies.length,
+        replies.length + readBatchLimits.concurrentReadsMax,
+      );
+      for (const outcome of await Promise.all(next.map(send))) {
+        if (outcome.kind !== "committed") return { replies, failure: outcome.failure };
+        replies.push(outcome.reply);
+        if (replies.length < operations.length) bytes += replySchema.encode(outcome.reply).length;
+      }
+      if (performance.now() >= deadline) break;
+    }
+    return { replies, failure: null };
   }
 
   async #control(request: Request): Promise<Response> {

@@ -15,7 +15,6 @@ import {
   checkSelector,
   encodeGroup,
   type JobSelector,
-  type Selection,
   type Sweep,
 } from "./job-selector.ts";
 import { checkJobId, presentRevision, type QueueKeys } from "./jobs.ts";
@@ -31,7 +30,10 @@ export type BulkOptions = CallOptions & {
 };
 
 /** @internal */
-export type BulkChange = { readonly call: BulkCall; readonly selector: JobSelector };
+export type BulkChange = Pick<Sweep, "untilRevision"> & {
+  readonly call: BulkCall;
+  readonly selector: JobSelector;
+};
 
 /**
  * @internal Cancels, retries or discards the selected jobs, and returns how many there were. Jobs
@@ -40,14 +42,14 @@ export type BulkChange = { readonly call: BulkCall; readonly selector: JobSelect
 export async function changeJobs(
   root: KeyCalls,
   keys: QueueKeys,
-  { call, selector }: BulkChange,
+  { call, selector, ...cutoff }: BulkChange,
   options: BulkOptions,
 ): Promise<number> {
   const selection = checkSelector(selector, call);
   return await sumSteps(call, options, (limits) =>
     call === "retry"
-      ? retryPages(root, keys, selection, limits)
-      : sweepPages(root, keys, { action: "delete", selection }, limits),
+      ? retryPages(root, keys, { selection, ...cutoff }, limits)
+      : sweepPages(root, keys, { action: "delete", selection, ...cutoff }, limits),
   );
 }
 
@@ -80,11 +82,11 @@ export const isSelector = (target: string | JobSelector): target is JobSelector 
 export async function countSelected(
   root: KeyCalls,
   keys: QueueKeys,
-  { call, selector }: BulkChange,
+  { call, selector, ...cutoff }: BulkChange,
 ): Promise<number> {
   const selection = checkSelector(selector, call);
   let jobs = 0;
-  for await (const count of sweepPages(root, keys, { action: "count", selection }, {}))
+  for await (const count of sweepPages(root, keys, { action: "count", selection, ...cutoff }, {}))
     jobs += count;
   return jobs;
 }
@@ -96,15 +98,15 @@ export async function countSelected(
 async function* retryPages(
   root: KeyCalls,
   keys: QueueKeys,
-  selection: Selection,
+  { selection, ...cutoff }: Omit<Sweep, "action">,
   options: CallOptions,
 ): AsyncGenerator<number, undefined> {
   const action = "retry";
   // A coalescing job has no group.
   if (selection.group !== undefined)
-    return yield* sweepPages(root, keys, { action, selection }, options);
+    return yield* sweepPages(root, keys, { action, selection, ...cutoff }, options);
   const now = async (): Promise<number> => (await root.readTime(options)).unixMs;
-  const untilRevision = await presentRevision(root, keys.failed, options);
+  const untilRevision = cutoff.untilRevision ?? (await presentRevision(root, keys.failed, options));
   const failedUntil =
     selection.olderThanMs === undefined ? undefined : (await now()) - selection.olderThanMs;
   yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil }, options);

@@ -46,17 +46,21 @@ export const cancelSteps = (
     ? [{ delete: entry.key }, ...deleteId(keys, record)]
     : null;
 
+/** Returns whether the job that has the ID is still the job that the caller means. */
+type IsMeant = (record: JobRecord) => boolean;
+
 /** @internal */
 export async function cancelJob(
   calls: QueueCalls,
   keys: QueueKeys,
   id: string,
   options: CallOptions,
+  isMeant: IsMeant = () => true,
 ): Promise<boolean> {
   checkJobId(keys, id, "cancel");
   checkOptions(options, callOptions, "cancel");
   return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
-    const steps = cancelSteps(keys, job);
+    const steps = isMeant(job.record) ? cancelSteps(keys, job) : null;
     // Write the `signal` key even if the job is not running, so that the queue still has at least
     // one key. If the queue had no keys left, an import would treat the queue as empty and fill it
     // again. The canceled job would then come back.
@@ -88,6 +92,7 @@ export async function rescheduleJob(
   keys: QueueKeys,
   id: string,
   options: JobTime & CallOptions,
+  isMeant: IsMeant = () => true,
 ): Promise<boolean> {
   const call = "reschedule";
   checkJobId(keys, id, call);
@@ -99,7 +104,7 @@ export async function rescheduleJob(
     let isRunning = false;
     const isChanged = await changeJob(calls, keys, { call, id, options: limits }, (job) => {
       isRunning = job.place === "running";
-      if (job.place !== "queued") return null;
+      if (job.place !== "queued" || !isMeant(job.record)) return null;
       return [{ delete: job.entry.key }, ...enqueueAgain(keys, withIdKey(job.record), time)];
     });
     if (!isRunning || calls.sleep === undefined || pauses === pausesForPrefetched) return isChanged;

@@ -124,18 +124,22 @@ export async function setLimits(
 
 /**
  * @internal Atomically changes some of a queue's limits, and returns all of them. A limit that is
- * null or undefined in `changes` is removed.
+ * null or undefined in `changes` is removed. `checkCurrent` gets the limits that are about to be
+ * replaced, and can throw to keep them.
  */
 export async function mergeLimits(
   { root }: QueueCalls,
   keys: QueueKeys,
   changes: LimitChanges,
   options: CallOptions,
+  checkCurrent?: (limits: QueueLimits) => Promise<void>,
 ): Promise<QueueLimits> {
   const key = keys.limits;
   for (let attempt = 0; attempt < mergeAttemptsMax; attempt++) {
     const entry = await root.get(key, options);
-    const merged = checkLimits({ ...decodeLimits(entry?.bytes), ...changes });
+    const current = decodeLimits(entry?.bytes);
+    const merged = checkLimits({ ...current, ...changes });
+    await checkCurrent?.(current);
     // Values are compared, so that instances that start with the same call do not keep conflicting.
     const isUnchanged = entry === null ? { key, exists: false } : { key, value: entry.bytes };
     const change = { if: [isUnchanged], do: writeSteps(keys, merged) };

@@ -7,6 +7,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { errorMessage } from "../../base/error.ts";
 import { BoatError } from "../../library/errors.ts";
+import { askForConfirmation, type Question } from "../components/confirmation.tsx";
 import { WithCommands } from "../components/stored-text.tsx";
 import { upperFirst } from "../format.ts";
 import { type Loaded, ownWrites } from "../loading.ts";
@@ -133,6 +134,14 @@ export function Message() {
   );
 }
 
+/** Ends an action without a message, because the user has cancelled it. */
+export class Declined extends Error {}
+
+/** Asks a question in the middle of an action. If the user cancels, the action ends there. */
+export async function requireConfirmation(question: Question): Promise<void> {
+  if (!(await askForConfirmation(question))) throw new Declined();
+}
+
 /**
  * Hook that runs one action at a time. The action's result message or error is shown as a
  * notification.
@@ -148,7 +157,8 @@ export function useAction() {
     } catch (error) {
       const isUnknown = error instanceof BoatError && error.applied === "unknown";
       const effect = isUnknown ? "Check the result before you try again." : "Nothing was changed.";
-      report(`${upperFirst(errorMessage(error))}. ${effect}`, { isError: true });
+      if (!(error instanceof Declined))
+        report(`${upperFirst(errorMessage(error))}. ${effect}`, { isError: true });
     }
     setIsBusy(false);
     ownWrites.value += 1;

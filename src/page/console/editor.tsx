@@ -1,12 +1,16 @@
 /**
  * Editor for a key's value. Saving succeeds only if the key has not changed since editing began.
  */
+import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
-import { type StoredValue, storeLimits } from "../../operations/command.ts";
+import type { Revision } from "../../base/ids.ts";
+import { BoatError } from "../../library/errors.ts";
+import { getOperation, type StoredValue, storeLimits } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
-import { formatNumber } from "../format.ts";
+import { formatNumber, upperFirst } from "../format.ts";
+import { expectReply } from "../model/reader.ts";
 import { partLimits } from "../model/text-parts.ts";
 import {
   type Editable,
@@ -17,16 +21,20 @@ import {
   textOf,
   toEditable,
 } from "../model/value-text.ts";
-import { useAction } from "./controls.tsx";
-import { replaceValue } from "./store.ts";
+import { report, useAction } from "./controls.tsx";
+import { chooseExpiry } from "./key-expiry.tsx";
+import { explainReserved, replaceValue, send } from "./store.ts";
 import { TextField } from "./text-field.tsx";
 import { Difference } from "./value.tsx";
 
 /**
  * An edit in progress. `base` is the version that the edit started from, or null if the key did not
- * exist.
+ * exist. `typedName` is the text in the Name field of a new key.
  */
-type Draft = Editable & { readonly base: StoredValue | null };
+type Draft = Editable & {
+  readonly base: StoredValue | null;
+  readonly typedName?: string | undefined;
+};
 
 /**
  * Unsaved edits by key name, kept while the user browses other keys. The draft of a new key is
@@ -71,20 +79,42 @@ function useSettled(draft: Draft): Draft {
   return draft.text.length > partLimits.characters ? settled : draft;
 }
 
+const describeSave = (revision: Revision): string => `Saved at revision ${formatNumber(revision)}.`;
+
+/**
+ * Returns the key's revision if the key has this value, and otherwise null. After a lost reply, the
+ * browser or the user repeats the save, which then conflicts with its own first attempt.
+ */
+async function revisionWithValue(name: string, value: Uint8Array): Promise<Revision | null> {
+  const reply = expectReply(await send(getOperation(name)), "found", "absent");
+  return reply.kind === "found" && bytesEqual(reply.value, value) ? reply.revision : null;
+}
+
 export function Editor(props: {
   readonly name: string;
-  readonly isNew?: boolean;
+  /** The state of the Name field. Present only for a new key. */
+  readonly newName?: { readonly typed: string; readonly isChanged: boolean };
   /** The latest version of the key that the web UI has read, or null if the key does not exist. */
   readonly current: StoredValue | null;
+  /** When the key was deleted, if that is known. */
+  readonly deletedAt?: number | undefined;
   readonly onClose: (isSaved: boolean) => void;
+  /** Renders the Name field, which has the same shortcuts as the value. */
+  readonly children?: (onKeyDown: (event: KeyboardEvent) => void) => ComponentChildren;
 }) {
-  const { name, isNew = false, current, onClose } = props;
+  const { name, newName, current, deletedAt, onClose } = props;
+  const isNew = newName !== undefined;
   const draftName = isNew ? "" : name;
   const [draft, setDraft] = useState<Draft>(
     () =>
       drafts.get(draftName) ?? { ...toEditable(current?.value ?? new Uint8Array()), base: current },
   );
   const { base, text, notation } = draft;
+  useEffect(() => {
+    if (newName?.isChanged) drafts.set(draftName, { ...draft, typedName: newName.typed });
+  }, [newName?.typed]);
+  /** The value of the last save that got no reply. */
+  const [unconfirmed, setUnconfirmed] = useState<Uint8Array | null>(null);
   const wasJson = useMemo(() => base !== null && isJson(textOf(base.value) ?? ""), [base]);
   const settled = useSettled(draft);
   const checked = useMemo(() => check(settled, wasJson), [settled]);
@@ -92,20 +122,45 @@ export function Editor(props: {
   const { value, syntaxError, isTooLong } = checked;
   const { isBusy, run } = useAction();
   const isOutdated = !isBusy && current?.revision !== base?.revision;
+  const refusal = isNew ? explainReserved(name) : null;
   const maySave = ({ value, isTooLong, isChanged }: typeof checked): boolean =>
-    value !== null && !isTooLong && name !== "" && !isBusy && (isChanged || base === null);
+    value !== null &&
+    !isTooLong &&
+    name !== "" &&
+    refusal === null &&
+    !isBusy &&
+    (isChanged || base === null);
   const canSave = maySave(checked) || (settled !== draft && !isBusy);
+  const changeDraft = (changes: Partial<Draft>): void => {
+    const next = { ...draft, ...changes, typedName: newName?.typed };
+    drafts.set(draftName, next);
+    setDraft(next);
+  };
+  const hasExpired = (deletedAt ?? Date.now()) >= (base?.expiresAt ?? Number.POSITIVE_INFINITY);
   const close = (isSaved: boolean): void => {
     drafts.delete(draftName);
     onClose(isSaved);
   };
+  const isOwnWrite =
+    isOutdated &&
+    current !== null &&
+    unconfirmed !== null &&
+    bytesEqual(current.value, unconfirmed);
+  useEffect(() => {
+    if (!isOwnWrite) return;
+    report(describeSave(current.revision));
+    // The user may have continued typing in the meantime.
+    if (bytesEqual(current.value, checkNow().value ?? new Uint8Array())) close(true);
+    else changeDraft({ base: current });
+  }, [isOwnWrite]);
   const cancel = async (): Promise<void> => {
     const question = {
       title: "Discard your changes?",
       text: "They have not been saved.",
       action: "Discard",
     };
-    if (!checkNow().isChanged || (await askForConfirmation(question))) close(false);
+    const isChanged = checkNow().isChanged || newName?.isChanged === true;
+    if (!isChanged || (await askForConfirmation(question))) close(false);
   };
   const save = async (over: StoredValue | null): Promise<void> => {
     const now = checkNow();
@@ -118,7 +173,12 @@ export function Editor(props: {
     };
     if (syntaxError !== null && !(await askForConfirmation(question))) return;
     await run(async () => {
-      const revision = await replaceValue(name, value, over);
+      const expiry = over === null && base !== null ? await chooseExpiry(base, null) : undefined;
+      const written = await replaceValue(name, value, over, expiry).catch((error: unknown) => {
+        if (error instanceof BoatError && error.applied === "unknown") setUnconfirmed(value);
+        throw error;
+      });
+      const revision = written ?? (await revisionWithValue(name, value));
       if (revision === null && isNew)
         throw new Error(
           "a key with this name already exists; choose another name, or edit that key",
@@ -127,7 +187,7 @@ export function Editor(props: {
       // then shows the conflict.
       if (revision === null) return null;
       close(true);
-      return `Saved at revision ${formatNumber(revision)}.`;
+      return describeSave(revision);
     });
   };
   const onKeyDown = (event: KeyboardEvent): void => {
@@ -139,24 +199,29 @@ export function Editor(props: {
   };
   return (
     <div class="editor">
+      {props.children?.(onKeyDown)}
+      {refusal === null ? null : (
+        <p class="error" role="alert">
+          {upperFirst(refusal)}.
+        </p>
+      )}
       <TextField
         text={text}
         takesFocus={!isNew}
         onKeyDown={onKeyDown}
-        onChange={(typed) => {
-          const next = { ...draft, text: typed };
-          drafts.set(draftName, next);
-          setDraft(next);
-        }}
+        onChange={(typed) => changeDraft({ text: typed })}
       />
-      {!isOutdated ? null : (
+      {!isOutdated || isOwnWrite ? null : (
         <div class="notice" data-state="degraded" role="alert">
           <strong>
             {current === null
-              ? "The key was deleted while you were editing."
+              ? `The key ${hasExpired ? "expired" : "was deleted"} while you were editing.`
               : `The key was changed while you were editing, at revision ${formatNumber(current.revision)}.`}
           </strong>{" "}
-          Your changes have not been saved.{current === null ? "" : " This is the other change:"}
+          {unconfirmed === null
+            ? "Your changes have not been saved."
+            : "It is unknown whether your changes were saved before that."}
+          {current === null ? "" : " This is the other change:"}
           {current === null ? null : (
             <Difference before={base?.value ?? null} after={current.value} />
           )}

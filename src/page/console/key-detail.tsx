@@ -25,7 +25,7 @@ import {
 } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
-import { expectReply, listPage, type Read } from "../model/reader.ts";
+import { expectReply, listPage, type Read, readLatestVersion } from "../model/reader.ts";
 import { textOf } from "../model/value-text.ts";
 import {
   Link,
@@ -37,18 +37,25 @@ import {
   useShortcuts,
 } from "./controls.tsx";
 import { drafts, Editor } from "./editor.tsx";
-import { describeExpiryChange, expiryToRestore, hasSameExpiry, TtlForm } from "./key-expiry.tsx";
+import { chooseExpiry, describeExpiryChange, hasSameExpiry, TtlForm } from "./key-expiry.tsx";
 import { navigate, route, routeTo, routeToKey } from "./route.ts";
 import {
   canWrite,
   concurrentChangeError,
   deleteVersion,
+  explainReserved,
   liveCluster,
   replaceValue,
+  send,
 } from "./store.ts";
 import { Difference, kindOf, Value } from "./value.tsx";
 
-type KeyState = { readonly current: StoredValue | null; readonly remainingMs: number | null };
+type KeyState = {
+  readonly current: StoredValue | null;
+  readonly remainingMs: number | null;
+  /** The key's latest deletion, if the key does not exist and the history still has it. */
+  readonly deletion: HistoryItem | undefined;
+};
 
 /**
  * Reads a key and its remaining TTL. The value is downloaded only if the key has changed since
@@ -66,7 +73,11 @@ async function readKey(read: Read, name: string, previous: KeyState | null): Pro
     const reply = expectReply(await read(getOperation(name)), "found", "absent");
     current = reply.kind === "found" ? reply : null;
   }
-  return { current, remainingMs: await remainingMsOf(read, current?.lease ?? noLease) };
+  return {
+    current,
+    remainingMs: await remainingMsOf(read, current?.lease ?? noLease),
+    deletion: current === null ? await readLatestVersion(read, name) : undefined,
+  };
 }
 
 export function KeyDetail({ name }: { readonly name: string }) {
@@ -77,7 +88,9 @@ export function KeyDetail({ name }: { readonly name: string }) {
   const { isBusy, run } = useAction();
   const current = loaded.value?.current ?? null;
   const kind = useMemo(() => current && kindOf(current.value), [current]);
-  const isWritable = loaded.value !== null && canWrite(name);
+  const deletion = loaded.value?.deletion;
+  const refusal = current === null ? explainReserved(name) : null;
+  const isWritable = loaded.value !== null && canWrite(name) && refusal === null;
   useShortcuts({ e: isWritable ? () => setIsEditing(true) : undefined });
   const remove = async ({ revision }: StoredValue): Promise<void> => {
     const title = (
@@ -85,8 +98,9 @@ export function KeyDetail({ name }: { readonly name: string }) {
         Delete <Name name={name} />?
       </>
     );
-    const text =
-      "You can restore its value from the history until the cluster compacts that revision.";
+    const text = isCacheKey(name)
+      ? "The history keeps no values of cache entries, so this cannot be undone. The application gets a cache miss."
+      : "You can restore its value from the history until the cluster compacts that revision.";
     if (!(await askForConfirmation({ title, text, action: "Delete the key" }))) return;
     await run(async () => {
       if (!(await deleteVersion(name, revision))) throw concurrentChangeError();
@@ -105,6 +119,9 @@ export function KeyDetail({ name }: { readonly name: string }) {
           <p class="note facts">
             {current === null ? "This key does not exist." : describeKey(loaded.value, `${kind}`)}
           </p>
+          {refusal === null ? null : (
+            <p class="note">It cannot be created or restored here: {refusal}.</p>
+          )}
           {isEditing && namePrefixes.some((prefix) => name.startsWith(prefix)) ? (
             <p class="notice" data-state="degraded">
               The library stores locks, queues and rate limits in keys like this one. Editing it
@@ -112,7 +129,12 @@ export function KeyDetail({ name }: { readonly name: string }) {
             </p>
           ) : null}
           {isEditing ? (
-            <Editor name={name} current={current} onClose={() => setIsEditing(false)} />
+            <Editor
+              name={name}
+              current={current}
+              deletedAt={deletion?.changedAt}
+              onClose={() => setIsEditing(false)}
+            />
           ) : (
             <>
               <div class="actions">
@@ -157,7 +179,16 @@ export function KeyDetail({ name }: { readonly name: string }) {
               {current === null ? null : <Value value={current.value} isAsStored={isAsStored} />}
             </>
           )}
-          <History name={name} current={current} canRestore={isWritable && !isEditing} />
+          {isCacheKey(name) ? (
+            <p class="note">The history keeps no earlier values of cache entries.</p>
+          ) : (
+            <History
+              name={name}
+              current={current}
+              deletion={deletion}
+              canRestore={isWritable && !isEditing}
+            />
+          )}
         </>
       )}
     </section>
@@ -235,7 +266,7 @@ export function NewKey({
   readonly onClose: () => void;
 }) {
   const start = formatKey(folder);
-  const [typed, setTyped] = useState(start);
+  const [typed, setTyped] = useState(drafts.get("")?.typedName ?? start);
   // The folder name may not be valid UTF-8, so its original bytes are kept. Only the text typed
   // after the folder name is encoded.
   const name = typed.startsWith(start) ? folder + toKey(typed.slice(start.length)) : toKey(typed);
@@ -250,19 +281,27 @@ export function NewKey({
       <header>
         <h2 id="key-title">New key</h2>
       </header>
-      <input
-        ref={field}
-        type="text"
-        class="name-field"
-        aria-label="Name"
-        placeholder="config/color"
-        autocapitalize="off"
-        spellcheck={false}
-        value={typed}
-        onInput={(event) => setTyped(event.currentTarget.value)}
-        onKeyDown={(event) => event.key === "Escape" && onClose()}
-      />
-      <Editor isNew name={name === folder ? "" : name} current={null} onClose={close} />
+      <Editor
+        name={name === folder ? "" : name}
+        newName={{ typed, isChanged: typed !== start }}
+        current={null}
+        onClose={close}
+      >
+        {(onKeyDown) => (
+          <input
+            ref={field}
+            type="text"
+            class="name-field"
+            aria-label="Name"
+            placeholder="config/color"
+            autocapitalize="off"
+            spellcheck={false}
+            value={typed}
+            onInput={(event) => setTyped(event.currentTarget.value)}
+            onKeyDown={onKeyDown}
+          />
+        )}
+      </Editor>
     </section>
   );
 }
@@ -299,22 +338,27 @@ async function readVersions(read: Read, key: string, before: Revision): Promise<
 function History(props: {
   readonly name: string;
   readonly current: StoredValue | null;
+  readonly deletion: HistoryItem | undefined;
   readonly canRestore: boolean;
 }) {
-  const { name, current, canRestore } = props;
+  const { name, current, deletion, canRestore } = props;
   const [paging, setPaging] = useState<Paging<Revision>>({ from: noRevision, earlier: [] });
   const loaded = useLoaded<HistoryPage>(
     async (read, previous) => previous ?? readVersions(read, name, paging.from),
-    [name, current?.revision, paging.from],
+    [name, (current ?? deletion)?.revision, paging.from],
   );
   const { isBusy, run } = useAction();
   const { items = [], hasMore = false, compacted = 0 } = loaded.value ?? {};
   const shown = hasMore ? items.slice(0, -1) : items;
   const restore = (version: KeyVersion): Promise<void> =>
     run(async () => {
-      const keepsLease = current !== null && version.lease === current.lease;
-      const expiry = keepsLease ? undefined : await expiryToRestore(version);
-      if (expiry === "cancelled") return null;
+      const expiry = await chooseExpiry(version, current);
+      // A write can require that the key is absent, but not that it has stayed absent.
+      if (
+        current === null &&
+        (await readLatestVersion(send, name))?.revision !== deletion?.revision
+      )
+        throw concurrentChangeError();
       if ((await replaceValue(name, version.value!, current, expiry)) === null)
         throw concurrentChangeError();
       return `Restored the value from revision ${formatNumber(version.revision)}.`;
@@ -350,7 +394,7 @@ function History(props: {
               <header>
                 <span>
                   <strong>Revision {formatNumber(version.revision)}</strong> {verb}{" "}
-                  <Author version={version} isCacheEntry={isCacheKey(name)} />
+                  <Author version={version} />
                   {version.changedAt === undefined
                     ? null
                     : ` at ${formatDateTime(version.changedAt)}`}
@@ -392,16 +436,15 @@ function History(props: {
 /**
  * Shows who wrote a version. The store records the author only for writes made with a named key.
  */
-function Author(props: { readonly version: HistoryItem; readonly isCacheEntry: boolean }) {
-  const { author, value } = props.version;
-  const deleters = props.isCacheEntry ? "an eviction, an expiry" : "an expiry";
+function Author({ version }: { readonly version: HistoryItem }) {
+  const { author, value } = version;
   if (author === undefined)
     return (
       <span
         class="note"
         title="The secret, an operator key, a client key, or the link printed by cluster up"
       >
-        {value === null ? `by ${deleters} or a role key` : "by a role key"}
+        {value === null ? "by an expiry or a role key" : "by a role key"}
       </span>
     );
   const name = <Name name={toKey(author)} />;

@@ -1,6 +1,6 @@
 /**
  * Key expiry in the web UI: the form that sets or removes a TTL, and the choice of expiry when an
- * old version is restored.
+ * old version is restored or a deleted key is created again.
  */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../base/duration.ts";
@@ -11,11 +11,11 @@ import {
   type StoredValue,
 } from "../../operations/command.ts";
 import { isValidTtl } from "../../operations/validation.ts";
-import { askForConfirmation } from "../components/confirmation.tsx";
+import { askForConfirmation, askToChoose, type Choice } from "../components/confirmation.tsx";
 import { formatDateTime, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
 import { expectReply } from "../model/reader.ts";
-import { useAction } from "./controls.tsx";
+import { Declined, useAction } from "./controls.tsx";
 import { concurrentChangeError, replaceValue, send } from "./store.ts";
 
 export function TtlForm(props: {
@@ -90,31 +90,68 @@ export function TtlForm(props: {
   );
 }
 
-/**
- * Returns the expiry to use when restoring an old version of a key, or null for no expiry. Normally
- * the version keeps its original lease or deadline. If that lease or deadline has expired, the user
- * is asked whether to restore the version without an expiry. Returns "cancelled" if the user
- * declines.
- */
-export async function expiryToRestore(
-  version: KeyMetadata,
-): Promise<KeyExpiry | null | "cancelled"> {
-  const { lease, expiresAt } = version;
+/** `expiry` is the last argument of `replaceValue`. */
+type ExpiryChoice = Choice & { readonly expiry: KeyExpiry | null | undefined };
+
+const noExpiry: ExpiryChoice = { label: "Never expire", expiry: null };
+
+const describeExpiry = ({ lease, expiresAt }: KeyMetadata): string => {
+  if (lease === noLease) return "no expiry";
+  return expiresAt === undefined ? `lease ${lease}` : `a TTL until ${formatDateTime(expiresAt)}`;
+};
+
+/** Returns the choice of an old version's lease or deadline, or null if that has passed. */
+async function oldExpiryOf({ lease, expiresAt }: KeyMetadata): Promise<ExpiryChoice | null> {
+  const choiceOf = (expiry: KeyExpiry, remainingMs: number): ExpiryChoice => ({
+    label: `Expire in ${formatSpan(remainingMs)}, as it did`,
+    expiry,
+  });
   if (lease === noLease) return null;
-  if ((await remainingMsOf(send, lease)) !== null) return { kind: "lease", lease };
-  let question = {
-    title: "Restore it without a lease?",
-    text: "This value had a lease, so it would have expired. The restored key will be kept until it is deleted. If it belonged to a lock, it will block that lock.",
-  };
-  if (expiresAt !== undefined) {
-    const agoMs = expectReply(await send({ kind: "time" }), "time").unixMs - expiresAt;
-    if (agoMs < 0) return { kind: "at", expiresAt };
-    question = {
-      title: "Restore it without its TTL?",
-      text: `This value's TTL expired ${formatSpan(agoMs)} ago. The restored key will be kept until it is deleted.`,
-    };
-  }
-  return (await askForConfirmation({ ...question, action: "Restore it" })) ? null : "cancelled";
+  const leaseMs = await remainingMsOf(send, lease);
+  if (leaseMs !== null) return choiceOf({ kind: "lease", lease }, leaseMs);
+  if (expiresAt === undefined) return null;
+  const remainingMs = expiresAt - expectReply(await send({ kind: "time" }), "time").unixMs;
+  return remainingMs > 0 ? choiceOf({ kind: "at", expiresAt }, remainingMs) : null;
+}
+
+/** Returns the choice of starting an old version's TTL again, or null if it had no TTL. */
+function renewedTtlOf({ expiresAt, changedAt }: KeyMetadata): ExpiryChoice | null {
+  if (expiresAt === undefined || changedAt === undefined) return null;
+  const ttlMs = Math.max(1, Math.round((expiresAt - changedAt) / 1000)) * 1000;
+  return { label: `Expire in ${formatSpan(ttlMs)}`, expiry: { kind: "ttl", ttlMs } };
+}
+
+/**
+ * Returns the expiry for a write that brings back an old version of a key, or undefined to keep the
+ * current one. Unless the two are the same, the user decides.
+ */
+export async function chooseExpiry(
+  version: KeyMetadata,
+  current: KeyMetadata | null,
+): Promise<KeyExpiry | null | undefined> {
+  if (current === null ? version.lease === noLease : hasSameExpiry(version, current))
+    return undefined;
+  const old = await oldExpiryOf(version);
+  const hasExpired = old === null && version.lease !== noLease;
+  const kept = { label: "Keep the current expiry", expiry: undefined };
+  const choices = [
+    current === null || current.lease === noLease ? null : kept,
+    old ?? renewedTtlOf(version),
+    noExpiry,
+  ].filter((choice) => choice !== null);
+  const text = [
+    `The earlier value had ${describeExpiry(version)}${hasExpired ? ", which has expired" : ""}.`,
+    current === null ? "" : `The key now has ${describeExpiry(current)}.`,
+    version.lease !== noLease && version.expiresAt === undefined
+      ? "If the key belongs to a lock and never expires, it blocks that lock."
+      : "",
+  ];
+  const chosen = await askToChoose(
+    { title: "When should the key expire?", text: text.join(" ") },
+    choices,
+  );
+  if (chosen === null) throw new Declined();
+  return chosen.expiry;
 }
 
 export const hasSameExpiry = (a: KeyMetadata, b: KeyMetadata): boolean =>

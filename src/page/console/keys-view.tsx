@@ -16,13 +16,13 @@ import {
   searchLimits,
   searchNames,
 } from "../model/name-search.ts";
-import { countKeys } from "../model/reader.ts";
+import { countKeys, readLatestVersion } from "../model/reader.ts";
 import { exampleLine } from "../state.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
 import { Scope } from "./named-keys-view.tsx";
 import { navigate, type Route, route, routeTo } from "./route.ts";
-import { canWrite, liveCluster } from "./store.ts";
+import { canRead, canWrite, liveCluster } from "./store.ts";
 
 /** Debounce delay between the last keystroke and the start of a search. */
 const typingMs = 150;
@@ -184,6 +184,7 @@ function Listing({ place }: { readonly place: Route }) {
         )}
         {page === null ? null : <Rows rows={page.rows} folder={page.folder} />}
         {isEmpty && find === "" && isCurrent ? <NoKeys folder={folder} /> : null}
+        {find === "" ? null : <DeletedKeys place={place} />}
         {find === "" || page === null ? null : (
           <Matches
             key={`${folder}\u0100${find}`}
@@ -194,10 +195,9 @@ function Listing({ place }: { readonly place: Route }) {
             }}
           />
         )}
-        {find === "" || !isEmpty ? null : (
+        {find === "" || !isEmpty || folder === "" ? null : (
           <p class="note other-places">
-            {folder === "" ? null : <Link to={folderRoute("", find)}>Search all keys</Link>}
-            <Link to={{ ...place, name: prefix }}>Look for a deleted key with this name</Link>
+            <Link to={folderRoute("", find)}>Search all keys</Link>
           </p>
         )}
       </div>
@@ -213,6 +213,35 @@ function Listing({ place }: { readonly place: Route }) {
         </footer>
       )}
     </>
+  );
+}
+
+/** Shows the deleted keys that the search text names, in full or relative to the folder. */
+function DeletedKeys({ place }: { readonly place: Route }) {
+  const { folder, find } = place;
+  const { value, isCurrent } = useLoaded(
+    async (read) => {
+      const names = [...new Set([folder + find, find])].filter(canRead);
+      const versions = await Promise.all(names.map((name) => readLatestVersion(read, name)));
+      return names.filter((_, at) => versions[at]?.value === null);
+    },
+    [folder, find],
+  );
+  if (!isCurrent || !value?.length) return null;
+  return (
+    <section class="matches">
+      <h3>Deleted keys with this name</h3>
+      <ul>
+        {value.map((name) => (
+          <li key={name}>
+            <Link class="row" to={{ ...place, name }} isCurrent={name === place.name}>
+              <Name name={name} />
+              <span class="note size">deleted</span>
+            </Link>
+          </li>
+        ))}
+      </ul>
+    </section>
   );
 }
 

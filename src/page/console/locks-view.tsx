@@ -2,12 +2,12 @@
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import { hasCode } from "../../library/errors.ts";
-import { type LeaseId, type ListedLease, noLease } from "../../operations/command.ts";
+import { getOperation, type LeaseId, type ListedLease, noLease } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
 import { useLoaded } from "../loading.ts";
-import { type ListedLock, readLocks } from "../model/lock-list.ts";
+import { type ListedLock, lockLimits, readLocks } from "../model/lock-list.ts";
 import { expectReply, type Read } from "../model/reader.ts";
 import { exampleLine } from "../state.ts";
 import {
@@ -16,6 +16,7 @@ import {
   Pager,
   type Paging,
   ReadingState,
+  requireConfirmation,
   useAction,
   usePaging,
   useShortcuts,
@@ -80,9 +81,10 @@ export function LocksView() {
 
 function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
   const [paging, setPaging] = usePaging(find);
+  const [entriesMax, setEntriesMax] = useState<number>(lockLimits.shownEntriesMax);
   const loaded = useLoaded(
-    (read) => readLocks(read, { prefix: kind.prefix + find, from: paging.from }),
-    [find, paging.from],
+    (read) => readLocks(read, { prefix: kind.prefix + find, from: paging.from }, entriesMax),
+    [find, paging.from, entriesMax],
   );
   const { value: page } = loaded;
   return (
@@ -104,7 +106,12 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
         </p>
       )}
       {page?.locks.map((lock) => (
-        <Lock key={lock.name} kind={kind} lock={lock} />
+        <Lock
+          key={lock.name}
+          kind={kind}
+          lock={lock}
+          onMore={() => setEntriesMax(4 * entriesMax)}
+        />
       ))}
       {kind.prefix === "semaphore/" && page !== null && page.locks.length > 0 ? (
         <p class="note">
@@ -121,11 +128,18 @@ function describeEntry({ prefix }: Kind, position: number, token: number): strin
   return `${prefix === "lock/" ? "holds it" : "leads"} with token ${token}`;
 }
 
-function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }) {
+function Lock(props: {
+  readonly kind: Kind;
+  readonly lock: ListedLock;
+  readonly onMore: () => void;
+}) {
+  const { kind, lock, onMore } = props;
+  // Only the applications know how many entries hold a semaphore.
+  const hasSeveralHolders = kind.prefix === "semaphore/";
   const { entries, length, isComplete } = lock;
   const name = lock.name.slice(kind.prefix.length);
   const { isBusy, run } = useAction();
-  const release = async (lease: LeaseId): Promise<void> => {
+  const release = async (key: string, lease: LeaseId): Promise<void> => {
     const title = (
       <>
         Take <Name name={name} /> from its holder?
@@ -134,7 +148,13 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
     const text =
       "This revokes the holder's lease and deletes its keys, and the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.";
     if (await askForConfirmation({ title, text, action: "Revoke its lease" }))
-      await run(() => revoke(lease));
+      await run(async () => {
+        // After releasing this lock, its holder may still use the lease for others.
+        const entry = expectReply(await send(getOperation(key)), "found", "absent");
+        if (entry.kind === "absent" || entry.lease !== lease)
+          throw new Error("that holder has released it in the meantime");
+        return await revoke(lease);
+      });
   };
   return (
     <div class="lock">
@@ -160,8 +180,8 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
             <span class="note">
               {remainingMs === null ? "no lease" : `lease expires in ${formatSpan(remainingMs)}`}
             </span>
-            {position === 0 && lease !== noLease && canWrite(key) ? (
-              <button type="button" disabled={isBusy} onClick={() => release(lease)}>
+            {(position === 0 || hasSeveralHolders) && lease !== noLease && canWrite(key) ? (
+              <button type="button" disabled={isBusy} onClick={() => release(key, lease)}>
                 Release
               </button>
             ) : null}
@@ -173,6 +193,11 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
           {isComplete
             ? `and ${formatNumber(length - entries.length)} more`
             : `About ${formatNumber(length)} are waiting, too many for the web UI to find the holder.`}
+          {isComplete && hasSeveralHolders ? (
+            <button type="button" class="quiet" onClick={onMore}>
+              Show more
+            </button>
+          ) : null}
         </p>
       )}
     </div>
@@ -187,6 +212,12 @@ async function revoke(lease: LeaseId): Promise<string> {
   );
   if (reply.kind === "lease-unknown") return `Lease ${lease} had already expired.`;
   return `Revoked lease ${lease} and deleted ${formatCount(reply.keys, "key")}.`;
+}
+
+async function countKeysOf(lease: LeaseId): Promise<number> {
+  const reply = await send({ kind: "leases", after: lease - 1, limit: 1 });
+  const [listed] = expectReply(reply, "leases-listed").items;
+  return listed?.lease === lease ? listed.keys : 0;
 }
 
 const leasesMax = 10;
@@ -260,17 +291,20 @@ function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: nu
     async (read, previous) => previous ?? mayRevoke(read, lease),
     [lease, keys],
   );
-  const end = async (): Promise<void> => {
-    const text = `This deletes its ${formatCount(keys, "key")} and releases the locks that depend on it.`;
-    if (
-      await askForConfirmation({
-        title: `Revoke lease ${lease}?`,
-        text,
-        action: "Revoke the lease",
-      })
-    )
-      await run(() => revoke(lease));
-  };
+  const confirm = (count: number): Promise<void> =>
+    requireConfirmation({
+      title: `Revoke lease ${lease}?`,
+      text: `This deletes its ${formatCount(count, "key")} and releases the locks that depend on it.`,
+      action: "Revoke the lease",
+    });
+  const end = (): Promise<void> =>
+    run(async () => {
+      for (let accepted = -1, count = keys; count > accepted; count = await countKeysOf(lease)) {
+        await confirm(count);
+        accepted = count;
+      }
+      return await revoke(lease);
+    });
   return (
     <>
       <tr>

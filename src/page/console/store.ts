@@ -3,6 +3,8 @@
  * never overwrite a change that the user has not seen.
  */
 import { noRevision, type Revision } from "../../base/ids.ts";
+import { cachesPrefix, isCacheKey } from "../../operations/cache-keys.ts";
+import { channelsPrefix, isChannelKey } from "../../operations/channel-keys.ts";
 import {
   type KeyExpiry,
   type LeaseId,
@@ -29,8 +31,20 @@ export const liveCluster = (): LiveCluster => source.value as LiveCluster;
 export const canWrite = (key: string): boolean =>
   covers(liveCluster().rights.write, keyInterval(key));
 
+export const canRead = (key: string): boolean =>
+  covers(liveCluster().rights.read, keyInterval(key));
+
 export const send = async (operation: Operation): Promise<Reply> =>
   (await liveCluster().requests.send(operation, {})).reply;
+
+/** Explains why the web UI does not create `key`. Returns null for an ordinary key. */
+export function explainReserved(key: string): string | null {
+  if (isChannelKey(key))
+    return `names that start with ${channelsPrefix} are reserved for messages, which are not stored`;
+  return isCacheKey(key)
+    ? `names that start with ${cachesPrefix} are reserved for cache entries, which the store can evict`
+    : null;
+}
 
 /** The version of a key that the user last saw, or null if the key did not exist. */
 export type Seen = { readonly revision: Revision; readonly lease: LeaseId } | null;
@@ -46,6 +60,8 @@ export async function replaceValue(
   seen: Seen,
   changed?: KeyExpiry | null,
 ): Promise<Revision | null> {
+  const refusal = seen === null ? explainReserved(key) : null;
+  if (refusal !== null) throw new Error(refusal);
   const { revision = noRevision, lease = noLease } = seen ?? {};
   const condition =
     seen === null ? ({ kind: "absent" } as const) : ({ kind: "revision", revision } as const);
@@ -73,4 +89,4 @@ export async function deleteVersion(key: string, revision: Revision): Promise<bo
 }
 
 export const concurrentChangeError = (): Error =>
-  new Error("the key has just changed, and the new value is now shown");
+  new Error("the key has just changed, and its new state is now shown");

@@ -5,12 +5,14 @@
 
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import type { Committed } from "../../connection/connection.ts";
+import { readsSchema, repliesSchema } from "../../gateway/read-batch.ts";
 import { Calls, type ReadOptions, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
-import type { Operation } from "../../operations/command.ts";
-import { canChangeStore } from "../../operations/declarations.ts";
+import type { Operation, Reply } from "../../operations/command.ts";
+import { canChangeStore, isReadOperation } from "../../operations/declarations.ts";
 import { operationSchema, replySchema } from "../../operations/encoding.ts";
+import { BatchedReads } from "./batched-reads.ts";
 import { type KeyRequestInit, KeyRequests } from "./key-requests.ts";
 
 const timeoutMs = 10_000;
@@ -56,42 +58,76 @@ export async function connectToNodes(
   return { calls: new Calls(await Client.open(target), target, timeoutMs), target };
 }
 
+/** Sends a request to the store's route, and returns the body of a successful response. */
+async function post(
+  query: string,
+  { isWrite, ...init }: KeyRequestInit & { readonly isWrite: boolean },
+): Promise<Uint8Array> {
+  const onLost = (): never => {
+    throw requestFailure("the server is not responding", { mayBeApplied: isWrite });
+  };
+  const response = await fetchWithKey(`request?times${query}`, { ...init, method: "POST" }).catch(
+    onLost,
+  );
+  if (response.ok) return new Uint8Array(await response.arrayBuffer().catch(onLost));
+  const { error, code, applied } = await errorBodyOf(response);
+  const mayBeApplied = isWrite && response.status >= 500 && applied !== "no";
+  throw requestFailure(error.replace(/^nothing was changed: /, ""), { mayBeApplied, code });
+}
+
+const errorCodes: Readonly<Record<string, BoatError["code"]>> = {
+  denied: "not-permitted",
+  "not-permitted": "not-permitted",
+  "level-too-low": "level-too-low",
+};
+
+const requestFailure = (
+  message: string,
+  {
+    mayBeApplied,
+    code = "",
+  }: { readonly mayBeApplied: boolean; readonly code?: string | undefined },
+): BoatError =>
+  new BoatError(message, {
+    code: errorCodes[code] ?? "unreachable",
+    applied: mayBeApplied ? "unknown" : "no",
+  });
+
+const invalidReply = "the response is not a valid reply from the store";
+
 export function throughGateway(key: string): Requests {
-  const read = async (operation: Operation, options: ReadOptions): Promise<Committed> => {
+  const batchedReads = (query: string): BatchedReads =>
+    new BatchedReads(async (reads, signal) => {
+      const body = readsSchema.encode(reads).slice();
+      const replies = repliesSchema.decode(
+        await post(query, { key, body, signal, isWrite: false }),
+      );
+      if (!replies?.length) throw requestFailure(invalidReply, { mayBeApplied: false });
+      return replies;
+    });
+  const [current, stale] = [batchedReads("&batch"), batchedReads("&batch&stale")];
+  const read = (operation: Operation, options: ReadOptions): Promise<Reply> =>
+    (options.linearizable === false ? stale : current).read(
+      operation,
+      withTimeout(options.signal, options.timeoutMs ?? timeoutMs),
+    );
+  const write = async (operation: Operation, options: ReadOptions): Promise<Reply> => {
     // The gateway has to enforce the timeout of a write. If only this request were aborted, the
     // gateway would keep retrying the write.
-    const writeMs = canChangeStore(operation) ? options.timeoutMs : undefined;
-    const timeout = AbortSignal.timeout(
-      writeMs === undefined ? (options.timeoutMs ?? timeoutMs) : timeoutMs,
-    );
-    const stale = options.linearizable === false ? "&stale" : "";
-    const limit = writeMs === undefined ? "" : `&timeout=${Math.ceil(writeMs)}`;
-    const failure = (message: string, isRefused: boolean, code?: string): BoatError =>
-      new BoatError(message, {
-        code:
-          code === "denied"
-            ? "not-permitted"
-            : code === "level-too-low" || code === "not-permitted"
-              ? code
-              : "unreachable",
-        applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
-      });
-    const response = await fetchWithKey(`request?times${stale}${limit}`, {
-      method: "POST",
-      key,
-      body: operationSchema.encode(operation).slice(),
-      signal: AbortSignal.any([timeout, options.signal ?? timeout]),
-    }).catch(() => {
-      throw failure("the server is not responding", false);
-    });
-    if (!response.ok) {
-      const { error, code, applied } = await errorBodyOf(response);
-      const reason = error.replace(/^nothing was changed: /, "");
-      throw failure(reason, response.status < 500 || applied === "no", code);
-    }
-    const reply = replySchema.decode(new Uint8Array(await response.arrayBuffer()));
-    if (reply === null) throw failure("the response is not a valid reply from the store", false);
+    const query = options.timeoutMs === undefined ? "" : `&timeout=${Math.ceil(options.timeoutMs)}`;
+    const body = operationSchema.encode(operation).slice();
+    const signal = withTimeout(options.signal, timeoutMs);
+    const isWrite = canChangeStore(operation);
+    const reply = replySchema.decode(await post(query, { key, body, signal, isWrite }));
+    if (reply === null) throw requestFailure(invalidReply, { mayBeApplied: isWrite });
+    return reply;
+  };
+  const send = async (operation: Operation, options: ReadOptions): Promise<Committed> => {
+    const reply = await (isReadOperation(operation) ? read : write)(operation, options);
     return { kind: "committed", reply } as Committed;
   };
-  return { read, send: read };
+  return { read: send, send };
 }
+
+const withTimeout = (signal: AbortSignal | undefined, ms: number): AbortSignal =>
+  AbortSignal.any([AbortSignal.timeout(ms), ...(signal === undefined ? [] : [signal])]);

@@ -52,6 +52,7 @@ export async function remainingMsOf(read: Read, lease: LeaseId): Promise<number 
 export async function readLocks(
   read: Read,
   range: { readonly prefix: string; readonly from: string },
+  entriesMax: number = lockLimits.shownEntriesMax,
 ): Promise<LockPage> {
   const { locksMax } = lockLimits;
   const { items, continueAfter, revision } = await listPage(read, {
@@ -76,9 +77,7 @@ export async function readLocks(
         length: (await countKeys(read, { prefix })) ?? 0,
         isComplete: false,
       };
-    const shown = all
-      .toSorted((a, b) => a.revision - b.revision)
-      .slice(0, lockLimits.shownEntriesMax);
+    const shown = all.toSorted((a, b) => a.revision - b.revision).slice(0, entriesMax);
     const withLease = async (entry: KeyVersion) => ({
       ...entry,
       remainingMs: await remainingMsOf(read, entry.lease),

@@ -2,8 +2,10 @@
  * Helpers that the views use to read from the store and check that each reply has the expected
  * kind.
  */
+import { noRevision } from "../../base/ids.ts";
 import { replyError } from "../../library/errors.ts";
 import {
+  type HistoryItem,
   type KeyRange,
   type ListOperation,
   listAllKeys,
@@ -32,6 +34,12 @@ export const listPage = async (
   read: Read,
   fields: Partial<ListOperation>,
 ): Promise<ReplyOf<"listed">> => expectReply(await read({ ...listAllKeys, ...fields }), "listed");
+
+/** Returns a key's latest version, which can be its deletion, or undefined if it has no history. */
+export async function readLatestVersion(read: Read, key: string): Promise<HistoryItem | undefined> {
+  const reply = await read({ kind: "history", key, before: noRevision, limit: 1 });
+  return expectReply(reply, "history").items[0];
+}
 
 /**
  * Counts the keys in a range. The nodes can compute the count without scanning the keys. Returns

@@ -3,8 +3,9 @@
  * queues and backups.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
+import { once } from "node:events";
 import { join } from "node:path";
-import type { Page } from "playwright-core";
+import type { Locator, Page } from "playwright-core";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { putOperation } from "../../../src/operations/command.ts";
@@ -34,6 +35,34 @@ describe.skipIf(lacksChromium())("the web UI", () => {
   const show = (fragment: string) => page.goto(`${address}${fragment}`);
   const link = (name: string | RegExp, on = page) => on.getByRole("link", { name });
   const textOf = async (key: string) => (await boat.get(key))?.text();
+
+  const answer = (name: string | RegExp) =>
+    page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
+  const addFailed = (queue: string, ids: readonly string[]) =>
+    Promise.all(ids.map((id) => boat.queue(queue).add({}, { id, failedWith: { message: "no" } })));
+
+  /** Clicks twice at one position. The gap is part of the input, and `between` happens in it. */
+  async function doubleClick(target: Locator, gapMs: number, between: Locator): Promise<void> {
+    await target.hover();
+    const { x, y, width, height } = (await target.boundingBox())!;
+    const session = await page.context().newCDPSession(page);
+    const startedAt = Date.now();
+    // The events carry their times, so that a busy machine cannot widen the gap.
+    const click = async (at: number) => {
+      const place = { x: x + width / 2, y: y + height / 2, timestamp: at / 1000 };
+      for (const type of ["mousePressed", "mouseReleased"] as const)
+        await session.send("Input.dispatchMouseEvent", {
+          type,
+          button: "left",
+          clickCount: 1,
+          ...place,
+        });
+    };
+    await click(startedAt);
+    await Promise.all([Bun.sleep(gapMs), between.waitFor()]);
+    await click(startedAt + gapMs);
+    await session.detach();
+  }
 
   beforeAll(async () => {
     await buildExecutable();
@@ -138,6 +167,8 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await boat.put("limit", "0", { ttlMs: 600_000 });
     await show("#view=keys&name=limit");
     await button(page, "Undo this change").click();
+    await page.getByRole("dialog").waitFor();
+    await answer("Never expire");
     await shows(/3 writes.* written at 20\d\d-\d\d-\d\d \d\d:/);
     expect([await textOf("limit"), await expiry()]).toEqual(["100", undefined]);
     await button(page, /^TTL$/).click();
@@ -149,6 +180,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await button(page, "Remove the TTL").click();
     await page.locator(".versions li:first-child", { hasText: "no longer expires" }).waitFor();
     await button(page, "Undo this change").click();
+    await answer(/^Expire in 2[01] days, as it did/);
     await shows(/6 writes.* expires/);
     expect([await textOf("limit"), await expiry()]).toEqual(["100", expiresAt]);
     await boat.delete("limit");
@@ -158,6 +190,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     const secret = await boat.createKey("shop", { write: "shop/", read: "prices/" });
     for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
       await boat.put(key, key, { ttlMs: 600_000 });
+    await boat.cache("shop/products").set("tea", 1);
     await using _lock = await boat.lock("hidden");
     const own = await open(`#key=${secret}&view=cluster`);
     const routes: string[] = [];
@@ -167,13 +200,20 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       expect(await own.locator("#page").innerHTML()).not.toMatch(/hidden\/|>hidden<|customers/);
     };
     await shown("The feature level is");
-    await shown(/^2 keys at revision/);
+    await shown(/^3 keys at revision/);
     await own.keyboard.press("2");
     await link(/^prices\/tea/, own).click();
     await shown("History");
     expect(await button(own, /^(Edit|Delete)$/).count()).toBe(0);
+    await link(/^~boat-cache\/shop/, own).click();
+    await button(own, "Delete").click();
+    await shown("this cannot be undone");
+    await own.keyboard.press("Escape");
     await link(/^shop\/open/, own).click();
     await button(own, "Edit").waitFor();
+    await button(own, "New key").click();
+    await own.getByLabel("Value").fill("a draft");
+    await own.getByLabel("Value").blur();
     await own.keyboard.press("3");
     await shown("No locks are held.");
     await button(own, /^Revoke lease/).waitFor();
@@ -186,6 +226,13 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await boat.revokeKey("shop");
     await shown('The key "shop" was revoked');
     expect(routes).toEqual([]);
+    await own
+      .getByLabel("Key")
+      .fill(`${address}#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
+    await own.keyboard.press("Enter");
+    await link("Keys", own).first().click();
+    await button(own, "New key").click();
+    expect(await own.getByLabel("Value").inputValue()).toBe("");
     await own.close();
   });
 
@@ -466,6 +513,154 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await page.getByText("with 1 job?").waitFor();
     await button(page, "Remove the queue").click();
     await page.getByText("This queue does not exist.").waitFor();
+  });
+
+  test.each([150, 400])("a double click with a gap of %d ms acts once", async (gapMs) => {
+    const queue = boat.queue("mail");
+    await addFailed("mail", ["a", "b", "c"]);
+    await queue.repeat("digest", {}, { everyMs: 3_600_000, overlap: "allow" });
+    await show("#view=queues&queue=mail&state=failed");
+    const rows = button(page, "Retry");
+    await rows.nth(2).waitFor();
+    await doubleClick(
+      rows.first(),
+      gapMs,
+      page.locator(".jobs ul:has(> li:nth-child(2):last-child)"),
+    );
+    await doubleClick(button(page, "Run once now"), gapMs, page.getByText(/was added/));
+    await doubleClick(button(page, "Discard").last(), gapMs, page.getByRole("dialog"));
+    await answer("Cancel");
+    expect(await queue.counts()).toMatchObject({ waiting: 2, failed: 2 });
+  });
+
+  test("a confirmed action leaves out the jobs that its question did not cover", async () => {
+    const queue = boat.queue("mail");
+    await addFailed("mail", ["a", "b"]);
+    await show("#view=queues&queue=mail&state=failed");
+    await page.getByLabel("Only jobs older than").fill("7");
+    await page.getByText("The number needs a unit").waitFor();
+    await page.getByLabel("Only jobs older than").fill("");
+    await button(page, "Discard all").click();
+    await page.getByText("Discard 2 failed jobs?").waitFor();
+    await addFailed("mail", ["c"]);
+    await answer("Discard");
+    await page.getByText("2 jobs discarded.").waitFor();
+    await link("c").and(page.locator("li:only-child a")).waitFor();
+    await button(page, "Discard").click();
+    await queue.discard("c");
+    await addFailed("mail", ["c"]);
+    await answer("Discard");
+    await page.getByText("The job is no longer as it was shown").waitFor();
+    await button(page, "Close").click();
+    expect(await queue.failed()).toMatchObject([{ id: "c" }]);
+  });
+
+  test("the limits form keeps another client's limit, and asks before it replaces one", async () => {
+    const queue = boat.queue("mail");
+    const rate = { jobs: 5, windowMs: 1000 };
+    await queue.add({});
+    await show("#view=queues&queue=mail");
+    await button(page, "Change").click();
+    await page.getByLabel("Running", { exact: true }).fill("3");
+    await queue.setLimits({ rate, running: 2 });
+    await button(page, "Set the limits").click();
+    await answer("Overwrite that change");
+    await page.getByText("At most 3 running").waitFor();
+    expect(await queue.limits()).toEqual({ running: 3, rate });
+  });
+
+  test("a deleted key is found beside a longer name, and undo restores its latest value", async () => {
+    const putAndDelete = async (value: string) => {
+      await boat.put("users/1", value);
+      await boat.delete("users/1");
+    };
+    await boat.put("users/12", "");
+    await putAndDelete("older");
+    for (const folder of ["other/", "users/"]) {
+      await show(`#view=keys&folder=${folder}&find=users/1`);
+      await link("users/1 deleted").click();
+    }
+    await page.locator(".versions del", { hasText: "older" }).waitFor();
+    await putAndDelete("newer");
+    await page.locator(".versions del", { hasText: "newer" }).waitFor();
+    await button(page, "Undo this change").click();
+    await page.locator(".value-text", { hasText: "newer" }).waitFor();
+  });
+
+  test("the editor asks for a lost TTL, reports a save without a reply, and refuses a reserved name", async () => {
+    await boat.put("session", "a", { ttlMs: 600_000 });
+    await show("#view=keys&name=session");
+    await button(page, "Edit").click();
+    await page.getByLabel("Value").fill("b");
+    await boat.delete("session");
+    await button(page, "Create it again").click();
+    await page.route(/\/request\?times$/, async (route) => {
+      await fetch(route.request().url(), {
+        method: "POST",
+        headers: { authorization: route.request().headers()["authorization"]! },
+        body: new Uint8Array(route.request().postDataBuffer()!),
+      });
+      await route.fulfill({ body: "" });
+    });
+    await answer(/^Expire in/);
+    await page.getByText(/^Saved at revision/).waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+    expect(await boat.ttl("session")).toBeGreaterThan(0);
+    await button(page, "New key").click();
+    const name = page.getByLabel("Name", { exact: true });
+    await name.fill("~boat-channel/news/");
+    await page.getByText("are reserved for messages").waitFor();
+    await name.press("Escape");
+    await answer("Cancel");
+    await name.fill("news");
+    await name.press("Control+Enter");
+    await page.getByRole("heading", { name: "news" }).waitFor();
+  });
+
+  test("20 queues load in a few requests with 100 ms of added latency", async () => {
+    const jobs = Array.from({ length: 30 }, () => ({ data: {} }));
+    await Promise.all(Array.from({ length: 20 }, (_, at) => boat.queue(`q${at}`).addMany(jobs)));
+    await show("#view=locks");
+    await page.getByText("No locks are held.").waitFor();
+    let requests = 0;
+    await page.route(/\/request\?/, async (route) => {
+      requests += 1;
+      await Bun.sleep(100);
+      await route.continue().catch(() => undefined);
+    });
+    await show("#view=queues");
+    await link("30 waiting").nth(19).waitFor();
+    expect(requests).toBeLessThan(20);
+    await page.unrouteAll({ behavior: "wait" });
+  });
+
+  test("a queue shows a schedule without a worker, a small paused group, and a job's own group", async () => {
+    const queue = boat.queue("hooks");
+    await boat.queue("reports").repeat("digest", {}, { everyMs: 1000 });
+    await queue.addMany(
+      Array.from({ length: 24 }, (_, at) => ({ data: {}, group: `g${at % 12}` })),
+    );
+    await queue.add({}, { id: "small", group: "zeta" });
+    await queue.pause({ group: "zeta" });
+    await show("#view=queues&queue=hooks&group=g1&name=small");
+    await page.locator(".group-table tr", { hasText: /zeta\s+paused/ }).waitFor();
+    await page.locator(".job-facts", { hasText: "zeta" }).waitFor();
+    expect(await page.getByRole("heading", { name: "Group g1" }).count()).toBe(0);
+    await show("#view=queues&queue=reports");
+    await page.getByText("1 schedule is overdue.").waitFor();
+  });
+
+  test("each holder of a semaphore can be released", async () => {
+    const hold = () =>
+      boat.semaphore("uploads", 2, ({ signal }) => once(signal, "abort")).catch(() => undefined);
+    const holders = Promise.all([hold(), hold()]);
+    await show("#view=locks");
+    await button(page, "Release").nth(1).waitFor();
+    await button(page, "Release").nth(1).click();
+    await answer("Revoke its lease");
+    await page.getByText(/^Revoked lease/).waitFor();
+    await boat.delete({ prefix: "semaphore/" });
+    await holders;
   });
 
   test("the Operation view shows the members, and the last backup once one has been reported", async () => {

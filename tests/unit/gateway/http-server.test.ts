@@ -13,6 +13,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { readerTokenOf } from "../../../src/gateway/access.ts";
+import { readsSchema, repliesSchema } from "../../../src/gateway/read-batch.ts";
 import { Gateway, neededRoles } from "../../../src/gateway/server.ts";
 import { connect } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
@@ -340,6 +341,22 @@ test("/request executes an operation with the caller's permissions", async () =>
       { error: `${effect}: late`, code: "timeout", applied },
     ]);
   }
+});
+
+test("/request?batch answers reads in order, up to a size, and refuses a write", async () => {
+  using http = startGateway();
+  const put = putOperation("large", encodeUtf8("x".repeat(1 << 16)));
+  await http.ask("POST /request", keyOf("client"), { body: operationSchema.encode(put) });
+  const ask = (operations: readonly object[]) =>
+    http.ask("POST /request?batch", keyOf("client"), { body: readsSchema.encode(operations) });
+  const kindsOf = async (keys: readonly string[]) => {
+    const response = await ask(keys.map((key) => getOperation(key)));
+    return repliesSchema.decode(await response.bytes()).map(({ kind }) => kind);
+  };
+  expect(await kindsOf(["missing", "large"])).toEqual(["absent", "found"]);
+  expect((await kindsOf(Array(100).fill("missing"))).length).toBe(100);
+  expect((await kindsOf(Array(100).fill("large"))).length).toBeLessThan(100);
+  expect((await ask([getOperation("large"), put])).status).toBe(400);
 });
 
 test("/control forwards an action, and explains why it failed", async () => {

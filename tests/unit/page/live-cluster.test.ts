@@ -37,6 +37,15 @@ test("a suggested command names the data folder, or has placeholders if the fold
   ]);
 });
 
+test("the session ends when the server no longer accepts the key", async () => {
+  stub(globalThis, "fetch", async () => new Response("{}", { status: 401 }));
+  const self = { role: "operator", grants: [] };
+  const reason = await new Promise((onEnded) => {
+    new LiveCluster({ key: "old", self, requests: {}, nodes: null }, { onUpdate() {}, onEnded });
+  });
+  expect(reason).toContain("no longer accepts your key");
+});
+
 test("the feed reconnects after each failure, and then clears the reported problem", async () => {
   const time = stubTime();
   let feed: ReadableStreamDefaultController;

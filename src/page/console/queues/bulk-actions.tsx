@@ -1,21 +1,22 @@
 /**
  * Buttons that retry, discard or cancel all listed jobs, or only jobs older than a given age.
- * Actions that delete jobs first ask for confirmation and show how many jobs are affected.
+ * An action affects no more jobs than the user has seen, either in the list or in a question.
  */
 import { useState } from "preact/hooks";
-import { parseDuration } from "../../../base/duration.ts";
-import { changeJobs, countSelected } from "../../../library/queue/bulk-changes.ts";
+import { explainDuration, parseDuration } from "../../../base/duration.ts";
+import { type BulkChange, changeJobs, countSelected } from "../../../library/queue/bulk-changes.ts";
 import {
   type BulkCall,
   checkSelector,
+  type JobSelector,
   selectableStates,
 } from "../../../library/queue/job-selector.ts";
 import type { JobState } from "../../../library/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { keysOfQueue, presentRevision } from "../../../library/queue/jobs.ts";
 import { describeSelection } from "../../../library/queue/queue-texts.ts";
-import { askForConfirmation } from "../../components/confirmation.tsx";
+import type { Question } from "../../components/confirmation.tsx";
 import { formatCount, upperFirst } from "../../format.ts";
-import { report, useAction } from "../controls.tsx";
+import { report, requireConfirmation, useAction } from "../controls.tsx";
 import { writingCalls } from "./queue-access.tsx";
 
 export const doneTexts = {
@@ -27,38 +28,58 @@ export const doneTexts = {
 export const lateRetryText =
   "A retried job runs with its old data, even if a newer job with the same coalescing key has already completed.";
 
+const deletion = {
+  text: "This deletes the jobs and their data. Their ids can then be reused.",
+  dismissal: "Keep the jobs",
+};
+
+const questions: Readonly<Record<BulkCall, Omit<Question, "title">>> = {
+  cancel: { ...deletion, action: "Cancel the jobs" },
+  discard: { ...deletion, action: "Discard" },
+  retry: { text: "More jobs have failed than the list showed.", action: "Retry the jobs" },
+};
+
 export function BulkActions(props: {
   readonly queue: string;
   readonly state: JobState;
   readonly group: string | undefined;
+  /** The number of jobs that the list shows for this state. */
+  readonly shownCount: number;
 }) {
-  const { queue, state, group } = props;
+  const { queue, state, group, shownCount } = props;
   const [age, setAge] = useState("");
   const { isBusy, run } = useAction();
   const olderThanMs = age.trim() === "" ? undefined : parseDuration(age.trim());
   const perform = (call: BulkCall) =>
     run(async () => {
-      const selector = {
-        state,
-        ...(group === undefined ? {} : { group }),
-        ...(typeof olderThanMs === "number" ? { olderThanMs } : {}),
-      };
       const { root } = writingCalls();
       const keys = keysOfQueue(queue);
-      if (call !== "retry") {
-        const count = await countSelected(root, keys, { call, selector });
-        if (count === 0) return "No jobs match.";
-        const question = {
-          title: `${upperFirst(call)} ${describeSelection(checkSelector(selector, call), count)}?`,
-          text: "This deletes the jobs and their data. Their ids can then be reused.",
-          action: call === "cancel" ? "Cancel the jobs" : "Discard",
-          dismissal: "Keep the jobs",
-        };
-        if (!(await askForConfirmation(question))) return null;
+      const untilRevision = await presentRevision(root, keys.failed, {});
+      const startedAt = performance.now();
+      const selectorAfter = (elapsedMs: number): JobSelector => ({
+        state,
+        ...(group === undefined ? {} : { group }),
+        ...(typeof olderThanMs === "number" ? { olderThanMs: olderThanMs + elapsedMs } : {}),
+      });
+      // Jobs that are added, fail or become old enough while the question is open are left out.
+      const change = (): BulkChange => {
+        const selector = selectorAfter(Math.floor(performance.now() - startedAt));
+        return { call, selector, untilRevision };
+      };
+      const selection = checkSelector(selectorAfter(0), call);
+      // An older job can still enter the state, for example when its delay ends, so count again
+      // after each question.
+      for (let accepted = call === "retry" ? shownCount : 0; ; ) {
+        const count = await countSelected(root, keys, change());
+        if (count === 0) throw new Error("no jobs match");
+        if (count <= accepted) break;
+        const title = `${upperFirst(call)} ${describeSelection(selection, count)}?`;
+        await requireConfirmation({ title, ...questions[call] });
+        accepted = count;
       }
       const describe = (count: number): string => `${formatCount(count, "job")} ${doneTexts[call]}`;
       const onProgress = (count: number): void => report(`${describe(count)} so far …`);
-      return `${describe(await changeJobs(root, keys, { call, selector }, { onProgress }))}.`;
+      return `${describe(await changeJobs(root, keys, change(), { onProgress }))}.`;
     });
   const calls = (["retry", "discard", "cancel"] as const).filter((call) =>
     selectableStates[call].includes(state),
@@ -87,6 +108,11 @@ export function BulkActions(props: {
           {upperFirst(call)} {olderThanMs === undefined ? "all" : "older"}
         </button>
       ))}
+      {olderThanMs === null ? (
+        <span class="error" role="alert">
+          {upperFirst(explainDuration(age) ?? "enter a duration with a unit, such as 7d")}.
+        </span>
+      ) : null}
     </span>
   );
 }

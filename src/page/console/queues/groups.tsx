@@ -1,21 +1,45 @@
 /**
- * Table of the job groups that have the largest backlogs in a queue. It includes buttons to pause
- * and resume each group.
+ * Table of the job groups that have the largest backlogs in a queue, and of its paused groups. It
+ * includes buttons to pause and resume each group.
  */
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
-import { pause, resume } from "../../../library/queue/pauses.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
-import { type GroupInfo, listGroups } from "../../../library/queue/queue-groups.ts";
+import { type GroupInfo, listGroups, readGroup } from "../../../library/queue/queue-groups.ts";
+import { parseGroup } from "../../../operations/queues/queue-keys.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
+import type { Read } from "../../model/reader.ts";
 import { Link, useAction } from "../controls.tsx";
 import { route } from "../route.ts";
-import { canChange, FullLabel, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
+import { canChange, FullLabel, PauseLabel, readingCalls, togglePause } from "./queue-access.tsx";
 
 const groupsMax = 10;
+const pausedGroupsMax = 100;
 const columns = ["waiting", "delayed", "running", "failed"] as const;
+
+type GroupList = { readonly groups: readonly GroupInfo[]; readonly note: string };
+
+async function readGroups(read: Read, queue: string): Promise<GroupList> {
+  const { root } = readingCalls(read);
+  const keys = keysOfQueue(queue);
+  const [listed, pauses] = await Promise.all([
+    listGroups(root, keys, { limit: groupsMax + 1 }),
+    root.list({ prefix: keys.pausedGroup }, { keysOnly: true, limit: pausedGroupsMax }),
+  ]);
+  if (listed.length <= groupsMax) return { groups: listed, note: "largest backlog first" };
+  const largest = listed.slice(0, groupsMax);
+  const others = pauses
+    .map(({ key }) => parseGroup(key.slice(keys.pausedGroup.length)))
+    .filter((group) => !largest.some((info) => info.group === group));
+  const paused = await Promise.all(others.map((group) => readGroup(root, keys, group, {})));
+  const which = pauses.hasMore ? `the first ${pausedGroupsMax}` : "all";
+  return {
+    groups: [...largest, ...paused],
+    note: `the ${groupsMax} largest backlogs${paused.length === 0 ? "" : `, and ${which} paused groups`}`,
+  };
+}
 
 export function Groups({
   queue,
@@ -24,21 +48,14 @@ export function Groups({
   readonly queue: string;
   readonly summary: QueueSummary;
 }) {
-  const loaded = useLoaded(
-    (read) => listGroups(readingCalls(read).root, keysOfQueue(queue), { limit: groupsMax + 1 }),
-    [],
-  );
-  const groups = loaded.value ?? [];
+  const loaded = useLoaded((read) => readGroups(read, queue), []);
+  const { groups = [], note } = loaded.value ?? {};
   if (groups.length === 0) return null;
   return (
     <section class="panel jobs" aria-label="Groups">
       <header>
         <h2>Groups</h2>
-        <span class="note">
-          {groups.length > groupsMax
-            ? `the ${groupsMax} largest backlogs`
-            : "largest backlog first"}
-        </span>
+        <span class="note">{note}</span>
       </header>
       <table class="grid queue-table group-table">
         <thead>
@@ -54,7 +71,7 @@ export function Groups({
           </tr>
         </thead>
         <tbody>
-          {groups.slice(0, groupsMax).map((info) => (
+          {groups.map((info) => (
             <tr key={info.group}>
               <th scope="row">
                 <Link to={{ ...route.value, group: toKey(info.group), name: "" }}>
@@ -79,10 +96,10 @@ export function Groups({
 
 export function GroupPause({ queue, info }: { readonly queue: string; readonly info: GroupInfo }) {
   const { isBusy, run } = useAction();
-  const { group, isPaused } = info;
+  const { isPaused } = info;
   const toggle = () =>
     run(async () => {
-      await (isPaused ? resume : pause)(writingCalls(), keysOfQueue(queue), { group });
+      await togglePause(queue, info);
       return isPaused
         ? "The group was resumed."
         : "The group is paused. Its running jobs are allowed to finish.";

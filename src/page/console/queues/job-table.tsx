@@ -3,17 +3,22 @@
  * available for each job.
  */
 import { useState } from "preact/hooks";
-import { resolveJobs } from "../../../library/queue/bulk-changes.ts";
+import { resolveFailedJob } from "../../../library/queue/failed-jobs.ts";
 import { cancelJob, rescheduleJob } from "../../../library/queue/job-changes.ts";
 import { listJobs } from "../../../library/queue/job-list.ts";
-import { getJob } from "../../../library/queue/job-lookup.ts";
-import { type JobInfo, type JobState, jobStates } from "../../../library/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { failedJob, getJob } from "../../../library/queue/job-lookup.ts";
+import {
+  describeJob,
+  type JobInfo,
+  type JobState,
+  jobStates,
+} from "../../../library/queue/job-types.ts";
+import { type JobRecord, keysOfQueue } from "../../../library/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
 import { readGroup } from "../../../library/queue/queue-groups.ts";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name } from "../../components/stored-text.tsx";
-import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
+import { formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { Link, Pager, ReadingState, useAction, usePaging } from "../controls.tsx";
 import { navigate, route } from "../route.ts";
@@ -52,18 +57,9 @@ export function Jobs({
   const state = jobStates.find((one) => one === place.state) ?? firstState;
   const id = formatKey(place.name);
   const keys = keysOfQueue(queue);
-  const group = place.group === "" ? undefined : formatKey(place.group);
-  const ofGroup = group === undefined ? {} : { group };
+  const chosenGroup = place.group === "" ? undefined : formatKey(place.group);
+  const ofGroup = chosenGroup === undefined ? {} : { group: chosenGroup };
   const [paging, setPaging] = usePaging(`${state} ${place.group}`);
-  const loadedGroup = useLoaded(
-    async (read) =>
-      group === undefined ? null : await readGroup(readingCalls(read).root, keys, group, {}),
-    [group],
-  );
-  const groupInfo = loadedGroup.isCurrent ? loadedGroup.value : null;
-  // The store does not count completed jobs per group, so that count can be missing.
-  const counts: Partial<Record<JobState, number>> =
-    group === undefined ? summary : (groupInfo ?? {});
   const loaded = useLoaded<readonly JobInfo[] & { readonly next?: string }>(
     async (read) => {
       const calls = readingCalls(read);
@@ -77,9 +73,23 @@ export function Jobs({
       const job = await getJob(calls, keys, id, {});
       return job === null ? [] : [job];
     },
-    [state, id, group, paging.from],
+    [state, id, chosenGroup, paging.from],
   );
   const jobs = loaded.isCurrent ? loaded.value : null;
+  // A search by ID covers all groups, so the job that it finds may not belong under this heading.
+  const group = jobs?.some((job) => id !== "" && job.group !== chosenGroup)
+    ? undefined
+    : chosenGroup;
+  const loadedGroup = useLoaded(
+    async (read) =>
+      group === undefined ? null : await readGroup(readingCalls(read).root, keys, group, {}),
+    [group],
+  );
+  const groupInfo = loadedGroup.isCurrent ? loadedGroup.value : null;
+  // The store does not count completed jobs per group, so that count can be missing.
+  const counts: Partial<Record<JobState, number>> =
+    group === undefined ? summary : (groupInfo ?? {});
+  const shownCount = Math.max(counts[state] ?? 0, jobs?.length ?? 0);
   const { isBusy, actionsFor } = useJobActions(queue, onDraft);
   const buttons = (actions: readonly Action[]) =>
     !canChange(queue) ? null : (
@@ -115,7 +125,7 @@ export function Jobs({
         {jobStates.map((one) => (
           <Link
             key={one}
-            to={{ ...place, state: one, name: "" }}
+            to={{ ...place, group: toKey(group ?? ""), state: one, name: "" }}
             isCurrent={one === state && id === ""}
           >
             <span class={one === "failed" && counts.failed ? "figure error" : "figure"}>
@@ -148,8 +158,14 @@ export function Jobs({
             defaultValue={group ?? ""}
           />
         </form>
-        {id === "" && canChange(queue) && (counts[state] ?? jobs?.length ?? 0) > 0 ? (
-          <BulkActions key={`${state} ${group}`} queue={queue} state={state} group={group} />
+        {id === "" && canChange(queue) && shownCount > 0 ? (
+          <BulkActions
+            key={`${state} ${group}`}
+            queue={queue}
+            state={state}
+            group={group}
+            shownCount={shownCount}
+          />
         ) : null}
       </header>
       {canChange(queue) && jobs?.some(isFailedCoalescing) ? (
@@ -193,6 +209,12 @@ export function Jobs({
   );
 }
 
+/** An ID can be reused, and a coalescing job can get new data, so the ID does not identify a job. */
+const isRecordOf =
+  (shown: JobInfo) =>
+  ({ addedAt, data }: JobRecord): boolean =>
+    addedAt === shown.times.addedAt && JSON.stringify(data) === JSON.stringify(shown.data);
+
 function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
   const keys = keysOfQueue(queue);
   const { isBusy, run } = useAction();
@@ -201,51 +223,62 @@ function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
       {verb} job <Name name={toKey(id)} />?
     </>
   );
-  const resolve = async (call: "retry" | "discard", id: string): Promise<void> => {
+  const change = (text: string, call: () => Promise<boolean>): Promise<void> =>
+    run(async () => {
+      if (await call()) return text;
+      throw new Error("the job is no longer as it was shown");
+    });
+  const resolve = async (call: "retry" | "discard", job: JobInfo): Promise<void> => {
     const question = {
-      title: titleOf("Discard", id),
+      title: titleOf("Discard", job.id),
       text: "This deletes the job's data, and it will not be retried.",
       action: "Discard",
     };
     if (call === "discard" && !(await askForConfirmation(question))) return;
-    await run(async () => {
-      const count = await resolveJobs(writingCalls().root, keys, { call, target: id }, {});
-      return `${formatCount(count, "job")} ${doneTexts[call]}.`;
+    await change(`1 job ${doneTexts[call]}.`, async () => {
+      const { root } = writingCalls();
+      const entry = await root.get(keys.failed + job.id);
+      if (entry === null) return false;
+      const stored = failedJob(keys, entry);
+      const { finishedAt } = describeJob(keys, stored, null).times;
+      if (!isRecordOf(job)(stored.record) || finishedAt !== job.times.finishedAt) return false;
+      const action = call === "retry" ? "retry" : "delete";
+      return await resolveFailedJob(root, keys, { action, entry }, {});
     });
   };
-  const change = (text: string, call: () => Promise<boolean>): Promise<void> =>
-    run(async () => {
-      if (await call()) return text;
-      throw new Error("the job is no longer in this state");
-    });
-  const cancel = async (id: string): Promise<void> => {
+  const cancel = async (job: JobInfo): Promise<void> => {
     const text =
       "This deletes the job. If it is running, its handler's signal is aborted and its writes are not committed.";
     const buttons = { action: "Cancel the job", dismissal: "Keep the job" };
-    if (await askForConfirmation({ title: titleOf("Cancel", id), text, ...buttons }))
-      await change("The job was cancelled.", () => cancelJob(writingCalls(), keys, id, {}));
+    if (await askForConfirmation({ title: titleOf("Cancel", job.id), text, ...buttons }))
+      await change("The job was cancelled.", () =>
+        cancelJob(writingCalls(), keys, job.id, {}, isRecordOf(job)),
+      );
   };
-  const start = (id: string) =>
-    change("The job is due now.", () => rescheduleJob(writingCalls(), keys, id, { delayMs: 0 }));
+  const start = (job: JobInfo) =>
+    change("The job is due now.", () =>
+      rescheduleJob(writingCalls(), keys, job.id, { delayMs: 0 }, isRecordOf(job)),
+    );
   const openForm = (kind: "copy" | "correction", id: string): Promise<void> =>
     run(async () => {
       onDraft(await readDraft(queue, { kind, id }));
       return null;
     });
-  const actionsFor = ({ id, state, data }: JobInfo): readonly Action[] => {
+  const actionsFor = (job: JobInfo): readonly Action[] => {
+    const { id, state, data } = job;
     const copy = { label: "Copy", perform: () => openForm("copy", id) };
     if (state === "completed") return data === undefined ? [] : [copy];
     if (state === "failed")
       return [
-        { label: "Retry", perform: () => resolve("retry", id) },
+        { label: "Retry", perform: () => resolve("retry", job) },
         { label: "Edit and retry", perform: () => openForm("correction", id) },
         copy,
-        { label: "Discard", perform: () => resolve("discard", id) },
+        { label: "Discard", perform: () => resolve("discard", job) },
       ];
     return [
-      ...(state === "delayed" ? [{ label: "Run now", perform: () => start(id) }] : []),
+      ...(state === "delayed" ? [{ label: "Run now", perform: () => start(job) }] : []),
       copy,
-      { label: "Cancel", perform: () => cancel(id) },
+      { label: "Cancel", perform: () => cancel(job) },
     ];
   };
   return { isBusy, actionsFor };

@@ -124,6 +124,8 @@ function Progress({ value }: { readonly value: unknown }) {
 
 export function JobFacts({ job }: { readonly job: JobInfo }) {
   const { times, worker, schedule, priority, group, attempts } = job;
+  // A retry by hand resets the count, but keeps the errors.
+  const wasRetried = errorsOf(job).filter(({ attempt }) => attempt > 0).length > attempts;
   const moment = (at: number | undefined) =>
     at === undefined ? undefined : (
       <>
@@ -144,7 +146,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     Priority: `${priority}`,
     Group: group && <Name name={toKey(group)} />,
     "Coalescing key": job.coalesce && <Name name={toKey(job.coalesce)} />,
-    "Failed attempts": `${attempts}`,
+    "Failed attempts": wasRetried ? `${attempts} since it was last retried by hand` : `${attempts}`,
     Crashes: job.crashes,
     Interruptions: job.interruptions,
     Snoozes: job.snoozes,

@@ -5,11 +5,11 @@ import { formatDuration, parseDuration } from "../../../base/duration.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import type { ExplainedQueue } from "../../../library/queue/queue-admin.ts";
 import { readLargestQueue } from "../../../library/queue/queue-groups.ts";
-import { type QueueLimits, setLimits } from "../../../library/queue/queue-limits.ts";
+import { mergeLimits, type QueueLimits } from "../../../library/queue/queue-limits.ts";
 import { blockTexts, describeLimits } from "../../../library/queue/queue-texts.ts";
 import { queueLimitMax } from "../../../operations/queues/queue-limits.ts";
 import { useLoaded } from "../../loading.ts";
-import { useAction } from "../controls.tsx";
+import { requireConfirmation, useAction } from "../controls.tsx";
 import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
 
 export function Limits({
@@ -70,6 +70,30 @@ const countLabels = {
   jobs: "Starts per window",
 } as const;
 
+const differingNames = (a: QueueLimits, b: QueueLimits): (keyof QueueLimits)[] =>
+  (Object.keys({ ...a, ...b }) as (keyof QueueLimits)[]).filter(
+    (name) => JSON.stringify(a[name]) !== JSON.stringify(b[name]),
+  );
+
+/** Writes only the limits that the user has edited, and asks if one of those has also changed. */
+async function changeLimits(
+  queue: string,
+  { shown, wanted }: Readonly<Record<"shown" | "wanted", QueueLimits>>,
+): Promise<void> {
+  const edited = differingNames(shown, wanted);
+  const changes = Object.fromEntries(edited.map((name) => [name, wanted[name] ?? null]));
+  let seen = shown;
+  await mergeLimits(writingCalls(), keysOfQueue(queue), changes, {}, async (limits) => {
+    if (!differingNames(seen, limits).some((name) => edited.includes(name))) return;
+    await requireConfirmation({
+      title: "Overwrite the other change?",
+      text: `A limit that you edited was also changed by another client. The limits are now: ${describeLimits({ limits }).join(", ") || "none"}.`,
+      action: "Overwrite that change",
+    });
+    seen = limits;
+  });
+}
+
 function LimitsForm(props: {
   readonly queue: string;
   readonly limits: QueueLimits;
@@ -78,7 +102,8 @@ function LimitsForm(props: {
   const { queue, onClose } = props;
   // Keep the limits from the first render. `props.limits` is refreshed while the form is open, and
   // a refresh must not overwrite the user's input.
-  const [{ rate, bytesPerGroup, ...counts }] = useState(props.limits);
+  const [shown] = useState(props.limits);
+  const { rate, bytesPerGroup, ...counts } = shown;
   const initial = { ...counts, jobs: rate?.jobs };
   const { isBusy, run } = useAction();
   const save = (event: SubmitEvent): void => {
@@ -95,8 +120,7 @@ function LimitsForm(props: {
       const newRate = jobs === undefined ? {} : { rate: { jobs, windowMs: windowMs! } };
       const size = form.get("mibPerGroup");
       const newSize = size === "" ? {} : { bytesPerGroup: Math.round(Number(size) * mib) };
-      const newLimits = { ...limits, ...newSize, ...newRate };
-      await setLimits(writingCalls(), keysOfQueue(queue), newLimits, { merge: false });
+      await changeLimits(queue, { shown, wanted: { ...limits, ...newSize, ...newRate } });
       onClose();
       return "The limits were saved. An application that calls setLimits can change the limits that it passes.";
     });

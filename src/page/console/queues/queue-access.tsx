@@ -10,7 +10,7 @@ import { fullGroupError, fullGroupOf } from "../../../library/errors.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
 import { GroupLimitReader } from "../../../library/queue/full-groups.ts";
 import { keysOfQueue, type QueueCalls } from "../../../library/queue/jobs.ts";
-import type { PauseState } from "../../../library/queue/pauses.ts";
+import { type PauseState, pause, readPause, resume } from "../../../library/queue/pauses.ts";
 import {
   type ExplainedQueue,
   explainQueue,
@@ -22,6 +22,7 @@ import type { ReadOperation } from "../../../operations/command.ts";
 import { queueKeysOf } from "../../../operations/queues/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
+import { readStalls, type Stalls } from "../../model/queue-stalls.ts";
 import type { Read } from "../../model/reader.ts";
 import { clusterFlags } from "../../state.ts";
 import { canWrite, liveCluster } from "../store.ts";
@@ -58,10 +59,29 @@ export function countHistory(): CountHistory {
   return histories.get(liveCluster())!;
 }
 
-export async function readSummary(read: Read, queue: string): Promise<ExplainedQueue> {
-  const summary = await explainQueue(readingCalls(read), keysOfQueue(queue), {});
+export type ShownQueue = ExplainedQueue & Stalls;
+
+export async function readSummary(read: Read, queue: string): Promise<ShownQueue> {
+  const [calls, keys] = [readingCalls(read), keysOfQueue(queue)];
+  const [summary, stalls] = await Promise.all([
+    explainQueue(calls, keys, {}),
+    readStalls(calls.root, keys),
+  ]);
   countHistory().add(queue, { ...summary, at: Date.now() });
-  return summary;
+  return { ...summary, ...stalls };
+}
+
+/** Pauses a queue or one of its groups if `shown` has no pause, and otherwise ends that pause. */
+export async function togglePause(
+  queue: string,
+  shown: PauseState & { readonly group?: string },
+): Promise<void> {
+  const [calls, keys] = [writingCalls(), keysOfQueue(queue)];
+  const { group } = shown;
+  const current = await readPause(calls.root, keys, group, {});
+  if (current.isPaused && (!shown.isPaused || current.pausedUntil !== shown.pausedUntil))
+    throw new Error("another client has just set a pause, which is now shown");
+  await (shown.isPaused ? resume : pause)(calls, keys, group === undefined ? {} : { group });
 }
 
 export const jsonBytes = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value) ?? "");
@@ -77,8 +97,8 @@ export function Moment({ at }: { readonly at: number }) {
 }
 
 /** Label for a paused queue or group, with the time left. Renders nothing if there is no pause. */
-export function PauseLabel({ pause }: { readonly pause: PauseState }) {
-  const { isPaused, pausedUntil } = pause;
+export function PauseLabel(props: { readonly pause: PauseState }) {
+  const { isPaused, pausedUntil } = props.pause;
   if (!isPaused) return null;
   if (pausedUntil === undefined) return <span class="queue-label">paused</span>;
   return (
@@ -102,8 +122,10 @@ export function FullLabel(props: { readonly info: GroupInfo; readonly summary: Q
  * Label that explains why a queue is not starting jobs. Renders nothing if the queue is not
  * blocked.
  */
-export function QueueLabel({ summary }: { readonly summary: ExplainedQueue }) {
+export function QueueLabel({ summary }: { readonly summary: ShownQueue }) {
   if (summary.isPaused) return <PauseLabel pause={summary} />;
-  const label = summary.cause && blockTexts[summary.cause].label;
+  const isStalled = summary.overdueSchedules + summary.abandonedJobs > 0;
+  const cause = summary.cause ?? (isStalled ? "no-worker" : undefined);
+  const label = cause && blockTexts[cause].label;
   return label === undefined ? null : <span class="queue-label">{label}</span>;
 }

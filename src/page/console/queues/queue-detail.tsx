@@ -9,7 +9,7 @@ import { removeQueue } from "../../../library/queue/bulk-changes.ts";
 import { jobStates } from "../../../library/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import { runSchedule } from "../../../library/queue/manual-jobs.ts";
-import { pause, resume } from "../../../library/queue/pauses.ts";
+import type { PauseState } from "../../../library/queue/pauses.ts";
 import { summarizeQueue } from "../../../library/queue/queue-admin.ts";
 import { queueExists } from "../../../library/queue/queue-names.ts";
 import { describeOverlap } from "../../../library/queue/queue-texts.ts";
@@ -22,7 +22,15 @@ import { formatCount, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { chartedStates } from "../../model/count-history.ts";
 import { previewOf } from "../../model/folders.ts";
-import { Link, Pager, ReadingState, report, useAction, usePaging } from "../controls.tsx";
+import {
+  Link,
+  Pager,
+  ReadingState,
+  report,
+  requireConfirmation,
+  useAction,
+  usePaging,
+} from "../controls.tsx";
 import { route, routeTo } from "../route.ts";
 import { Groups } from "./groups.tsx";
 import { type Draft, JobForm } from "./job-form.tsx";
@@ -37,6 +45,8 @@ import {
   QueueLabel,
   readingCalls,
   readSummary,
+  type ShownQueue,
+  togglePause,
   writingCalls,
 } from "./queue-access.tsx";
 
@@ -63,12 +73,12 @@ export function QueueDetail({ name }: { readonly name: string }) {
     setDraft(null);
     addButton.current?.focus();
   };
-  const setPaused = (isPaused: boolean) =>
+  const toggle = (shown: PauseState) =>
     run(async () => {
-      await (isPaused ? pause : resume)(writingCalls(), keysOfQueue(name), {});
-      return isPaused
-        ? "The queue is paused. Running jobs are allowed to finish."
-        : "The queue was resumed.";
+      await togglePause(name, shown);
+      return shown.isPaused
+        ? "The queue was resumed."
+        : "The queue is paused. Running jobs are allowed to finish.";
     });
   const remove = () =>
     run(async () => {
@@ -76,8 +86,11 @@ export function QueueDetail({ name }: { readonly name: string }) {
       const keys = keysOfQueue(name);
       // Fetch fresh counts for the confirmation, because the ones on screen can be several seconds
       // old.
-      const counts = await summarizeQueue(calls, keys, {});
-      const jobs = jobStates.reduce((sum, state) => sum + counts[state], 0);
+      const countJobs = async (): Promise<number> => {
+        const counts = await summarizeQueue(calls, keys, {});
+        return jobStates.reduce((sum, state) => sum + counts[state], 0);
+      };
+      const jobs = await countJobs();
       const title = (
         <>
           Remove queue <Name name={toKey(name)} /> with {formatCount(jobs, "job")}?
@@ -85,7 +98,14 @@ export function QueueDetail({ name }: { readonly name: string }) {
       );
       const text =
         "This deletes its jobs, schedules, limits and pauses. If an application adds a job afterwards, a new queue is created.";
-      if (!(await askForConfirmation({ title, text, action: "Remove the queue" }))) return null;
+      await requireConfirmation({ title, text, action: "Remove the queue" });
+      const jobsNow = await countJobs();
+      if (jobsNow > jobs)
+        await requireConfirmation({
+          title: `The queue now has ${formatCount(jobsNow, "job")}. Remove it anyway?`,
+          text: "An application is still adding jobs. The jobs that it adds until the queue is removed are deleted too.",
+          action: "Remove it with all jobs",
+        });
       const onProgress = (count: number): void =>
         report(`${formatCount(count, "job")} deleted so far …`);
       const count = await removeQueue(calls.root, keys, { onProgress });
@@ -107,11 +127,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
             {summary.exists ? (
               <>
                 {" "}
-                <button
-                  type="button"
-                  disabled={isBusy}
-                  onClick={() => setPaused(!summary.isPaused)}
-                >
+                <button type="button" disabled={isBusy} onClick={() => toggle(summary)}>
                   {summary.isPaused ? "Resume" : "Pause"}
                 </button>
                 <button type="button" disabled={isBusy} onClick={remove}>
@@ -123,6 +139,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         ) : null}
       </header>
       <ReadingState loaded={loaded} />
+      {summary === null ? null : <StallNotices summary={summary} />}
       {draft === null ? null : (
         <JobForm key={draft} queue={name} draft={draft} onClose={closeForm} />
       )}
@@ -164,12 +181,35 @@ export function QueueDetail({ name }: { readonly name: string }) {
   );
 }
 
+function StallNotices({ summary }: { readonly summary: ShownQueue }) {
+  const { overdueSchedules, abandonedJobs } = summary;
+  const texts = [
+    overdueSchedules > 0 &&
+      `${formatCount(overdueSchedules, "schedule is", "schedules are")} overdue. Workers add a schedule's jobs, and no worker has done so.`,
+    abandonedJobs > 0 &&
+      `${formatCount(abandonedJobs, "running job has lost its", "running jobs have lost their")} worker, whose lease has expired. No worker has taken over.`,
+  ];
+  return (
+    <>
+      {texts.filter(Boolean).map((text) => (
+        <p key={text} class="notice" data-state="degraded" role="status">
+          {text}
+        </p>
+      ))}
+    </>
+  );
+}
+
 function Overlap({ schedule }: { readonly schedule: Schedule }) {
   const text = describeOverlap(schedule);
   return text === undefined ? null : <p class="note">{upperFirst(text)}</p>;
 }
 
 const schedulesMax = 10;
+
+/** Returns the part of a schedule that its runs do not change. */
+const definitionOf = (schedule: Schedule): string =>
+  JSON.stringify({ ...schedule, nextAt: undefined, lastAt: undefined, skipped: undefined });
 
 function Schedules({ queue }: { readonly queue: string }) {
   const keys = keysOfQueue(queue);
@@ -180,15 +220,22 @@ function Schedules({ queue }: { readonly queue: string }) {
     [paging.from],
   );
   const { isBusy, run } = useAction();
-  const start = (name: string): Promise<void> =>
+  const checkUnchanged = async (shown: Schedule): Promise<void> => {
+    const [current] = await listSchedules(writingCalls(), keys, {}, { from: shown.name, limit: 1 });
+    if (current?.name === shown.name && definitionOf(current) !== definitionOf(shown))
+      throw new Error("the schedule has just changed, and the new one is now shown");
+  };
+  const start = (schedule: Schedule): Promise<void> =>
     run(async () => {
+      await checkUnchanged(schedule);
       const host = { ...writingCalls(), random: systemRandom() };
-      const outcome = await runSchedule(host, keys, name).catch(explainRejection(queue));
+      const outcome = await runSchedule(host, keys, schedule.name).catch(explainRejection(queue));
       if (outcome.kind === "added") return `Job ${outcome.id} was added.`;
       if (outcome.kind === "no-schedule") throw new Error("the schedule has been removed");
       throw new Error(`the run was skipped, because ${outcome.reason}`);
     });
-  const remove = async (name: string): Promise<void> => {
+  const remove = async (schedule: Schedule): Promise<void> => {
+    const { name } = schedule;
     const title = (
       <>
         Remove schedule <Name name={toKey(name)} />?
@@ -196,11 +243,12 @@ function Schedules({ queue }: { readonly queue: string }) {
     );
     const text = "It will add no more jobs until an application calls repeat with this name again.";
     if (!(await askForConfirmation({ title, text, action: "Remove the schedule" }))) return;
-    await run(async () =>
-      (await removeSchedule(writingCalls(), keys, name, {}))
+    await run(async () => {
+      await checkUnchanged(schedule);
+      return (await removeSchedule(writingCalls(), keys, name, {}))
         ? "The schedule was removed."
-        : "The schedule had already been removed.",
-    );
+        : "The schedule had already been removed.";
+    });
   };
   return (
     <section class="panel jobs" aria-label="Schedules">
@@ -228,10 +276,10 @@ function Schedules({ queue }: { readonly queue: string }) {
                 <Name name={toKey(name)} />
                 {canChange(queue) ? (
                   <span class="actions">
-                    <button type="button" disabled={isBusy} onClick={() => start(name)}>
+                    <button type="button" disabled={isBusy} onClick={() => start(schedule)}>
                       Run once now
                     </button>
-                    <button type="button" disabled={isBusy} onClick={() => remove(name)}>
+                    <button type="button" disabled={isBusy} onClick={() => remove(schedule)}>
                       Remove
                     </button>
                   </span>
@@ -249,7 +297,8 @@ function Schedules({ queue }: { readonly queue: string }) {
                   "No more runs"
                 ) : (
                   <>
-                    Next run <Moment at={nextAt} />
+                    {nextAt < Date.now() - 1000 ? "Next run was due" : "Next run"}{" "}
+                    <Moment at={nextAt} />
                   </>
                 )}
                 {lastAt === undefined ? null : (

@@ -2,8 +2,12 @@
  * The "Queues" view, which shows either a list of all queues with their job counts or the details
  * of one queue.
  */
+import { decodeKey } from "../../../library/entry.ts";
 import { jobStates } from "../../../library/queue/job-types.ts";
-import { pageOfQueues } from "../../../library/queue/queue-names.ts";
+import { pageOfQueues, type QueueNames } from "../../../library/queue/queue-names.ts";
+import { storeLimits } from "../../../operations/limits.ts";
+import { queueKeysOf, queuesPrefix } from "../../../operations/queues/queue-keys.ts";
+import { covers, prefixInterval } from "../../../operations/rights.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
@@ -12,6 +16,7 @@ import type { Read } from "../../model/reader.ts";
 import { columnHeader, Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
 import { Scope } from "../named-keys-view.tsx";
 import { navigate, route, routeTo } from "../route.ts";
+import { liveCluster } from "../store.ts";
 import { countHistory, QueueLabel, readingCalls, readSummary } from "./queue-access.tsx";
 import { QueueDetail } from "./queue-detail.tsx";
 
@@ -29,12 +34,30 @@ export function QueuesView() {
   );
 }
 
-async function readQueues(read: Read, range: Readonly<Record<"prefix" | "from", string>>) {
-  const { names, next } = await pageOfQueues(
-    readingCalls(read).root,
-    { ...range, limit: queuesMax },
-    {},
-  );
+type NameRange = Readonly<Record<"prefix" | "from", string>>;
+
+/**
+ * Reads a page of names. The nodes report the largest queues in one read, which usually covers all
+ * of them. Otherwise, or if the user may read only some queues, this takes one read for each queue.
+ */
+async function readNames(read: Read, { prefix, from }: NameRange): Promise<QueueNames> {
+  const { root } = readingCalls(read);
+  const query = { topic: "usage", prefix: queuesPrefix, limit: storeLimits.listKeysMax } as const;
+  const mayReadAll = covers(liveCluster().rights.read, prefixInterval(queuesPrefix));
+  const largest = mayReadAll ? (await root.queryQueue(query, {})).items : null;
+  if (largest === null || largest.length === query.limit)
+    return await pageOfQueues(root, { prefix, from, limit: queuesMax }, {});
+  const startOf = (name: string): string => queueKeysOf(name).all;
+  const names = largest
+    .map(({ queue }) => decodeKey(queue))
+    .filter((name) => name.startsWith(prefix) && toKey(startOf(name)) >= toKey(from))
+    .sort((a, b) => (toKey(startOf(a)) < toKey(startOf(b)) ? -1 : 1));
+  const next = names[queuesMax];
+  return { names: names.slice(0, queuesMax), next: next === undefined ? null : startOf(next) };
+}
+
+async function readQueues(read: Read, range: NameRange) {
+  const { names, next } = await readNames(read, range);
   const queues = names.map(async (name) => ({ name, ...(await readSummary(read, name)) }));
   return { queues: await Promise.all(queues), next };
 }
