@@ -190,7 +190,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     const secret = await boat.createKey("shop", { write: "shop/", read: "prices/" });
     for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
       await boat.put(key, key, { ttlMs: 600_000 });
-    await boat.cache("shop/products").set("tea", 1);
+    await boat.cache("shop/products").put("tea", 1);
     await using _lock = await boat.lock("hidden");
     const own = await open(`#key=${secret}&view=cluster`);
     const routes: string[] = [];
@@ -227,7 +227,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await shown('The key "shop" was revoked');
     expect(routes).toEqual([]);
     await own
-      .getByLabel("Key")
+      .getByLabel("Key", { exact: true })
       .fill(`${address}#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
     await own.keyboard.press("Enter");
     await link("Keys", own).first().click();
@@ -451,34 +451,21 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await worker.stop({ timeoutMs: 0 });
   });
 
-  test("coalescing jobs are explained, copied with a note and retried in order", async () => {
+  test("coalescing jobs are explained, and copied with a note", async () => {
     const queue = boat.queue<number>("index");
     const failing = await queue.work(() => Promise.reject(new Error("down")), {
       backoffMs: 600_000,
       onError() {},
     });
-    const versions = [0, 1, 2, 3, 4];
-    for (const version of versions) {
-      const { id } = await queue.add(version, { coalesce: "page/7", attempts: 1 });
-      await queue.result(id).catch(() => undefined);
-    }
     await queue.add(5, { coalesce: "page/7" });
     await eventually("the backoff", async () => (await queue.counts()).delayed || null);
     await queue.add(6, { coalesce: "page/7" });
     await failing.stop();
-    await show("#view=queues&queue=index&state=failed");
+    await show("#view=queues&queue=index&state=waiting");
     await page.getByText("an earlier job with the same coalescing key").waitFor();
     expect(await page.locator(".queue-label").textContent()).toBe("behind earlier jobs");
-    await page.getByText("A retried job runs with its old data").waitFor();
-    expect(await button(page, "Retry all").getAttribute("title")).toContain("its old data");
     await button(page, "Copy").first().click();
     await page.getByText("A copy has no coalescing key").waitFor();
-    const seen: number[] = [];
-    const worker = await queue.work(({ data }) => void seen.push(data));
-    await button(page, "Retry all").click();
-    await eventually("the retried jobs", () => seen[versions.length - 1] ?? null);
-    expect(seen).toEqual(versions);
-    await worker.stop();
   });
 
   test("an operator can cap, pause and cancel a group that floods a queue, then remove the queue", async () => {
@@ -648,6 +635,19 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     expect(await page.getByRole("heading", { name: "Group g1" }).count()).toBe(0);
     await show("#view=queues&queue=reports");
     await page.getByText("1 schedule is overdue.").waitFor();
+  });
+
+  test("a queue shows a running job whose only worker is gone", async () => {
+    const other = await connect({ nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile });
+    const { promise: started, resolve } = Promise.withResolvers<void>();
+    await boat.queue("mail").add({});
+    await other
+      .queue("mail")
+      .work(() => new Promise(() => resolve()), { ttlMs: 2000, onError() {} });
+    await started;
+    other.close();
+    await show("#view=queues&queue=mail");
+    await page.getByText("1 running job has lost its worker").waitFor();
   });
 
   test("each holder of a semaphore can be released", async () => {

@@ -25,9 +25,6 @@ export const doneTexts = {
   discard: "discarded",
 } as const;
 
-export const lateRetryText =
-  "A retried job runs with its old data, even if a newer job with the same coalescing key has already completed.";
-
 const deletion = {
   text: "This deletes the jobs and their data. Their ids can then be reused.",
   dismissal: "Keep the jobs",
@@ -102,7 +99,6 @@ export function BulkActions(props: {
           key={call}
           type="button"
           disabled={isBusy || olderThanMs === null}
-          title={call === "retry" && group === undefined ? lateRetryText : undefined}
           onClick={() => perform(call)}
         >
           {upperFirst(call)} {olderThanMs === undefined ? "all" : "older"}

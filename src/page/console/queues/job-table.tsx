@@ -22,7 +22,7 @@ import { formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { Link, Pager, ReadingState, useAction, usePaging } from "../controls.tsx";
 import { navigate, route } from "../route.ts";
-import { BulkActions, doneTexts, lateRetryText } from "./bulk-actions.tsx";
+import { BulkActions, doneTexts } from "./bulk-actions.tsx";
 import { GroupPause } from "./groups.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
 import { type Draft, readDraft } from "./job-form.tsx";
@@ -37,9 +37,6 @@ const orders: Readonly<Record<JobState, string>> = {
   failed: "Newest first.",
   completed: "Newest first, for as long as they are retained.",
 };
-
-const isFailedCoalescing = ({ state, coalesce }: JobInfo): boolean =>
-  state === "failed" && coalesce !== undefined;
 
 type Action = { readonly label: string; readonly perform: () => Promise<void> };
 
@@ -168,9 +165,6 @@ export function Jobs({
           />
         ) : null}
       </header>
-      {canChange(queue) && jobs?.some(isFailedCoalescing) ? (
-        <p class="note">{lateRetryText}</p>
-      ) : null}
       <ReadingState loaded={{ ...loaded, value: jobs }} />
       {jobs?.length === 0 ? (
         <p class="empty">
