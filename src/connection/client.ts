@@ -192,6 +192,11 @@ export class Client {
     return this.#core.replyBytesMax;
   }
 
+  /** See `ClientCore.level`. */
+  get level(): number {
+    return this.#core.level;
+  }
+
   /** When the leader last replied to a write or a linearizable read. */
   get confirmedAt(): Millis {
     return this.#core.confirmedAt;

@@ -8,7 +8,7 @@ import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/que
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import { Cache } from "./cache/cache.ts";
-import { Clears } from "./cache/clears.ts";
+import { EntryReads } from "./cache/entry-reads.ts";
 import { Loads } from "./cache/loads.ts";
 import { withStack } from "./call-stack.ts";
 import {
@@ -115,7 +115,7 @@ export class Boat {
   readonly #watches: Watches;
   readonly #monitor: Monitor;
   readonly #loads: Loads;
-  readonly #clears: Clears;
+  readonly #entryReads: EntryReads;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
   /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
@@ -132,8 +132,8 @@ export class Boat {
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
-      this.#loads = new Loads(calls);
-      this.#clears = new Clears();
+      this.#entryReads = new EntryReads(calls);
+      this.#loads = new Loads(calls, this.#entryReads);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         boat: this,
@@ -172,7 +172,7 @@ export class Boat {
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;
     this.#loads = root.#loads;
-    this.#clears = root.#clears;
+    this.#entryReads = root.#entryReads;
     this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
@@ -423,7 +423,7 @@ export class Boat {
     const viewOf = (prefix: string, requests: Requests): Boat =>
       new Boat(calls, { root: this.#root, prefix, requests });
     return new Cache(
-      { calls, loads: this.#loads, clears: this.#clears, viewOf },
+      { calls, loads: this.#loads, reads: this.#entryReads, viewOf },
       this.#named(name),
     );
   }

@@ -7,12 +7,19 @@
  */
 
 import { unreachable } from "../base/assert.ts";
-import { type Millis, noRevision, type Revision, revision as toRevision } from "../base/ids.ts";
+import {
+  type LogIndex,
+  type Millis,
+  noRevision,
+  type Revision,
+  revision as toRevision,
+} from "../base/ids.ts";
 import type { Capacity, Resource } from "../machine/quota.ts";
 import type { SessionId, SessionReply } from "../machine/sessions.ts";
 import type { ClientUrls } from "../protocol/client-urls.ts";
 import type { AccessAnswer, AccessChange, AccessQuery } from "./access-commands.ts";
 import type { Author } from "./author-header.ts";
+import type { CacheCheck, CacheChecked } from "./cache-check.ts";
 import type { TimeCommand, TimeOperation, TimeReply } from "./clock-operations.ts";
 import type { Denial } from "./denial.ts";
 import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identity.ts";
@@ -77,7 +84,15 @@ export type KeyExpiry =
 export type PutCondition =
   | { readonly kind: "always" }
   | { readonly kind: "absent" }
-  | { readonly kind: "revision"; readonly revision: Revision };
+  | {
+      readonly kind: "revision";
+      readonly revision: Revision;
+      /**
+       * Makes the put of a cache entry a fill, which also fails if another write has named the key
+       * after this log index (store/caches/write-log.ts). Requires feature level 10.
+       */
+      readonly unwrittenSince?: LogIndex | undefined;
+    };
 
 /**
  * Returns true if a key meets the condition. `revision` is the key's current revision, or 0 if it
@@ -209,6 +224,7 @@ export type Operation =
   | QueueQuery
   | IdentityOperation
   | SizesOperation
+  | CacheCheck
   | TimeOperation
   /** "access" modifies the table of principals, and "access-read" queries that table. */
   | { readonly kind: "access"; readonly change: AccessChange }
@@ -269,6 +285,7 @@ export type ReadOperation = Extract<
       | "list"
       | "count"
       | "sizes"
+      | "cache-check"
       | "queue-query"
       | "history"
       | "lease-keys"
@@ -660,6 +677,7 @@ export type Reply =
   | SuspectsReply
   | IdentityReply
   | SizesReply
+  | CacheChecked<StoredValue>
   | TimeReply
   | { readonly kind: "access"; readonly answer: AccessAnswer }
   /**

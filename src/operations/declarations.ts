@@ -53,7 +53,7 @@ type Declaration<Of extends Kind> = {
 type OtherReply =
   // The results of reads.
   | ("found" | "listed" | "counted" | "history" | "sizes-listed" | "time")
-  | ("lease-keys-listed" | "leases-listed")
+  | ("lease-keys-listed" | "leases-listed" | "cache-checked")
   | ("groups-listed" | "groups-measured" | "queues-measured" | "suspects-listed")
   // The store declined the write.
   | ("absent" | "condition-failed" | "not-incremented" | "txn-refused" | "range-too-large")
@@ -96,6 +96,7 @@ const declarations = {
   "access-read": { ...read, level: 2, targets: noKeys, reads: noKeys, isStep: false },
   identity: { ...read, level: 3, targets: noKeys, reads: noKeys, isStep: false },
   time: { ...read, level: 3, targets: noKeys, reads: noKeys, isStep: false },
+  "cache-check": { ...read, ...onOwnKey, level: 10, isStep: false },
   "queue-query": {
     ...read,
     level: 5,

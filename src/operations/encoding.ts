@@ -19,6 +19,7 @@ import {
   boolean,
   byteString,
   bytes,
+  index,
   integer,
   node,
   nullable,
@@ -100,7 +101,7 @@ const timeScale = nullable(oneOf({ real: 0, cluster: 1 }));
 const condition: Schema<PutCondition> = union({
   always: [0, {}],
   absent: [1, {}],
-  revision: [2, { revision }],
+  revision: [2, { revision, unwrittenSince: optional(index) }],
 });
 const expiries = {
   ttl: [0, { ttlMs }],
@@ -232,6 +233,8 @@ const operationFields = {
       limit: uint,
     },
   ],
+  // The following operation requires feature level 10.
+  "cache-check": [110, { key, known: revision }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -385,12 +388,14 @@ const branch = integer(0, 1).convert<"then" | "else">(
   (code) => (code === 0 ? "then" : "else"),
 );
 
+const storedValue = { ...metadata, value, leaseTag, ...times };
+
 const operationReplies = {
   absent: [0, {}],
   written: [1, { revision, lease }],
   deleted: [2, { revision }],
   "range-deleted": [3, { revision, keys: uint }],
-  found: [4, { ...metadata, value, leaseTag, ...times }],
+  found: [4, storedValue],
   listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
   incremented: [6, { revision, value: safeInteger }],
   scheduled: [
@@ -539,6 +544,7 @@ export const replySchema: Schema<Reply> = union({
       ),
     },
   ],
+  "cache-checked": [110, { found: nullable(struct(storedValue)), writtenAt: index }],
   // This encoding is used only in snapshots. Responses encode the reply differently (messages.ts).
   "store-full": [
     31,

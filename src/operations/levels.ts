@@ -35,6 +35,7 @@
  *    operator has restored the store (lineage.ts). The counters of the limiters' windows are evicted
  *    (counter-keys.ts), and both they and cache entries go before the data of jobs
  *    (caches/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
+ *    "cache-check", and `unwrittenSince` in a put's condition (caches/write-log.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -153,6 +154,8 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
  * later than the operation itself.
  */
 function levelOfFields(operation: Operation): number {
+  const condition = "condition" in operation ? operation.condition : null;
+  if (condition?.kind === "revision" && condition.unwrittenSince !== undefined) return 10;
   if (operation.kind === "restore-end") return operation.parent === undefined ? 3 : 4;
   if (ownExpiryOf(operation)?.kind === "at") return 3;
   if (operation.kind === "access-read" && operation.query.kind === "users")

@@ -22,7 +22,7 @@
 
 import { unreachable } from "../base/assert.ts";
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { formatStoreId, idLimits, noRevision } from "../base/ids.ts";
+import { formatStoreId, idLimits, noRevision, type Revision } from "../base/ids.ts";
 import {
   formatSexp,
   headSymbol,
@@ -45,6 +45,7 @@ import {
   listAllKeys,
   noLease,
   type Operation,
+  type PutCondition,
   type Reply,
   type StoreCommand,
   storeLimits,
@@ -186,9 +187,23 @@ const tagSyntax: Syntax = { values: {}, options: { tag: ["leaseTag", leaseTag] }
 const expiresAt = integerField("Unix timestamp in milliseconds", expiryRange.min, expiryRange.max);
 const timestampField = variantField("at", "expiresAt", expiresAt);
 
+/** For a fill, the journal shows its log index after the revision. Users cannot type a fill. */
+const revisionCondition: Field<PutCondition> = {
+  parse: (value, where) => ({
+    kind: "revision",
+    revision: revision.parse(value, where) as Revision,
+  }),
+  format(condition) {
+    if (condition.kind !== "revision") return null;
+    const { unwrittenSince } = condition;
+    const since = unwrittenSince === undefined ? [] : [tagged("unwritten-since", unwrittenSince)];
+    return [condition.revision, ...since];
+  },
+};
+
 const putOptions: Syntax["options"] = {
   "if-absent": ["condition", variantFlag("absent")],
-  "if-revision": ["condition", variantField("revision", "revision", revision)],
+  "if-revision": ["condition", revisionCondition],
   ttl: ["expiry", variantField("ttl", "ttlMs", ttlMs)],
   "expires-at": ["expiry", timestampField],
   lease: ["expiry", variantField("lease", "lease", lease)],
@@ -209,7 +224,10 @@ type RestoreStep = Exclude<IdentityOperation, { readonly kind: "identity" }>;
 
 const syntaxes: Readonly<
   Record<
-    Exclude<Operation["kind"], "txn" | "access" | "access-read" | RestoreStep["kind"]>,
+    Exclude<
+      Operation["kind"],
+      "txn" | "access" | "access-read" | "cache-check" | RestoreStep["kind"]
+    >,
     Syntax & { readonly usage: string }
   >
 > = {
@@ -662,6 +680,7 @@ export function operationToSexp(operation: Operation): Sexp {
   if (operation.kind === "txn") return transactionToSexp(operation);
   if (operation.kind === "access") return accessToSexp(operation.change);
   if (operation.kind === "access-read") return tagged(operation.kind, symbol(operation.query.kind));
+  if (operation.kind === "cache-check") return tagged(operation.kind, keyToSexp(operation.key));
   if (operation.kind === "restore-begin" || operation.kind === "restore-end")
     return restoreStepToSexp(operation);
   return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));

@@ -106,6 +106,7 @@ function validateOtherOperation(
         validateKey(key, limits) ??
         validateValue(value, limits) ??
         validateNumber(condition.kind === "revision" ? condition.revision : 0) ??
+        validateNumber(condition.kind === "revision" ? (condition.unwrittenSince ?? 0) : 0) ??
         validateNumber(expiry?.kind === "lease" ? expiry.lease : 0) ??
         ttlProblem
       );
@@ -148,6 +149,8 @@ function validateOtherOperation(
         validateLimit(operation.limit, limits) ??
         validateNumber(operation.before)
       );
+    case "cache-check":
+      return validateKey(operation.key, limits) ?? validateNumber(operation.known);
     case "sizes":
       return validateRange(operation, limits) ?? validateKeyLength(operation.after, limits);
     case "lease-keys":

@@ -3,9 +3,11 @@
  * same as on the general path.
  */
 
-import type { Millis, Revision } from "../base/ids.ts";
+import type { LogIndex, Revision } from "../base/ids.ts";
 import { nextRevision } from "../base/ids.ts";
 import { cacheReply, lookupRequest } from "../machine/sessions.ts";
+import type { EntryPosition } from "../machine/state-machine.ts";
+import { cacheCheckLevel } from "../operations/cache-check.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
 import { noLease, type Reply } from "../operations/command.ts";
 import { decodePutKey, decodePutValue, type EncodedPut } from "../operations/plain-put.ts";
@@ -44,14 +46,14 @@ export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
  */
 export function applyNamedPut(
   store: Store,
-  time: Millis,
+  position: EntryPosition,
   put: EncodedPut,
   serial: number,
 ): Reply | null {
   const actor = store.access.bySerial.get(serial);
   if (actor === undefined || !mayWritePlainPut(actor, put)) return null;
   if (store.sessions.byId.get(put.session)?.owner !== actor.owner) return null;
-  return applyPlainPut(store, time, put, actor);
+  return applyPlainPut(store, position, put, actor);
 }
 
 /**
@@ -60,7 +62,7 @@ export function applyNamedPut(
  */
 export function applyPlainPut(
   store: Store,
-  time: Millis,
+  { index, time }: EntryPosition,
   put: EncodedPut,
   actor: Actor | null = null,
 ): Reply {
@@ -71,14 +73,22 @@ export function applyPlainPut(
   limitHistory(store);
   const revision = nextRevision(store.keys.revision);
   const usage = usageOf(store);
-  const reply = applyOnce(store, put, revision);
+  const reply = applyOnce(store, put, { index, revision });
   trimCaches(store, usage, revision);
   return reply;
 }
 
-function applyOnce(store: Store, put: EncodedPut, revision: Revision): Reply {
+function applyOnce(
+  store: Store,
+  put: EncodedPut,
+  { index, revision }: { readonly index: LogIndex; readonly revision: Revision },
+): Reply {
   const lookup = lookupRequest(store.sessions, put, store.time);
   if (lookup.kind === "reply") return lookup.reply;
+  if (mayBeCacheKey(put) && store.level >= cacheCheckLevel) {
+    const key = decodePutKey(put);
+    if (store.keys.isEntry(key)) store.cacheWrites.add({ prefix: key, isExact: true }, index);
+  }
   const reply = refusePlainPut(store, put, revision) ?? writePlainPut(store, put, revision);
   cacheReply(store.sessions, lookup, put.sequence, reply);
   return reply;

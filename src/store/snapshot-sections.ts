@@ -84,6 +84,9 @@
  * LINEAGE BLOCK (kind 37, level 7): one if the store has recorded its origin or a member's address.
  * See `lineageSchema` in operations/lineage.ts.
  *
+ * CACHE WRITES BLOCK (kind 38, level 10): one if a write has named a cache entry. See
+ * caches/write-log.ts.
+ *
  * To add new state to the store, append a section to the list, with a kind that has never been
  * used. Its `serialize` function runs between two log entries and must not copy large amounts of
  * data. Readers reject unknown kinds.
@@ -623,6 +626,12 @@ const sections: readonly SnapshotSection[] = [
   { kind: 26, name: "owners", serialize: serializeOwners, deserialize: deserializeOwners },
   { kind: 36, name: "queue-turns", serialize: serializeTurns, deserialize: deserializeTurns },
   { kind: 37, name: "lineage", serialize: serializeLineage, deserialize: deserializeLineage },
+  {
+    kind: 38,
+    name: "cache-writes",
+    serialize: ({ cacheWrites }) => cacheWrites.serialize().values(),
+    deserialize: ({ cacheWrites }, block) => cacheWrites.deserialize(block),
+  },
 ];
 
 /**

@@ -26,6 +26,7 @@ import {
   type Sessions,
 } from "../machine/sessions.ts";
 import type { EntryPosition } from "../machine/state-machine.ts";
+import { cacheCheckLevel } from "../operations/cache-check.ts";
 import type { TimeCommand } from "../operations/clock-operations.ts";
 import {
   type HistoryItem,
@@ -66,8 +67,10 @@ import {
 import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
+import { checkEntry } from "./caches/check-entry.ts";
 import { evictForDeletion, refuseEntry, trimCaches, usageOf } from "./caches/eviction.ts";
 import { compactReservedChanges } from "./caches/reserved-prefix.ts";
+import { WriteLog } from "./caches/write-log.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
 import { countKeys } from "./keys/count.ts";
 import {
@@ -142,6 +145,7 @@ export type Store = Keyspace & {
   readonly access: AccessTable;
   identity: StoreIdentity;
   lineage: Lineage;
+  readonly cacheWrites: WriteLog;
 };
 
 /**
@@ -164,6 +168,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     access: new AccessTable(keyspace.keys.sizes, keyspace.authors),
     identity: noIdentity,
     lineage: noLineage,
+    cacheWrites: new WriteLog(),
   };
   store.keys.expiryOf = (lease) => {
     const ttl = store.leases.ttls.get(lease);
@@ -346,6 +351,8 @@ function applyRequest(
   // Do not cache the reply to a read. It can be large, and if the client retries, it is safe to run
   // the read again.
   if (isReadOperation(operation)) return denied ?? readStore(store, operation, store.time, actor);
+  if (denied === null && store.level >= cacheCheckLevel)
+    store.cacheWrites.addOperation(operation, context.index);
   const reply = denied ?? applyWrite(store, context, operation);
   if (canChangeStore(operation))
     cacheReply(store.sessions, lookup, sequence, replyToCache(operation, reply));
@@ -523,7 +530,10 @@ function applyConditionalPut(
 ): Reply {
   if (condition.kind !== "always") {
     const current = store.keys.revisionOf(key);
-    if (!isConditionMet(condition, current)) return { kind: "condition-failed", revision: current };
+    const since = condition.kind === "revision" ? condition.unwrittenSince : undefined;
+    const isOutdated = since !== undefined && store.cacheWrites.writtenAt(key) > since;
+    if (isOutdated || !isConditionMet(condition, current))
+      return { kind: "condition-failed", revision: current };
   }
   const lease = leaseForPut(store, context, { key, value, expiry });
   if (typeof lease !== "number") return lease;
@@ -601,6 +611,7 @@ export function readStore(
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
   if (operation.kind === "queue-query") return answerQueueQuery(store, operation, now);
+  if (operation.kind === "cache-check") return checkEntry(store, operation);
   if (operation.kind === "sizes") return measurePrefixes(keys, operation);
   if (operation.kind === "history") return withTimesOfChanges(store, readHistory(store, operation));
   const view = viewAt(keys, operation.revision);

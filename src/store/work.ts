@@ -97,6 +97,7 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       case "delete":
         return changeUs(operation.key);
       case "get":
+      case "cache-check":
         return prices.lookup;
       case "list":
         return this.#count(operation, operation.limit) * prices.lookup;

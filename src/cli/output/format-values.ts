@@ -159,6 +159,8 @@ export function describeOperation(operation: Operation): string {
     case "sweep":
     case "queue-query":
       return `${operation.kind} ${quoteKey(operation.prefix)}`;
+    case "cache-check":
+      return `cache-check ${quoteKey(operation.key)}`;
     case "admit":
       return `admit ${quoteKey(operation.key)}`;
     case "txn":

@@ -34,6 +34,7 @@ function stepUs(step: Operation): number {
     case "txn":
       return compareUs(step.compare) + sumOf(step.success, stepUs) + sumOf(step.failure, stepUs);
     case "get":
+    case "cache-check":
       return prices.lookup;
     case "list":
     case "history":

@@ -29,7 +29,7 @@ const markerOperation: Operation = {
  */
 export function isPassable({ role, operation }: Call): boolean {
   if (role !== "keyed-read") return false;
-  if (operation.kind !== "txn") return true;
+  if (operation.kind !== "txn") return operation.kind === "get";
   const { compare, success } = operation;
   const isUnconditional = compare.kind === "and" && compare.operands.length === 0;
   return isUnconditional && success.every(({ kind }) => kind === "get");

@@ -5,7 +5,7 @@
 
 import { cacheLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../operations/cache-keys.ts";
-import { getOperation, putOperation, storeLimits } from "../../operations/command.ts";
+import { type PutCondition, putOperation, storeLimits } from "../../operations/command.ts";
 import { cacheShare } from "../../operations/limits.ts";
 import { nameEnd } from "../../operations/queues/queue-keys.ts";
 import { untilAborted } from "../abort.ts";
@@ -46,7 +46,7 @@ import type { AsJson } from "../queue/json-types.ts";
 import type { PublicCalls } from "../recipes/host.ts";
 import { warnOnce } from "../recipes/warnings.ts";
 import { deleteLargeRange } from "../writes.ts";
-import type { Clears } from "./clears.ts";
+import type { EntryReads } from "./entry-reads.ts";
 import type { Loads } from "./loads.ts";
 
 /** Options for a cache's `put`. */
@@ -57,10 +57,7 @@ export type CachePutOptions = CallOptions & {
 
 /** Options for `getOrLoad`. */
 export type GetOrLoadOptions = {
-  /**
-   * Milliseconds after which a loaded value expires. This also limits how long a value stays if
-   * another client has invalidated the key during the load.
-   */
+  /** Milliseconds after which a loaded value expires. */
   readonly ttlMs: number;
   /**
    * Milliseconds to wait for the cache before loading the value anyway. It does not limit the load.
@@ -78,7 +75,7 @@ const otherNames: Replacements = { ttl: "`ttlMs`, in milliseconds" };
 export type CacheHost = {
   readonly calls: Calls;
   readonly loads: Loads;
-  readonly clears: Clears;
+  readonly reads: EntryReads;
   /** Returns a client that sends its requests through `requests`, and watches under `prefix`. */
   readonly viewOf: (prefix: string, requests: Requests) => PublicCalls;
 };
@@ -109,9 +106,10 @@ export class Cache {
    * the write. Either way, the result is parsed from JSON, so a Date becomes a string. The result is
    * not stored if it is `undefined`, or while the client has a backlog.
    *
-   * Concurrent misses of one client share one load. If the client writes the key or clears the cache
-   * during a load, the loaded value is not stored. If the read times out, the call emits a warning
-   * and loads the value.
+   * Concurrent misses of one client share one load, unless it has taken more than 30 seconds. If any
+   * client writes the key or clears the cache during a load, the loaded value is not stored, and
+   * later calls do not share it. Below feature level 10, only this client's writes have that effect.
+   * If the read times out, the call emits a warning and loads the value.
    */
   async getOrLoad<T>(
     key: string,
@@ -132,12 +130,11 @@ export class Cache {
       signal,
       timeoutMs,
       load,
-      read: (onSend) =>
-        this.#read(storedKey, timeoutMs === undefined ? {} : { timeoutMs }, {
-          levelMin: cacheLevel,
-          onSend,
-        }),
-      write: (json) => this.#write(storedKey, encodeIfFits(json, call), { ttlMs, ...inBackground }),
+      write: async (json, condition) => {
+        const value = encodeIfFits(json, call);
+        if (value === null) this.#warnOfSize(storeLimits.valueBytesMax);
+        else await this.#put(storedKey, value, { ttlMs, ...inBackground }, condition);
+      },
     });
     return (await (signal === undefined
       ? value
@@ -149,7 +146,8 @@ export class Cache {
     const call = "cache.get";
     const storedKey = this.#storedKey(key, call);
     checkOptions(options, callOptions, call);
-    return await this.#read(storedKey, options, atCacheLevel);
+    const { found } = await this.#host.reads.read(storedKey, options);
+    return found && entryAt(storedKey.slice(this.#prefix.length), found);
   }
 
   /**
@@ -164,11 +162,15 @@ export class Cache {
     const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
     const bytes = encodeIfFits(value, call);
     this.#host.loads.discard(storedKey);
-    return await this.#write(
-      storedKey,
-      bytes,
-      ttlMs === undefined ? options : { ...options, ttlMs },
-    );
+    if (bytes !== null)
+      return await this.#put(
+        storedKey,
+        bytes,
+        ttlMs === undefined ? options : { ...options, ttlMs },
+      );
+    this.#warnOfSize(storeLimits.valueBytesMax);
+    await this.#delete(storedKey, options);
+    return false;
   }
 
   /** Deletes an entry, and returns whether it existed. */
@@ -195,7 +197,7 @@ export class Cache {
     checkOptions(options, callOptions, call);
     this.#host.loads.discardAll(prefix);
     const { read, send } = this.#requests();
-    await this.#host.clears.run(prefix, (clear) => {
+    await this.#host.reads.clears.run(prefix, (clear) => {
       const sendPart: Requests["send"] = async (operation, limits, how) => {
         const committed = await send(operation, limits, how);
         clear.isAtomic ??= committed.reply.kind === "range-deleted";
@@ -226,36 +228,19 @@ export class Cache {
     return this.#prefix + checkedKey(key, argument);
   }
 
-  async #read(key: string, options: CallOptions, how: SendOptions): Promise<Entry | null> {
-    const clears = this.#host.clears.covering(key);
-    try {
-      const { reply } = await this.#host.calls.send(getOperation(key), options, how);
-      if (reply.kind === "absent") return null;
-      if (reply.kind !== "found") throw replyError(reply);
-      if (clears.some(({ isAtomic }) => isAtomic !== true)) return null;
-      return entryAt(key.slice(this.#prefix.length), reply);
-    } catch (error) {
-      // The client's later writes have passed this read, and the value before them is gone.
-      if (hasCode(error, "revision-unavailable")) return null;
-      throw withStackOfCall(error);
-    }
-  }
-
-  /** `value` is null if it is too large. The store deletes the old value if it rejects a new one. */
-  async #write(key: string, value: Uint8Array | null, options: CachePutOptions): Promise<boolean> {
-    if (value === null) {
-      this.#warnOfSize(storeLimits.valueBytesMax);
-      await this.#delete(key, options);
-      return false;
-    }
+  /** Returns whether the value was stored. If it does not fit, the store deletes the old value. */
+  async #put(
+    key: string,
+    value: Uint8Array,
+    options: CachePutOptions,
+    condition: PutCondition = { kind: "always" },
+  ): Promise<boolean> {
     const { ttlMs } = options;
-    const put = putOperation(
-      key,
-      value,
-      ttlMs === undefined ? {} : { expiry: { kind: "ttl", ttlMs } },
-    );
+    const expiry = ttlMs === undefined ? null : ({ kind: "ttl", ttlMs } as const);
+    const put = putOperation(key, value, { condition, expiry });
     try {
       const { reply } = await this.#host.calls.send(put, options, atCacheLevel);
+      if (reply.kind === "condition-failed") return false;
       if (reply.kind !== "written" && reply.kind !== "store-full") throw replyError(reply);
       if (reply.kind === "written") return true;
       // Under a small quota, even an empty cache has no space for a large value.

@@ -1,13 +1,23 @@
 /**
  * The `getOrLoad` calls that are in progress in one client, across all of its caches and namespaces.
- * Calls on the same entry share a load, and a write to the entry keeps the load from being stored.
+ *
+ * After a miss, a call shares the entry's latest load if that load cannot predate a write that had
+ * resolved when the call began. That is so if the load began after the call, or if the call's read
+ * shows that no write has named the key since the load's own read. The store makes the same
+ * comparison before it accepts the loaded value (store/caches/write-log.ts).
+ *
+ * Below feature level 10, the store does neither, and only this client's own writes end a load.
  */
 
+import { addMs, type LogIndex, type Millis, noIndex, noRevision } from "../../base/ids.ts";
+import type { PutCondition } from "../../operations/command.ts";
+import { addAbortListener, removeAbortListener } from "../abort.ts";
 import type { Calls } from "../calls.ts";
-import type { Entry } from "../entry.ts";
+import { entryAt } from "../entry.ts";
 import { hasCode, quote, TimeoutError } from "../errors.ts";
 import { type JsonLimit, toJson } from "../json-value.ts";
 import { limitedWarnings } from "../recipes/warnings.ts";
+import type { EntryRead, EntryReads } from "./entry-reads.ts";
 
 /** @internal One call of `getOrLoad`. */
 export type Lookup = {
@@ -16,24 +26,42 @@ export type Lookup = {
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number | undefined;
   readonly load: () => unknown;
-  /** Reads the entry, and calls `onSend` when the read has waited for its turn. */
-  readonly read: (onSend: () => void) => Promise<Entry | null>;
-  readonly write: (json: string) => Promise<unknown>;
+  readonly write: (json: string, condition: PutCondition) => Promise<unknown>;
 };
 
-type ReadResult = Entry | null | "timed-out";
+type ReadResult = EntryRead | "timed-out";
+
+/** A loaded value as JSON, or undefined if the value is undefined. */
+type Json = string | undefined;
+
+/** Other calls stop waiting for a load after this time, because it may never end. */
+const sharedMsMax = 30_000;
+const overdue = Symbol("overdue");
+
+type Load = {
+  state: "running" | "ended";
+  /** The log index of the miss that caused the load. */
+  readonly index: LogIndex;
+  readonly overdueAt: Millis;
+  /** What the calls that share the load wait for. Null until the first of them arrives. */
+  shared: Promise<Json | typeof overdue> | null;
+  readonly json: Promise<Json>;
+};
 
 /** What the concurrent calls on one entry share. */
 type Group = {
-  /** The number of calls that are waiting for a read. */
-  readers: number;
+  readonly key: string;
+  callCount: number;
   /**
    * A read that has not been sent yet. Later calls can use its result without missing a write, and
    * a burst on one key then causes no backlog, during which its value would not be stored.
    */
-  unsent: { readonly timeoutMs: number | undefined; readonly result: Promise<ReadResult> } | null;
-  /** The loaded value as JSON, or undefined if the value is undefined. Set by the first miss. */
-  json: Promise<string | undefined> | null;
+  unsent: {
+    readonly timeoutMs: number | undefined;
+    readonly needsWrittenAt: boolean;
+    readonly result: Promise<ReadResult>;
+  } | null;
+  latest: Load | null;
 };
 
 /** A value that is too large for the store must still be returned as JSON. */
@@ -43,36 +71,49 @@ const loadResult = { call: "cache.getOrLoad", name: "load()" } as const;
 /** @internal */
 export class Loads {
   readonly #calls: Calls;
+  readonly #reads: EntryReads;
   /** The groups that new calls can join, by the entry's key in the store. */
   readonly #groups = new Map<string, Group>();
   readonly #warn: ReturnType<typeof limitedWarnings>;
 
-  constructor(calls: Calls) {
+  constructor(calls: Calls, reads: EntryReads) {
     this.#calls = calls;
+    this.#reads = reads;
     this.#warn = limitedWarnings(calls.machine.clock, "`boat.health()` checks the cluster");
+    // The log indexes of the old store mean nothing in the new one.
+    calls.client.onStoreReplaced(() => {
+      for (const { key, latest } of this.#groups.values()) if (latest !== null) this.discard(key);
+    });
   }
 
   /** Each call parses the value for itself, so that callers cannot change each other's result. */
   async getOrLoad(key: string, lookup: Lookup): Promise<unknown> {
-    const group = this.#groups.get(key) ?? { readers: 0, unsent: null, json: null };
+    const group = this.#groups.get(key) ?? { key, callCount: 0, unsent: null, latest: null };
     this.#groups.set(key, group);
-    if (group.json === null) {
-      group.readers += 1;
-      try {
-        const found = await this.#read(group, lookup);
-        const value = found === "timed-out" ? undefined : parseEntry(found);
+    group.callCount += 1;
+    try {
+      for (;;) {
+        const earlier = group.latest;
+        const wasRunning = earlier?.state === "running";
+        const read = await this.#read(group, lookup, wasRunning);
+        const value = parseEntry(read);
         if (value !== undefined || lookup.signal?.aborted === true) return value;
-        group.json ??= this.#load(key, group, { lookup, isStored: found !== "timed-out" });
-      } finally {
-        group.readers -= 1;
-        if (group.readers === 0 && group.json === null) this.#remove(key, group);
+        const { latest } = group;
+        const isCurrent =
+          latest !== null &&
+          (latest !== earlier || (wasRunning && this.#isUnwritten(group, latest, read)));
+        const json = await (isCurrent && this.#calls.client.now < latest.overdueAt
+          ? this.#share(latest)
+          : this.#start(group, lookup, read));
+        if (json !== overdue) return json === undefined ? undefined : JSON.parse(json);
       }
+    } finally {
+      group.callCount -= 1;
+      if (group.callCount === 0 && !this.#isDiscarded(group)) this.discard(key);
     }
-    const json = await group.json;
-    return json === undefined ? undefined : JSON.parse(json);
   }
 
-  /** Keeps the entry's current load from being stored, and makes later calls start a new one. */
+  /** Keeps the entry's current loads from being stored, and makes later calls start a new one. */
   discard(key: string): void {
     this.#groups.delete(key);
   }
@@ -81,24 +122,34 @@ export class Loads {
     for (const key of this.#groups.keys()) if (key.startsWith(prefix)) this.discard(key);
   }
 
-  /** Returns false if the group has been discarded. */
-  #remove(key: string, group: Group): boolean {
-    return this.#groups.get(key) === group && this.#groups.delete(key);
+  #isDiscarded(group: Group): boolean {
+    return this.#groups.get(group.key) !== group;
   }
 
-  #read(group: Group, lookup: Lookup): Promise<ReadResult> {
+  #isUnwritten(group: Group, load: Load, read: ReadResult): boolean {
+    if (read === "timed-out" || this.#isDiscarded(group)) return false;
+    return !this.#reads.support.isKnown || read.writtenAt <= load.index;
+  }
+
+  #read(group: Group, lookup: Lookup, needsWrittenAt: boolean): Promise<ReadResult> {
     const { timeoutMs } = lookup;
-    if (group.unsent !== null && group.unsent.timeoutMs === timeoutMs) return group.unsent.result;
+    const { unsent } = group;
+    if (
+      unsent !== null &&
+      unsent.timeoutMs === timeoutMs &&
+      unsent.needsWrittenAt === needsWrittenAt
+    )
+      return unsent.result;
     let isUnsent = true;
-    const stopSharing = (): void => {
+    const onSend = (): void => {
       if (isUnsent) group.unsent = null;
       isUnsent = false;
     };
-    const result = lookup
-      .read(stopSharing)
+    const result = this.#reads
+      .read(group.key, timeoutMs === undefined ? {} : { timeoutMs }, { onSend, needsWrittenAt })
       .catch((error: unknown) => this.#onReadFailed(error, lookup));
     if (!isUnsent) return result;
-    group.unsent = { timeoutMs, result: result.finally(stopSharing) };
+    group.unsent = { timeoutMs, needsWrittenAt, result: result.finally(onSend) };
     return group.unsent.result;
   }
 
@@ -110,26 +161,50 @@ export class Loads {
     return "timed-out";
   }
 
-  /** A write would only add to an outage or a backlog, so the value is not stored during either. */
-  async #load(
-    key: string,
-    group: Group,
-    { lookup, isStored }: { readonly lookup: Lookup; readonly isStored: boolean },
-  ): Promise<string | undefined> {
-    let json: string | undefined;
-    try {
-      const value = await lookup.load();
-      if (value !== undefined) json = toJson(value, loadResult, noLimit);
-      return json;
-    } finally {
-      const isCurrent = this.#remove(key, group);
-      if (json !== undefined && isCurrent && isStored && !this.#calls.window.isFull)
-        this.#store(json, lookup);
-    }
+  #start(group: Group, lookup: Lookup, read: ReadResult): Promise<Json> {
+    const load: Load = {
+      state: "running",
+      index: read === "timed-out" ? noIndex : read.index,
+      overdueAt: addMs(this.#calls.client.now, sharedMsMax),
+      shared: null,
+      json: loadJson(lookup)
+        .then((json) => {
+          // A write would only add to an outage or a backlog, so it is skipped during either.
+          const isStored = read !== "timed-out" && !this.#calls.window.isFull;
+          if (json !== undefined && isStored && !this.#isDiscarded(group))
+            this.#store(json, lookup, read);
+          return json;
+        })
+        .finally(() => {
+          load.state = "ended";
+        }),
+    };
+    group.latest = load;
+    return load.json;
   }
 
-  #store(json: string, { cache, write }: Lookup): void {
-    write(json).catch((error: Error) => {
+  #share(load: Load): Promise<Json | typeof overdue> {
+    const { machine, closed } = this.#calls;
+    load.shared ??= new Promise((resolve, reject) => {
+      // The timer of a load that never ends must not keep the process alive after `close`.
+      const cancel = machine.clock.scheduleAt(load.overdueAt, () => {
+        removeAbortListener(closed, cancel);
+        resolve(overdue);
+      });
+      addAbortListener(closed, cancel);
+      void load.json.then(resolve, reject).then(() => {
+        removeAbortListener(closed, cancel);
+        cancel();
+      });
+    });
+    return load.shared;
+  }
+
+  #store(json: string, { cache, write }: Lookup, { found, index }: EntryRead): void {
+    const condition: PutCondition = this.#reads.support.isKnown
+      ? { kind: "revision", revision: found?.revision ?? noRevision, unwrittenSince: index }
+      : { kind: "always" };
+    write(json, condition).catch((error: Error) => {
       if (this.#calls.closed.aborted) return;
       const text = `\`getOrLoad\` cannot store a value in the cache ${quote(cache)}`;
       this.#warn("cache-failing", `${text}: ${error.message}`);
@@ -137,10 +212,16 @@ export class Loads {
   }
 }
 
+async function loadJson({ load }: Lookup): Promise<Json> {
+  const value = await load();
+  return value === undefined ? undefined : toJson(value, loadResult, noLimit);
+}
+
 /** Returns undefined if the entry is missing or is not JSON. */
-function parseEntry(entry: Entry | null): unknown {
+function parseEntry(read: ReadResult): unknown {
+  if (read === "timed-out" || read.found === null) return undefined;
   try {
-    return entry?.json();
+    return entryAt("", read.found).json();
   } catch {
     return undefined;
   }

@@ -56,6 +56,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "leases":
       return null;
     case "get":
+    case "cache-check":
     case "history":
       return checkKeys(actor, "read", keyInterval(operation.key));
     case "list":

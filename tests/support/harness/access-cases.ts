@@ -124,6 +124,7 @@ const permitted = {
   "queue-query": ["usage", "groups", "waiting", "suspects"].map((topic) => {
     return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10 };
   }),
+  "cache-check": [{ key: "a/1", known: 0 }],
   "lease-grant": [{ ttlMs: 3_600_000, lease: 0 }],
   "lease-keep-alive": [{ lease }],
   "leases-keep-alive": [{ leases: [lease] }],

@@ -14,6 +14,7 @@ const operations = fc.sample(anyOperation, { numRuns: 2000, seed: 1 });
 const generatedElsewhere = [
   ...["schedule", "take", "admit", "sweep", "queue-query", "sizes", "time", "abort"],
   ...["access", "access-read", "identity", "restore-begin", "restore-end", "keep-history"],
+  "cache-check",
 ];
 
 test("arbitrary.ts generates every kind of operation", () => {

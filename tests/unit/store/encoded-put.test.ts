@@ -43,9 +43,7 @@ test("the fast path for puts matches the ordinary path in any mix of commands [s
         const plain = must(decodeCommand(body), "it was encoded");
         const put = viewPlainPut(body);
         const reply =
-          put === null
-            ? applyCommand(fast, context, plain)
-            : applyPlainPut(fast, context.time, put);
+          put === null ? applyCommand(fast, context, plain) : applyPlainPut(fast, context, put);
         expect(reply).toEqual(applyCommand(ordinary, context, plain));
       }
       const [actual, expected] = [fast, ordinary].map(({ keys, leases }) => ({

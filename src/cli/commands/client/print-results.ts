@@ -280,6 +280,7 @@ function effectOf(
     case "identity":
       if (reply.kind !== "identity") return null;
       return { lines: [formatIdentity(reply.identity)], data: identityJson(reply.identity) };
+    case "cache-check":
     case "restore-begin":
     case "restore-end":
     case "history":

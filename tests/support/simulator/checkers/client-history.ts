@@ -79,6 +79,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "sizes":
     case "sweep":
     case "queue-query":
+    case "cache-check":
     case "history":
     case "incr":
     case "update":

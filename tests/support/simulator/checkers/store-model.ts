@@ -70,6 +70,26 @@ type NamedKey = { readonly name: string; readonly prefixes: readonly string[]; q
 const cachesPrefix = "~boat-cache/";
 const isChannelKey = (key: string): boolean => key.startsWith("~boat-channel/");
 
+/** Returns the keys that a write names in any of its branches. A fill names none. */
+function keysWrittenBy(operation: Operation): readonly (string | KeyRange)[] {
+  if (operation.kind === "txn")
+    return [...operation.success, ...operation.failure].flatMap(keysWrittenBy);
+  if (operation.kind === "restore-begin")
+    return [cachesPrefix].map((prefix) => ({ prefix, from: "", to: "" }));
+  if (operation.kind === "delete-range") return [operation];
+  const isFill = operation.kind === "put" && "unwrittenSince" in operation.condition;
+  return "key" in operation && operation.kind !== "get" && !isFill ? [operation.key] : [];
+}
+
+/** Returns the prefix for which a range counts as a write to entries, or null if it can have none. */
+function widenedPrefixOf({ prefix, from, to }: KeyRange): string | null {
+  const first = [prefix, from, cachesPrefix].sort().at(-1)!;
+  if (!first.startsWith(cachesPrefix) || !isIn({ prefix, from, to }, first)) return null;
+  let length = 0;
+  while (length < from.length && from[length] === to[length]) length += 1;
+  return length > prefix.length ? from.slice(0, length) : prefix;
+}
+
 type Session = {
   acknowledged: number;
   /** Replies with a sequence number below this one were deleted to stay within the size limit. */
@@ -120,6 +140,8 @@ export class StoreModel {
   /** The log index at which each request took effect, keyed by request ID. */
   readonly #effects = new Map<string, LogIndex>();
   readonly leases: LeaseModel;
+  /** The index of the last command that was applied. */
+  lastIndex: LogIndex = noIndex;
   quota: Capacity | null = null;
   readonly #namedKeys = new Map<string, NamedKey>();
   /** The named key that sent the current command. */
@@ -154,6 +176,8 @@ export class StoreModel {
   readonly #identities: { readonly at: LogIndex; readonly identity: StoreIdentity }[] = [
     { at: noIndex, identity: { id: 0, parent: 0, unnamedUntil: toRevision(0), restoreMark: null } },
   ];
+  /** The writes that have named cache entries. No run has enough of them for the store to forget one. */
+  readonly #entryWrites: { readonly at: LogIndex; readonly keys: string | KeyRange }[] = [];
   readonly #coverage: Coverage;
   /**
    * The requests whose replies are no longer available, each as a string of reason and request ID.
@@ -500,6 +524,7 @@ export class StoreModel {
   }
 
   apply(at: CommitPoint, command: StoreCommand): void {
+    this.lastIndex = at.index;
     this.#limitHistory(at);
     if (command.kind === "request" && !isPlainPut(command))
       this.leases.setClock(at.index, useClock(this.leases.clockAt(at.index)));
@@ -742,6 +767,12 @@ export class StoreModel {
         kind: "identity",
         identity: this.#identities.findLast(({ at }) => at <= index)!.identity,
       };
+    if (operation.kind === "cache-check") {
+      const { key, known } = operation;
+      const held = this.#valueAt(key, index);
+      const found = held?.revision === known ? { ...held, value: emptyBytes } : held;
+      return { kind: "cache-checked", found, writtenAt: this.#writtenAt(key, index) };
+    }
     if (operation.kind === "history") return this.#versionsOf(operation, index);
     const { revision } = operation;
     if (revision !== 0 && !this.#isReadable(revision, index))
@@ -874,6 +905,8 @@ export class StoreModel {
       return earlier;
     }
     if (isReadOperation(operation)) return this.read(operation, index, at.time);
+    if (this.level >= 10)
+      for (const keys of keysWrittenBy(operation)) this.#entryWrites.push({ at: index, keys });
     const reply = this.#write(at, operation);
     if (onlyReads(operation)) return reply;
     const dropsLists = "isUnbounded" in operation && replySize(reply) > 2048;
@@ -885,6 +918,15 @@ export class StoreModel {
     this.#effects.set(formatRequestId(command), index);
     this.#deleteOldReplies(session);
     return reply;
+  }
+
+  /** Returns the last index up to `index` at which a write other than a fill named the entry. */
+  #writtenAt(key: string, index: number): LogIndex {
+    const namesKey = (keys: string | KeyRange): boolean =>
+      typeof keys === "string" ? keys === key : key.startsWith(widenedPrefixOf(keys) ?? "none");
+    return (
+      this.#entryWrites.findLast(({ at, keys }) => at <= index && namesKey(keys))?.at ?? noIndex
+    );
   }
 
   #acknowledge(session: Session, acknowledged: number): void {
@@ -1027,7 +1069,9 @@ export class StoreModel {
     const isMet =
       condition.kind === "always" ||
       (condition.kind === "absent" ? held === null : condition.revision === revision);
-    if (!isMet) return { kind: "condition-failed", revision };
+    const since = condition.kind === "revision" ? condition.unwrittenSince : undefined;
+    const isOutdated = since !== undefined && this.#writtenAt(key, index) > since;
+    if (!isMet || isOutdated) return { kind: "condition-failed", revision };
     if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
       return { kind: "lease-unknown", lease: expiry.lease };
     const named = expiry?.kind === "lease" ? expiry.lease : 0;

@@ -4,7 +4,7 @@
  * the writes to counters, and messages.
  */
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
-import { revision as toRevision } from "../../../../src/base/ids.ts";
+import { type LogIndex, revision as toRevision } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { cachePrefixOf, cachesPrefix } from "../../../../src/operations/cache-keys.ts";
 import { channelKeyOf } from "../../../../src/operations/channel-keys.ts";
@@ -78,6 +78,7 @@ export class CacheRequests {
     return pick<Operation>(random, [
       getOperation(key),
       getOperation(key, revision),
+      this.#model.level >= 10 ? { kind: "cache-check", key, known: revision } : getOperation(key),
       { kind: "history", key, before: toRevision(0), limit: 5 },
       { ...listAllKeys, ...range, revision, includeValues: true },
       { kind: "count", ...range, after: "", revision },
@@ -97,12 +98,22 @@ export class CacheRequests {
       return { kind: "cas", key, expected: expected ?? this.#value(), value: this.#value() };
     }
     if (drawn === 2) return putOperation(this.#storedEntry(caches), new Uint8Array(oversizedBytes));
+    if (drawn > 16 && this.#model.level >= 10) return this.#fill(this.#entry(caches));
     if (drawn > 8) return this.#step(caches, isNamed);
     const steps = Array.from({ length: drawn === 8 ? 0 : 2 + random.below(4) }, () =>
       this.#step(caches, isNamed),
     );
     const success = drawn > 6 ? [...steps, ...this.#message(isNamed)] : steps;
     return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+  }
+
+  /** Returns the put of a load that began a few log entries ago. */
+  #fill(key: string): Operation {
+    const version = this.#model.versionAt(key, Number.POSITIVE_INFINITY);
+    const revision = version?.value == null ? toRevision(0) : version.revision;
+    const unwrittenSince = Math.max(0, this.#model.lastIndex - this.#random.below(40)) as LogIndex;
+    const condition = { kind: "revision", revision, unwrittenSince } as const;
+    return putOperation(key, this.#value(), { condition });
   }
 
   /** Usually returns a message's steps. Other sequences leave a value in the channel's key. */

@@ -1,5 +1,6 @@
 /** Tests how concurrent calls of `getOrLoad` share their work, and what they do after a failure. */
-import { expect, mock, spyOn, test } from "bun:test";
+
+import { describe, expect, mock, spyOn, test } from "bun:test";
 import { Calls } from "../../../../src/library/calls.ts";
 import { TimeoutError } from "../../../../src/library/errors.ts";
 import { useWarnings } from "../jobs/support.ts";
@@ -75,7 +76,7 @@ test("callers cannot change each other's value", async () => {
   expect(first).not.toBe(second);
 });
 
-test("a call joins a running load without a request, also through a namespace", async () => {
+test("a call joins a running load after one read, also through a namespace", async () => {
   const slow = t.boat.cache("app/c");
   const { opened, open } = gate();
   const first = slow.getOrLoad("k", () => opened.then(() => 1), minute);
@@ -84,7 +85,7 @@ test("a call joins a running load without a request, also through a namespace", 
   const join = async () => {
     second = t.boat.namespace("app/").cache("c").getOrLoad("k", expect.unreachable, minute);
   };
-  expect(await requestsOf(join)).toEqual([]);
+  expect(await requestsOf(join)).toEqual(["cache-check"]);
   open();
   expect([await first, await second]).toEqual([1, 1]);
 });
@@ -130,6 +131,124 @@ test.each([
   expect(await stored()).toBe(expected);
 });
 
+describe.each([
+  ["delete", (boat) => boat.cache("c").delete("k")],
+  ["clear", (boat) => boat.cache("c").clear()],
+  ["delete of all keys", (boat) => boat.delete({ prefix: "" })],
+  ["transaction", (boat) => boat.txn({ do: [{ delete: "~boat-cache/c/:k" }] })],
+  ["put that is too large", (boat) => boat.cache("c").put("k", "x".repeat(2 << 20))],
+  [
+    "put that has expired",
+    (boat) =>
+      boat
+        .cache("c")
+        .put("k", "0", { ttlMs: 100 })
+        .then(() => t.cluster.advance("1s")),
+  ],
+])("another client's %s", (_, write) => {
+  test("keeps a running load from being stored, even after a restart", async () => {
+    const { result, finish } = await startLoad();
+    await write(t.other);
+    t.cluster.restart(1);
+    finish();
+    expect([await result, await stored(), warnings]).toEqual(["slow", undefined, []]);
+  });
+
+  test("keeps later calls from sharing a running load", async () => {
+    const { result, finish } = await startLoad();
+    await write(t.other);
+    expect(await read(() => "new")).toBe("new");
+    finish();
+    expect([await result, await stored()]).toEqual(["slow", "new"]);
+  });
+});
+
+test("a load does not replace the value of another client's later load", async () => {
+  const { result, finish } = await startLoad();
+  await t.other.cache("c").getOrLoad("k", () => "other", minute);
+  await t.cluster.advance(100);
+  finish();
+  expect([await result, await stored()]).toEqual(["slow", "other"]);
+});
+
+test("a call whose read has timed out does not share an earlier load", async () => {
+  await startLoad();
+  t.cluster.partition([t.boat], [1]);
+  await t.other.cache("c").delete("k");
+  expect(await read(() => "new", { timeoutMs: 100 })).toBe("new");
+});
+
+test("a load from before the store was replaced is neither shared nor stored", async () => {
+  for (let count = 0; count < 20; count++) await t.boat.put("row", "x");
+  const { result, finish } = await startLoad();
+  t.cluster.reinstall();
+  await t.cluster.leader();
+  await (await t.cluster.connect()).cache("c").delete("k");
+  expect(await read(() => undefined)).toBeUndefined();
+  finish();
+  expect([await result, await stored()]).toEqual(["slow", undefined]);
+});
+
+test("a load that never ends does not hide a value that has been cached since", async () => {
+  await startLoad();
+  await t.other.cache("c").put("k", "1");
+  expect(await read(expect.unreachable)).toBe(1);
+});
+
+test("calls wait 30 seconds for a load that never ends, and then share a new one", async () => {
+  await startLoad();
+  const load = mock(() => "new");
+  const waiting = Promise.all(times(3, () => read(load)));
+  await t.cluster.advance("29s");
+  expect(load).not.toHaveBeenCalled();
+  await t.cluster.advance("2s");
+  expect([await waiting, load.mock.calls.length]).toEqual([["new", "new", "new"], 1]);
+});
+
+test("a load that is overdue is still stored", async () => {
+  const { result, finish } = await startLoad();
+  await t.cluster.advance("1m");
+  await startLoad();
+  finish();
+  expect([await result, await stored()]).toEqual(["slow", "slow"]);
+});
+
+describe("at feature level 9", () => {
+  const prepare = (server) => server.changeRelease(9);
+
+  test("calls share a load, whose value is stored unless the client deletes the key", async () => {
+    await t.restart({ prepare });
+    const first = await startLoad();
+    const joined = read(expect.unreachable);
+    await t.cluster.advance(100);
+    first.finish();
+    expect([await joined, await stored()]).toEqual(["slow", "slow"]);
+    await cache().delete("k");
+    const second = await startLoad();
+    await cache().delete("k");
+    second.finish();
+    expect([await second.result, await stored(), warnings]).toEqual(["slow", undefined, []]);
+  });
+
+  test("a running client notices that the level has been raised", async () => {
+    const prepareNode = mock(prepare);
+    await t.restart({ prepare: prepareNode });
+    const [[node]] = prepareNode.mock.calls;
+    await read(() => undefined);
+    t.cluster.kill(1);
+    node.changeRelease(10);
+    t.cluster.restart(1);
+    await t.cluster.advance("2s");
+    await read(() => undefined);
+    node.push({ kind: "raise-level" });
+    await t.cluster.advance("2s");
+    const { result, finish } = await startLoad();
+    await t.other.cache("c").delete("k");
+    finish();
+    expect([await result, await stored()]).toEqual(["slow", undefined]);
+  });
+});
+
 test("a `delete` during the read wins too", async () => {
   expect(await Promise.all([read(() => 1), cache().delete("k")])).toEqual([1, false]);
   expect(await stored()).toBeUndefined();
@@ -149,6 +268,9 @@ test("an old load does not end the one that has replaced it", async () => {
 test("writes to other entries and caches do not discard a load", async () => {
   const { result, finish } = await startLoad();
   await Promise.all([cache().delete("k2"), t.boat.cache("c/d").clear()]);
+  await t.other.cache("c").getOrLoad("k3", () => 1, minute);
+  await t.other.txn({ do: [{ get: "~boat-cache/c/:k" }, { put: "row", value: "" }] });
+  await t.other.delete({ from: "a", to: "z" });
   finish();
   await result;
   expect(await stored()).toBe("slow");
