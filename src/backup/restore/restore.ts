@@ -788,13 +788,13 @@ const notEmptyError = ({ target, choiceFlags }: RestoreOptions): OperatorError =
 
 /** `skipped` is the reason why a key that is in the backup cannot be written. */
 function keyNotRestoredError({ copy }: Loaded, key: string, skipped?: string): OperatorError {
-  const isSaved = copy.pages().next().done !== true;
+  const isSkipped = skipped !== undefined && copy.pages().next().done !== true;
   return new OperatorError({
     code: "not-in-backup",
     message: `cannot restore the key ${formatInterval(keyInterval(key))}`,
-    reason: (isSaved ? skipped : undefined) ?? `it did not exist at revision ${copy.revision}`,
+    reason: isSkipped ? skipped : `it did not exist at revision ${copy.revision}`,
     suggestions: [
-      "choose a time at which the key existed with --at",
+      ...(isSkipped ? [] : ["choose a time at which the key existed with --at"]),
       "`rusty-boat inspect TARGET/* --key KEY` prints the key's saved versions",
     ],
     exitCode: exitCodes.negative,

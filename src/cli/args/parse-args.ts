@@ -23,7 +23,13 @@ import { hasValueType, parseValue, repeatSeparator } from "./flag-values.ts";
 import { findSubcommand, suggestCommands } from "./meant-command.ts";
 import * as syntaxErrors from "./syntax-errors.ts";
 import { hasAddressVariable, isSelectedByFolder } from "./target.ts";
-import { conflictingFlags } from "./usage-errors.ts";
+import { conflictingFlags, repeatedSelector } from "./usage-errors.ts";
+
+/**
+ * The flags that select the data of a command. Repeating one is an error, because only the last
+ * selection would be used. For any other flag, the last value overrides the earlier ones.
+ */
+const selectors = ["key", "prefix", "from", "to", "id", "group", "state"];
 
 export async function parseCommandLine(
   root: NamedCommand,
@@ -48,9 +54,14 @@ export async function parseCommandLine(
       if (flag?.usesNextWord === true) flagWords.push(argv[++at]!);
       if (flag === null) continue;
       const isRepeated = "isRepeated" in (command.args[flag.name] ?? {});
-      const earlier = isRepeated ? commandLineFlags.get(flag.name) : undefined;
-      const joined = earlier === undefined ? flag.value : earlier + repeatSeparator + flag.value;
-      commandLineFlags.set(flag.name, joined);
+      const earlier = commandLineFlags.get(flag.name);
+      const isJoined = isRepeated && earlier !== undefined;
+      if (!isRepeated && selectors.includes(flag.name) && (earlier ?? flag.value) !== flag.value)
+        errors.push(repeatedSelector(flag.name));
+      commandLineFlags.set(
+        flag.name,
+        isJoined ? earlier + repeatSeparator + flag.value : flag.value,
+      );
     } else if (command.commands === null) positionals.push(word);
     else {
       const name = findSubcommand(word, command.commands);

@@ -45,6 +45,14 @@ export const conflictingFlags = (
     suggestions: names.map((name) => `use only ${name}`),
   });
 
+export const repeatedSelector = (name: string): OperatorError =>
+  usageError({
+    code: "conflicting-flags",
+    message: `--${name} is given more than once`,
+    reason: "the command accepts only one value for it",
+    suggestions: ["run the command once for each value"],
+  });
+
 /**
  * Returns the largest edit distance that still counts as a typo: a third of the word's length, but
  * at least 1.

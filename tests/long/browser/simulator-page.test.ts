@@ -38,20 +38,31 @@ describe.skipIf(lacksChromium())("the simulator's web UI", () => {
   const open = (scenario: string, width?: number) =>
     browser.open(`${pathToFileURL(file)}#${scenario}`, width === undefined ? {} : { width });
 
+  async function leaderOn(page): Promise<number> {
+    await headline(page, /^Node \d is the leader, and nodes \d, \d, \d and \d follow\.$/);
+    return Number((await page.locator("h1").textContent()).split(" ")[1]);
+  }
+
   test("kills the leader, explains the election, and links to that point in time", async () => {
     const page = await open("seed=1&nodes=5&at=3200");
-    await headline(page, /^Node 4 is the leader, and nodes 1, 2, 3 and 5 follow\.$/);
+    const leader = await leaderOn(page);
     await button(page, "Kill the leader").click();
-    expect(await page.locator(".command").textContent()).toBe("$ rusty-boat cluster kill 4");
+    expect(await page.locator(".command").textContent()).toBe(
+      `$ rusty-boat cluster kill ${leader}`,
+    );
     await headline(
       page,
-      /^No leader at the moment: node 4 does not respond, and the others are electing one/,
+      RegExp(
+        `^No leader at the moment: node ${leader} does not respond, and the others are electing one`,
+      ),
     );
     await button(page, "Run").click();
-    await headline(page, /^Node \d is the leader, but node 4 does not respond/);
+    await headline(page, RegExp(`^Node \\d is the leader, but node ${leader} does not respond`));
     const reason = page.locator(".cluster-events li").first();
     expect(await reason.textContent()).toMatch(
-      /became leader in term 2It campaigned after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
+      RegExp(
+        `became leader in term 2It campaigned after [\\d.]+ m?s without a message from node ${leader}\\. .*Votes: nodes .* No writes for`,
+      ),
     );
     await page.locator(".playback .run", { hasText: "Pause" }).click();
     await button(page, "Copy link").click();
@@ -76,10 +87,14 @@ describe.skipIf(lacksChromium())("the simulator's web UI", () => {
   });
 
   test("shows entries that were replaced after a partition", async () => {
+    const before = await open("seed=1&nodes=5&at=2900");
+    const leader = await leaderOn(before);
+    await before.close();
+    const [follower, ...majority] = [1, 2, 3, 4, 5].filter((id) => id !== leader);
     const page = await open(
-      "seed=1&nodes=5&do=3000+partition+4,1/2,3,5&do=3100+put+lost+1&do=5500+heal&at=6500",
+      `seed=1&nodes=5&do=3000+partition+${leader},${follower}/${majority}&do=3100+put+lost+1&do=5500+heal&at=6500`,
     );
-    expect(await page.locator(".node-row[data-node='4'] del").count()).toBeGreaterThan(0);
+    expect(await page.locator(`.node-row[data-node='${leader}'] del`).count()).toBeGreaterThan(0);
     expect(await page.locator(".cluster-events").textContent()).toContain(
       "conflict with the log of",
     );

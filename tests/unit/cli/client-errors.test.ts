@@ -262,6 +262,8 @@ describe("an invalid command line sends nothing", () => {
     [["get", "k\ufffd"], 2, "bad-utf8"],
     [["put", "k", "v", "--if-absent", "--if-revision", "3"], 2, "conflicting-flags"],
     [["get", "k", "--stale", "--logged"], 2, "conflicting-flags"],
+    [["del", "--prefix", "a/", "--prefix", "b/"], 2, "conflicting-flags"],
+    [["queue", "cancel", "q", "--group", "x", "--group", "y"], 2, "conflicting-flags"],
     [["put", "k", "v", "--if-revision", "blue"], 2, "bad-value"],
     [["put", "k", "v", "--request-id", "12"], 2, "bad-value"],
     [["outcome", "nonsense"], 2, "bad-value"],

@@ -286,8 +286,8 @@ export const incrCommand = command({
   args: {
     key: argument(keyDescription, keyType),
     by: optionalArgument("Increment (default: 1)", increment),
-    ttl: option("If this creates the key, delete it after this time, like 1m", duration),
-    "expires-at": option("If this creates the key, delete it at this time", moment),
+    ttl: option("If the key has no expiry or lease, delete it after this time, like 1m", duration),
+    "expires-at": option("If the key has no expiry or lease, delete it at this time", moment),
     ...writeArgs,
   },
   examples: {
