@@ -619,6 +619,17 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await link("30 waiting").nth(19).waitFor();
     expect(requests).toBeLessThan(20);
     await page.unrouteAll({ behavior: "wait" });
+    // The list drops a removed queue, and has a queue that consists only of its pause.
+    await show("#view=locks");
+    await page.getByText("No locks are held.").waitFor();
+    await boat.queue("q0").remove();
+    await boat.queue("pausé").pause();
+    await boat.queue("z").add({});
+    await show("#view=queues");
+    await link("pausé").waitFor();
+    await button(page, "Next").click();
+    await link("1 waiting").waitFor();
+    expect(await page.locator(".queue-table tbody th a").allTextContents()).toEqual(["z"]);
   });
 
   test("a queue shows a schedule without a worker, a small paused group, and a job's own group", async () => {
