@@ -3,8 +3,8 @@ import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
-import { choice, integer, parseCommandLine, pattern } from "../shared/command-line.ts";
-import { ethernetMtu, namespaceProblem, sharedNetwork } from "../shared/hosts.ts";
+import { choice, integer, parseCommandLine, pattern, toggle } from "../shared/command-line.ts";
+import { type Child, ethernetMtu, namespaceProblem, sharedNetwork } from "../shared/hosts.ts";
 import {
   buildExecutable,
   buildLibrary,
@@ -32,9 +32,12 @@ const { flags, usageError } = parseCommandLine({
   name: "measure app-cost",
   description: `Measures the CPU time of an application's process for each call: with one caller, with 64, and in a burst of 10,000 calls.
 The peer is ioredis with BullMQ, on a Valkey server that syncs every write. Each application has its own process and one server,
-whose time does not count. The runs are interleaved, in a network namespace with an MTU of ${ethernetMtu}.`,
+whose time counts only with --with-server. The runs are interleaved, in a network namespace with an MTU of ${ethernetMtu}.`,
   flags: {
     only: pattern(`the calls to measure: ${callNames.join(", ")}`),
+    callers: integer("measure only with this number of callers"),
+    "value-bytes": integer("the size of each value", { default: 100 }),
+    "with-server": toggle("add the CPU time of the node or of Valkey"),
     runtime: choice(["node", "bun"], "the application's runtime", "node"),
     turns: integer("runs of each load", { default: 9 }),
     release: choice(
@@ -56,8 +59,12 @@ await buildExecutable();
 const host = (await sharedNetwork(ethernetMtu)).host(1);
 
 /** The application answers each load with its CPU time per call in µs. */
-const startApplication = (name: string, target: Target): Application<Load> =>
-  spawnApplication(name, [...host.enter, runtime, program, JSON.stringify(target)]);
+function startApplication(name: string, target: Target, server: Child): Application<Load> {
+  const words = [runtime, program, JSON.stringify(target), `${flags["value-bytes"]}`];
+  const { run } = spawnApplication<Load>(name, [...host.enter, ...words]);
+  const serverPid = flags["with-server"] ? server.pid : undefined;
+  return { name, run: (load) => run({ ...load, serverPid }) };
+}
 
 function startBuild(
   { name, tree }: Record<"name" | "tree", string>,
@@ -67,7 +74,7 @@ function startBuild(
   const nodes = `${host.ip}:${port}`;
   const secretFile = join(folder, "secret");
   writeFileSync(secretFile, `peer:${randomBytes(32).toString("hex")}\n`, { mode: 0o600 });
-  host.start([
+  const server = host.start([
     join(tree, "dist", "rusty-boat"),
     "node",
     "--id=1",
@@ -77,7 +84,7 @@ function startBuild(
     `--secret-file=${secretFile}`,
   ]);
   const library = join(tree, "dist", "library");
-  return startApplication(name, { kind: "cluster", library, nodes, secretFile });
+  return startApplication(name, { kind: "cluster", library, nodes, secretFile }, server);
 }
 
 const ours = startBuild({ name: "this build", tree: root }, usualBasePort);
@@ -90,8 +97,10 @@ const bullmq = await prepareBullmq();
 if (bullmq.kind === "unavailable") say(`Valkey is skipped: ${bullmq.reason}`);
 else {
   const port = usualBasePort + 2;
-  host.start(valkeyWords("127.0.0.1", port));
-  others.push(startApplication("the peer", { kind: "valkey", module: bullmq.module, port }));
+  const server = host.start(valkeyWords("127.0.0.1", port));
+  others.push(
+    startApplication("the peer", { kind: "valkey", module: bullmq.module, port }, server),
+  );
 }
 
 /** Returns the results of all applications, with this build's first. */
@@ -106,7 +115,7 @@ const loadAverage = watchLoad();
 const rows: string[][] = [];
 for (const call of calls) {
   for (const callers of warmUpCallers) await runTurn({ call, callers });
-  for (const callers of callerCounts) {
+  for (const callers of flags.callers === undefined ? callerCounts : [flags.callers]) {
     const turns: number[][] = [];
     while (turns.length < flags.turns) turns.push(await runTurn({ call, callers }));
     const ownUs = median(turns.map((turn) => turn[0]!));

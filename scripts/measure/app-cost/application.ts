@@ -1,39 +1,20 @@
 /** The application of `measure app-cost`. It runs on Node.js or Bun, and has one client. */
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { connectBoat, connectValkey } from "../bursts/clients.ts";
-import type { Target } from "../bursts/plan.ts";
-import { type CallName, type Load, loadSizes } from "./plan.ts";
+import { type MakeCall, openCalls } from "./calls.ts";
+import { type Load, loadSizes } from "./plan.ts";
 
-type MakeCall = (at: number) => Promise<unknown>;
+const tickUs = 10_000;
 
-const value = "x".repeat(100);
-const rate = { limit: 1_000_000, windowMs: 1000 } as const;
-const keyAt = (at: number): string => `key/${at % 1000}`;
-const userAt = (at: number): string => `user/${at % 1000}`;
-
-async function openCalls(target: Target): Promise<Record<CallName, MakeCall>> {
-  if (target.kind === "valkey") {
-    const { redis, queue } = connectValkey(target);
-    await redis.set("session", value);
-    return {
-      get: () => redis.get("session"),
-      put: (at) => redis.set(keyAt(at), value),
-      rateLimit: (at) => redis.multi().incr(userAt(at)).pexpire(userAt(at), rate.windowMs).exec(),
-      add: (at) => queue.add("job", { at, value }),
-    };
-  }
-  const boat = await connectBoat(target);
-  await boat.put("session", value, { timeoutMs: 60_000 });
-  const queue = boat.queue("q");
-  return {
-    get: async () => (await boat.get("session"))?.text(),
-    put: (at) => boat.put(keyAt(at), value),
-    rateLimit: (at) => boat.rateLimit(userAt(at), rate),
-    add: (at) => queue.add({ at, value }),
-  };
+/** Returns the CPU time that all threads of the server have used, or 0 if it does not count. */
+function serverUs(pid: number | undefined): number {
+  if (pid === undefined) return 0;
+  const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]!.split(" ");
+  return tickUs * (Number(fields[11]) + Number(fields[12]));
 }
 
-async function measureCpuUs(call: MakeCall, callers: Load["callers"]): Promise<number> {
+async function measureCpuUs(call: MakeCall, { callers, serverPid }: Load): Promise<number> {
+  const serverUsBefore = serverUs(serverPid);
   const before = process.cpuUsage();
   const endsAt = performance.now() + loadSizes.turnMs;
   let count = 0;
@@ -50,12 +31,12 @@ async function measureCpuUs(call: MakeCall, callers: Load["callers"]): Promise<n
       : Array.from({ length: callers }, keepCalling),
   );
   const { user, system } = process.cpuUsage(before);
-  return (user + system) / count;
+  return (user + system + serverUs(serverPid) - serverUsBefore) / count;
 }
 
-const calls = await openCalls(JSON.parse(process.argv[2]!));
+const calls = await openCalls(JSON.parse(process.argv[2]!), "x".repeat(Number(process.argv[3])));
 for await (const line of createInterface({ input: process.stdin })) {
-  const { call, callers }: Load = JSON.parse(line);
-  process.stdout.write(`${await measureCpuUs(calls[call], callers)}\n`);
+  const load: Load = JSON.parse(line);
+  process.stdout.write(`${await measureCpuUs(calls[load.call], load)}\n`);
 }
 process.exit(0);
