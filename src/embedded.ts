@@ -79,7 +79,7 @@ export async function open(options: OpenOptions): Promise<Boat> {
     const backupStatus = backup?.status.bind(backup);
     const abandonBackup = backup?.abandon.bind(backup);
     const embedded = { ...node, stop, backupStatus, abandonBackup };
-    return await Boat.openEmbedded(embedded, options.timeoutMs);
+    return await Boat.openEmbedded(embedded, options.timeoutMs, options.cacheMemoryBytes);
   } catch (error) {
     await stop();
     throw error instanceof BoatError ? error : toBoatError(describeFailure(error), settings.data);

@@ -122,5 +122,9 @@ export type {
 export async function connect(options: ConnectOptions | string = {}): Promise<Boat> {
   if (typeof options === "string") return connect({ nodes: options });
   const { target, hint } = await findTarget(options);
-  return Boat.open(target, options.timeoutMs, hint);
+  return Boat.open(
+    { ...target, cacheMemoryBytes: options.cacheMemoryBytes },
+    options.timeoutMs,
+    hint,
+  );
 }

@@ -102,8 +102,10 @@ export class TestCluster {
    * Connects a new client. Use one client for each process that the test simulates. The client has
    * operator permissions, unless you pass a `secret` from `createKey` or `childKey`.
    */
-  async connect(options: Pick<ConnectOptions, "timeoutMs" | "secret"> = {}): Promise<Boat> {
-    Boat.checkFields(options, ["timeoutMs", "secret"], "connect");
+  async connect(
+    options: Pick<ConnectOptions, "timeoutMs" | "secret" | "cacheMemoryBytes"> = {},
+  ): Promise<Boat> {
+    Boat.checkFields(options, ["timeoutMs", "secret", "cacheMemoryBytes"], "connect");
     const keys = options.secret === undefined ? wellKnownKeys : Boat.keysOfSecret(options.secret);
     if (keys !== wellKnownKeys && keys.of("named").length === 0)
       throw new BoatError("a test cluster has no role keys: pass a key from `createKey`", {
@@ -121,7 +123,10 @@ export class TestCluster {
       datagramBytesMax: 60_000,
       machine,
     };
-    const boat = await Boat.open(target, options.timeoutMs);
+    const boat = await Boat.open(
+      { ...target, cacheMemoryBytes: options.cacheMemoryBytes },
+      options.timeoutMs,
+    );
     // A paused client's requests and timers are frozen, so `dispose` would hang while trying to
     // release the client's locks. To avoid the hang, close a paused client first.
     const dispose = boat.dispose.bind(boat);

@@ -153,6 +153,11 @@ export type OpenOptions = {
    */
   readonly timeoutMs?: number;
   /**
+   * The memory, in bytes, in which the client keeps the cache entries that it has read. With 0,
+   * every hit is a request. Default: 16 MiB.
+   */
+  readonly cacheMemoryBytes?: number;
+  /**
    * A signal that aborts `open` while the call is waiting, for example for a join, a repair or a
    * restore. The signal has no effect once `open` has resolved.
    */
@@ -182,6 +187,10 @@ const isPath = (value: unknown): boolean =>
 
 const ownRules = {
   timeoutMs: ["a number", (value: unknown) => typeof value === "number" && !Number.isNaN(value)],
+  cacheMemoryBytes: [
+    "a number of at least 0",
+    (value: unknown) => Number.isFinite(value) && (value as number) >= 0,
+  ],
   signal: ["an AbortSignal", (value: unknown) => isFunction(Object(value).addEventListener)],
   log: ["a function", isFunction],
   onFailure: ["a function", isFunction],

@@ -7,8 +7,8 @@ import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
-import { Cache } from "./cache/cache.ts";
-import { EntryReads } from "./cache/entry-reads.ts";
+import { Cache, type CacheHost } from "./cache/cache.ts";
+import { type CacheOptions, checkCacheMemory, EntryReads } from "./cache/entry-reads.ts";
 import { Loads } from "./cache/loads.ts";
 import { withStack } from "./call-stack.ts";
 import {
@@ -114,8 +114,9 @@ export class Boat {
   readonly #holdings: Holdings;
   readonly #watches: Watches;
   readonly #monitor: Monitor;
-  readonly #loads: Loads;
-  readonly #entryReads: EntryReads;
+  readonly #cacheMemoryBytes: number | undefined;
+  /** What all caches share. Only the root client has it, and only once a cache is used. */
+  #caches: Pick<CacheHost, "reads" | "loads"> | null = null;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
   /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
@@ -123,7 +124,7 @@ export class Boat {
   readonly #host: Host;
   readonly #pin: StorePin | undefined;
 
-  private constructor(calls: Calls, origin?: Origin) {
+  private constructor(calls: Calls, origin?: Origin, cacheMemoryBytes?: number) {
     this.#calls = calls;
     this.#pin = origin?.pin;
     const inOneStore = (pin: StorePin): Host => this.#inOneStore(pin);
@@ -132,8 +133,7 @@ export class Boat {
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
-      this.#entryReads = new EntryReads(calls);
-      this.#loads = new Loads(calls, this.#entryReads);
+      this.#cacheMemoryBytes = cacheMemoryBytes;
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         boat: this,
@@ -171,8 +171,6 @@ export class Boat {
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;
-    this.#loads = root.#loads;
-    this.#entryReads = root.#entryReads;
     this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
@@ -187,7 +185,12 @@ export class Boat {
   static readonly atOnce = atOnce;
 
   /** @internal */
-  static async open(target: ClientTarget, timeoutMs?: number, hint?: Hint): Promise<Boat> {
+  static async open(
+    target: ClientTarget & CacheOptions,
+    timeoutMs?: number,
+    hint?: Hint,
+  ): Promise<Boat> {
+    checkCacheMemory(target.cacheMemoryBytes);
     if (timeoutMs !== undefined) checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     const complete = (text: string): string => withFlags(text, target.clusterFlags ?? []);
@@ -200,16 +203,20 @@ export class Boat {
     // configured nodes fail later, the client can switch to the other members.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status", isShort: true } });
-    return new Boat(calls);
+    return new Boat(calls, undefined, target.cacheMemoryBytes);
   }
 
   /**
    * @internal Opens a client that owns an embedded node. Closing the client stops the node, and a
    * node failure closes the client.
    */
-  static async openEmbedded(node: EmbeddedNode, timeoutMs?: number): Promise<Boat> {
+  static async openEmbedded(
+    node: EmbeddedNode,
+    timeoutMs?: number,
+    cacheMemoryBytes?: number,
+  ): Promise<Boat> {
     const target = { ...(await targetOfEmbedded(node)), clusterFlags: [dataFlag(node.folder)] };
-    const boat = await Boat.open(target, timeoutMs);
+    const boat = await Boat.open({ ...target, cacheMemoryBytes }, timeoutMs);
     boat.#calls.adopt(node);
     return boat;
   }
@@ -422,10 +429,15 @@ export class Boat {
     const calls = this.#calls;
     const viewOf = (prefix: string, requests: Requests): Boat =>
       new Boat(calls, { root: this.#root, prefix, requests });
-    return new Cache(
-      { calls, loads: this.#loads, reads: this.#entryReads, viewOf },
-      this.#named(name),
-    );
+    return new Cache({ calls, ...this.#root.#openCaches(), viewOf }, this.#named(name));
+  }
+
+  #openCaches(): Pick<CacheHost, "reads" | "loads"> {
+    if (this.#caches === null) {
+      const reads = new EntryReads(this.#calls, this.#cacheMemoryBytes);
+      this.#caches = { reads, loads: new Loads(this.#calls, reads) };
+    }
+    return this.#caches;
   }
 
   /**

@@ -203,6 +203,20 @@ export function entryAt(storedKey: string, stored: StoredValue): Entry {
   return withTimes({ key, revision, bytes, text, json }, stored);
 }
 
+/** @internal Decodes a value as `Entry.text` does. */
+export const decodeValue = (bytes: Uint8Array): string => decoder.decode(bytes);
+
+/** @internal Like `entryAt`, for a key and a value that have already been decoded. */
+export function decodedEntry(
+  key: string,
+  stored: StoredValue,
+  { bytes, decoded }: { readonly bytes: Uint8Array; readonly decoded: string },
+): Entry {
+  const text = (): string => decoded;
+  const json = <T>(): T => parseJson(decoded) as T;
+  return withTimes({ key, revision: stored.revision, bytes, text, json }, stored);
+}
+
 /**
  * @internal Converts a page of keys to the value that `list` returns. If the page includes values,
  * each item is a full `Entry`.
@@ -221,9 +235,10 @@ export function toListed(page: {
   return Object.defineProperties(items, fields) as Listed<ListedKey>;
 }
 
-function parseJson(text: string): unknown {
+/** @internal */
+export function parseJson(text: string): unknown {
   try {
-    return JSON.parse(text.replace(/^\ufeff/, ""));
+    return JSON.parse(text.charCodeAt(0) === 0xfeff ? text.slice(1) : text);
   } catch (error) {
     throw notJsonError((error as SyntaxError).message);
   }

@@ -60,6 +60,11 @@ export type ConnectOptions = {
    * wait behind the client's other calls. By default, a call gets 5000 ms from when it is sent.
    */
   readonly timeoutMs?: number;
+  /**
+   * The memory, in bytes, in which the client keeps the cache entries that it has read. With 0,
+   * every hit is a request. Default: 16 MiB.
+   */
+  readonly cacheMemoryBytes?: number;
 };
 
 type FoundTarget = {
@@ -112,7 +117,11 @@ function localClusterId(dataFolder: string): number | null {
 }
 
 function checkOptions(options: ConnectOptions): void {
-  checkFields(options, ["nodes", "secretFile", "secret", "timeoutMs"], "connect");
+  checkFields(
+    options,
+    ["nodes", "secretFile", "secret", "timeoutMs", "cacheMemoryBytes"],
+    "connect",
+  );
   const isText = (value: unknown): boolean => typeof value === "string";
   checkValue(
     options.nodes,

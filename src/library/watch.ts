@@ -12,6 +12,7 @@ import {
 } from "../client/watches/watch-cursor.ts";
 import { PreviousValues } from "../connection/previous-values.ts";
 import type { WatchStream } from "../connection/watch-stream.ts";
+import { isCacheKey } from "../operations/cache-keys.ts";
 import {
   type GetOperation,
   type Reply,
@@ -322,6 +323,9 @@ class WatchReader {
           continue;
         }
         if (update.kind !== "events") throw endError(update, this.#calls);
+        // A watch can report a change to a cache entry while this client's window is still open.
+        for (const { key } of update.events)
+          if (isCacheKey(key)) this.#calls.onEntriesChanged({ prefix: key, isExact: true });
         silentMs = Number.POSITIVE_INFINITY;
         for (const batch of await this.#toBatches(
           toRevisions(update.events.filter(isNamed), start, stream.storeId),

@@ -10,6 +10,7 @@
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
 import type { Configuration, Entry } from "../raft/types.ts";
 import type { MachineAccess } from "./access.ts";
+import type { MachineWindows } from "./read-windows.ts";
 import type { SessionId } from "./sessions.ts";
 
 export interface StateMachine<Command = unknown, Query = unknown, Reply = unknown> {
@@ -78,6 +79,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly costs?: MachineCosts;
   /** Work estimates for sharing a server among clients. If omitted, requests never wait. */
   readonly work?: MachineWork<Command, Query>;
+  /** Lets clients serve reads from their own memory. If omitted, no reply is ever held. */
+  readonly windows?: MachineWindows<Query, Reply>;
 }
 
 /** The log index and cluster time of the entry being applied. */

@@ -234,7 +234,7 @@ const operationFields = {
     },
   ],
   // The following operation requires feature level 10.
-  "cache-check": [110, { key, known: revision }],
+  "cache-check": [110, { key, known: revision, since: optional(index) }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -544,7 +544,16 @@ export const replySchema: Schema<Reply> = union({
       ),
     },
   ],
-  "cache-checked": [110, { found: nullable(struct(storedValue)), writtenAt: index }],
+  "cache-checked": [
+    110,
+    {
+      found: nullable(struct(storedValue)),
+      writtenAt: index,
+      window: optional(
+        struct({ unixMs: uint, replaced: nullable(array(key, Number.POSITIVE_INFINITY)) }),
+      ),
+    },
+  ],
   // This encoding is used only in snapshots. Responses encode the reply differently (messages.ts).
   "store-full": [
     31,

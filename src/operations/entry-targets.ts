@@ -4,7 +4,7 @@
  */
 import { cachesPrefix, isCacheKey } from "./cache-keys.ts";
 import type { KeyRange, Operation } from "./command.ts";
-import { isReadOperation } from "./declarations.ts";
+import { isReadOperation, keysComparedBy } from "./declarations.ts";
 import { commonPrefixOf, type KeyFilter } from "./key-filter.ts";
 import { endOf, prefixInterval, rangeInterval } from "./rights.ts";
 
@@ -18,6 +18,14 @@ export function visitWrittenEntries(operation: Operation, visit: Visit): void {
     for (const step of operation.success) visitWrittenEntries(step, visit);
     for (const step of operation.failure) visitWrittenEntries(step, visit);
   } else if (!isReadOperation(operation)) visitOwnEntries(operation, visit);
+}
+
+/** Calls `visit` for the entries that the operation reads, compares or tries to change. */
+export function visitNamedEntries(operation: Operation, visit: Visit): void {
+  if (operation.kind !== "txn") return visitOwnEntries(operation, visit);
+  for (const keys of keysComparedBy(operation.compare)) visitKeys(keys, visit);
+  for (const step of operation.success) visitNamedEntries(step, visit);
+  for (const step of operation.failure) visitNamedEntries(step, visit);
 }
 
 function visitOwnEntries(step: Operation, visit: Visit): void {

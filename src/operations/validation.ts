@@ -150,7 +150,11 @@ function validateOtherOperation(
         validateNumber(operation.before)
       );
     case "cache-check":
-      return validateKey(operation.key, limits) ?? validateNumber(operation.known);
+      return (
+        validateKey(operation.key, limits) ??
+        validateNumber(operation.known) ??
+        validateNumber(operation.since ?? 0)
+      );
     case "sizes":
       return validateRange(operation, limits) ?? validateKeyLength(operation.after, limits);
     case "lease-keys":

@@ -386,6 +386,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const isDeferred = this.#floodedTurns > 0 || this.#canDeferApply(turn);
     if (readsFailed.length > 0) clientService.failReads(readsFailed);
     if (readsReady.length > 0) clientService.onReadsConfirmed(readsReady);
+    this.#components.replyHold.advance(now);
     this.#applyEntries(isDeferred);
     const { applied, machine } = applier;
     if (!applier.isLoading)
@@ -507,6 +508,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       snapshots.nextDeadline(now),
       (applier.isSettled ? this.#components.service?.nextDeadline() : undefined) ?? noDeadline,
       timerProposer.nextDeadline(),
+      this.#components.replyHold.nextDeadline(),
     ) as Millis;
   }
 

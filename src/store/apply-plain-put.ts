@@ -35,7 +35,8 @@ const mayBeQueueKey = ({ bytes, keyFrom }: EncodedPut): boolean =>
 
 const cacheInitial = cachesPrefix.charCodeAt(0);
 
-const mayBeCacheKey = ({ bytes, keyFrom }: EncodedPut): boolean => bytes[keyFrom] === cacheInitial;
+export const mayBeCacheKey = ({ bytes, keyFrom }: EncodedPut): boolean =>
+  bytes[keyFrom] === cacheInitial;
 
 export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
   coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });

@@ -31,6 +31,7 @@ import {
 } from "../calls.ts";
 import {
   checkedKey,
+  decodedEntry,
   type Entry,
   encodeBound,
   encodeKey,
@@ -47,7 +48,7 @@ import type { PublicCalls } from "../recipes/host.ts";
 import { warnOnce } from "../recipes/warnings.ts";
 import { deleteLargeRange } from "../writes.ts";
 import type { EntryReads } from "./entry-reads.ts";
-import type { Loads } from "./loads.ts";
+import { type Loads, parseIfJson } from "./loads.ts";
 
 /** Options for a cache's `put`. */
 export type CachePutOptions = CallOptions & {
@@ -86,6 +87,10 @@ const atCacheLevel: SendOptions = { levelMin: cacheLevel };
 /**
  * A cache, returned by `boat.cache`. Its entries may disappear at any time, oldest write first. They
  * never cause another write to be rejected. Requires feature level 9.
+ *
+ * Once a `put`, `delete` or `clear` has resolved, no later read on any client returns the older value.
+ * At feature level 10, repeated hits come from the client's memory, and replacing or deleting an
+ * entry can take about 10 ms longer while another client is reading the cache.
  */
 export class Cache {
   readonly #host: CacheHost;
@@ -117,13 +122,17 @@ export class Cache {
     options: GetOrLoadOptions,
   ): Promise<AsJson<T>> {
     const call = "cache.getOrLoad";
-    const storedKey = this.#storedKey(key, call);
+    const keyInCache = this.#encodeKey(key, call);
     checkValue(load, typeof load === "function", "`load` must be a function", call);
     checkOptions(options ?? {}, writeOptions, call, otherNames);
     const ttlMs = checkTtl(options?.ttlMs, { call, name: "ttlMs" });
     if (ttlMs === undefined) throw missingError({ call, name: "ttlMs" });
-    const { calls, loads } = this.#host;
+    const { calls, loads, reads } = this.#host;
     calls.checkCall(options);
+    const hit = reads.copies?.hit(this.#prefix, keyInCache) ?? null;
+    const parsed = hit === null ? undefined : parseIfJson(hit.text);
+    if (parsed !== undefined) return parsed as AsJson<T>;
+    const storedKey = this.#prefix + keyInCache;
     const { signal, timeoutMs } = options;
     const value = loads.getOrLoad(storedKey, {
       cache: this.#name,
@@ -144,10 +153,18 @@ export class Cache {
   /** Returns the entry, or null after a miss. */
   async get(key: string, options: CallOptions = {}): Promise<Entry | null> {
     const call = "cache.get";
-    const storedKey = this.#storedKey(key, call);
+    const keyInCache = this.#encodeKey(key, call);
     checkOptions(options, callOptions, call);
-    const { found } = await this.#host.reads.read(storedKey, options);
-    return found && entryAt(storedKey.slice(this.#prefix.length), found);
+    const { calls, reads } = this.#host;
+    calls.checkCall(options);
+    const hit = reads.copies?.hit(this.#prefix, keyInCache) ?? null;
+    if (hit !== null)
+      return decodedEntry(key, hit.stored, {
+        bytes: reads.copies!.copyOf(hit.stored),
+        decoded: hit.text,
+      });
+    const { found } = await reads.read(this.#prefix + keyInCache, options);
+    return found && entryAt(keyInCache, found);
   }
 
   /**
@@ -223,9 +240,13 @@ export class Cache {
   }
 
   #storedKey(key: string, call: string): string {
+    return this.#prefix + this.#encodeKey(key, call);
+  }
+
+  #encodeKey(key: string, call: string): string {
     const argument = { call, name: "key" };
     checkLength(argument, key, this.#prefix.length);
-    return this.#prefix + checkedKey(key, argument);
+    return checkedKey(key, argument);
   }
 
   /** Returns whether the value was stored. If it does not fit, the store deletes the old value. */

@@ -11,20 +11,25 @@ const refreshMs = 1000;
 export class CheckSupport {
   readonly #client: Client;
   /** A level never falls, but a client's record of the next leader can be from before the raise. */
-  #isKnown = false;
+  #hasLevel = false;
   #refreshAt: Millis = distantPast;
 
   constructor(client: Client) {
     this.#client = client;
     client.onStoreReplaced(() => {
-      this.#isKnown = false;
+      this.#hasLevel = false;
     });
   }
 
-  /** The answer is definite once a request with `levelMin: cacheLevel` has had its reply. */
-  get isKnown(): boolean {
-    this.#isKnown ||= this.#client.level >= cacheCheckLevel;
-    return this.#isKnown;
+  /**
+   * Whether the cluster has the level. That is "unknown" until a request with `levelMin: cacheLevel`
+   * has been sent, and again when the store has been replaced.
+   */
+  get state(): "yes" | "no" | "unknown" {
+    const { level } = this.#client;
+    this.#hasLevel ||= level >= cacheCheckLevel;
+    if (this.#hasLevel) return "yes";
+    return level >= cacheLevel ? "no" : "unknown";
   }
 
   /**
@@ -33,7 +38,7 @@ export class CheckSupport {
    */
   refresh(): void {
     const client = this.#client;
-    if (this.isKnown || client.level < cacheLevel || client.now < this.#refreshAt) return;
+    if (this.state !== "no" || client.now < this.#refreshAt) return;
     this.#refreshAt = addMs(client.now, refreshMs);
     client.submit(
       {

@@ -1,25 +1,36 @@
-/** Reads cache entries for one client, across all of its caches and namespaces. */
-import { type LogIndex, noIndex, noRevision } from "../../base/ids.ts";
+/**
+ * Sends the reads of cache entries for one client, across all of its caches and namespaces, and
+ * reports them to its local copies. If the client has a value, the read is a "cache-check", whose
+ * reply does not repeat that value.
+ */
+
+import { noIndex, noRevision } from "../../base/ids.ts";
 import { cacheLevel } from "../../machine/feature-level.ts";
-import { getOperation, type StoredValue } from "../../operations/command.ts";
-import { withStackOfCall } from "../call-stack.ts";
-import type { CallOptions, Calls, SendOptions } from "../calls.ts";
+import { getOperation, type Operation } from "../../operations/command.ts";
+import { checkValue } from "../arguments.ts";
+import { withStack, withStackOfCall } from "../call-stack.ts";
+import type { CallOptions, Calls } from "../calls.ts";
 import { hasCode, replyError } from "../errors.ts";
 import { CheckSupport } from "./check-support.ts";
 import { Clears } from "./clears.ts";
+import { type EntryRead, LocalCopies, type PendingRead } from "./local-copies.ts";
+import { SharedChecks } from "./shared-checks.ts";
 
-/** @internal What a read has found out about an entry. */
-export type EntryRead = {
-  readonly found: StoredValue | null;
-  /** The log index at which the entry was read. */
-  readonly index: LogIndex;
-  /** No write has named the key between this index and `index`. */
-  readonly writtenAt: LogIndex;
-};
+const cacheMemoryBytesDefault = 16 << 20;
 
 /** @internal */
-export type ReadSettings = Pick<SendOptions, "onSend"> & {
-  /** Asks the store for `writtenAt`, which otherwise equals `index`. */
+export type CacheOptions = { readonly cacheMemoryBytes?: number | undefined };
+
+/** @internal */
+export function checkCacheMemory(bytes: number | undefined): void {
+  const isValid = bytes === undefined || (Number.isFinite(bytes) && bytes >= 0);
+  checkValue(bytes, isValid, "`cacheMemoryBytes` must be a number of at least 0", "connect");
+}
+
+/** @internal */
+export type ReadSettings = {
+  readonly onSend?: (() => void) | undefined;
+  /** Asks the store for `writtenAt`, which otherwise may be as high as `index`. */
   readonly needsWrittenAt?: boolean;
 };
 
@@ -27,41 +38,86 @@ export type ReadSettings = Pick<SendOptions, "onSend"> & {
 export class EntryReads {
   readonly clears = new Clears();
   readonly support: CheckSupport;
+  /** Null if the client keeps no entries. */
+  readonly copies: LocalCopies | null;
   readonly #calls: Calls;
+  readonly #sharedChecks: SharedChecks | null = null;
+  #replacedStores = 0;
 
-  constructor(calls: Calls) {
+  constructor(calls: Calls, memoryBytes: number = cacheMemoryBytesDefault) {
+    const { client } = calls;
+    const clocks = { now: client.clock.now, unixMs: calls.machine.unixMs ?? Date.now };
     this.#calls = calls;
-    this.support = new CheckSupport(calls.client);
+    this.support = new CheckSupport(client);
+    this.copies = memoryBytes === 0 ? null : new LocalCopies(memoryBytes, clocks);
+    if (this.copies !== null) {
+      this.#sharedChecks = new SharedChecks(calls.machine, this.copies);
+      calls.entryListeners.push(this.#sharedChecks.release, this.copies.forget);
+    }
+    const forgetAll = (): void => this.copies?.forget({ prefix: "", isExact: false });
+    calls.closed.addEventListener("abort", forgetAll);
+    client.onStoreReplaced(() => {
+      this.#replacedStores += 1;
+      forgetAll();
+    });
   }
 
-  async read(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
+  read(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
+    // A read that shares a check also shares its deadline.
+    const canShare =
+      options.signal === undefined &&
+      options.timeoutMs === undefined &&
+      settings.needsWrittenAt !== true;
+    const prefix = canShare ? (this.copies?.cacheToCheck(key) ?? null) : null;
+    if (prefix === null) return this.#send(key, options, settings);
+    const send = (): Promise<EntryRead> => this.#send(key, options, settings);
+    return withStack(this.#sharedChecks!.read(prefix, { key, send, onSend: settings.onSend }));
+  }
+
+  async #send(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
+    const calls = this.#calls;
     const clears = this.clears.covering(key);
+    const replacedStores = this.#replacedStores;
+    const pending = this.copies?.beginRead(key) ?? null;
+    const operation = this.#operationFor(key, pending, settings);
+    // A check means nothing to another store, which may not even have the level for it.
+    const isVoid = (): boolean =>
+      operation.kind === "cache-check" && this.#replacedStores !== replacedStores;
+    let read: EntryRead | null = null;
     try {
-      const read = await this.#send(key, options, settings);
-      return clears.some(({ isAtomic }) => isAtomic !== true) ? { ...read, found: null } : read;
+      const sent = calls.send(operation, options, {
+        levelMin: cacheLevel,
+        onSend: settings.onSend,
+      });
+      if (!calls.closed.aborted) this.support.refresh();
+      const { reply, index } = await sent;
+      if (reply.kind === "cache-checked") {
+        const { found, writtenAt, window } = reply;
+        const kept = pending?.kept ?? null;
+        const isKnown = kept !== null && found?.revision === kept.revision;
+        const value = isKnown ? new Uint8Array(kept.value) : null;
+        read = { found: value === null ? found : { ...found!, value }, index, writtenAt, window };
+      } else if (reply.kind === "found" || reply.kind === "absent")
+        read = { found: reply.kind === "found" ? reply : null, index, writtenAt: index };
+      else throw replyError(reply);
+      if (clears.some(({ isAtomic }) => isAtomic !== true)) read = { ...read, found: null };
+      if (!isVoid()) return read;
     } catch (error) {
       // The client's later writes have passed this read, and the value before them is gone.
       if (hasCode(error, "revision-unavailable"))
         return { found: null, index: noIndex, writtenAt: noIndex };
-      throw withStackOfCall(error);
+      if (!isVoid() || !hasCode(error, "level-too-low")) throw withStackOfCall(error);
+    } finally {
+      if (pending !== null)
+        this.copies?.endRead(pending, this.support.state === "yes" ? read : null);
     }
+    return await this.#send(key, options);
   }
 
-  async #send(
-    key: string,
-    options: CallOptions,
-    { needsWrittenAt = false, ...how }: ReadSettings,
-  ): Promise<EntryRead> {
-    const operation =
-      needsWrittenAt && this.support.isKnown
-        ? ({ kind: "cache-check", key, known: noRevision } as const)
-        : getOperation(key);
-    const sent = this.#calls.send(operation, options, { ...how, levelMin: cacheLevel });
-    if (!this.#calls.closed.aborted) this.support.refresh();
-    const { reply, index } = await sent;
-    if (reply.kind === "cache-checked")
-      return { found: reply.found, index, writtenAt: reply.writtenAt };
-    if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
-    return { found: reply.kind === "found" ? reply : null, index, writtenAt: index };
+  #operationFor(key: string, pending: PendingRead | null, settings: ReadSettings): Operation {
+    const kept = pending?.kept ?? null;
+    if (kept === null && !(settings.needsWrittenAt === true && this.support.state === "yes"))
+      return getOperation(key);
+    return { kind: "cache-check", key, known: kept?.revision ?? noRevision, since: pending?.since };
   }
 }

@@ -11,13 +11,15 @@
 
 import { addMs, type LogIndex, type Millis, noIndex, noRevision } from "../../base/ids.ts";
 import type { PutCondition } from "../../operations/command.ts";
+import type { KeyFilter } from "../../operations/key-filter.ts";
 import { addAbortListener, removeAbortListener } from "../abort.ts";
 import type { Calls } from "../calls.ts";
-import { entryAt } from "../entry.ts";
+import { decodeValue, parseJson } from "../entry.ts";
 import { hasCode, quote, TimeoutError } from "../errors.ts";
 import { type JsonLimit, toJson } from "../json-value.ts";
 import { limitedWarnings } from "../recipes/warnings.ts";
-import type { EntryRead, EntryReads } from "./entry-reads.ts";
+import type { EntryReads } from "./entry-reads.ts";
+import type { EntryRead } from "./local-copies.ts";
 
 /** @internal One call of `getOrLoad`. */
 export type Lookup = {
@@ -80,6 +82,7 @@ export class Loads {
     this.#calls = calls;
     this.#reads = reads;
     this.#warn = limitedWarnings(calls.machine.clock, "`boat.health()` checks the cluster");
+    calls.entryListeners.push((entries) => this.#stopSharingReads(entries));
     // The log indexes of the old store mean nothing in the new one.
     calls.client.onStoreReplaced(() => {
       for (const { key, latest } of this.#groups.values()) if (latest !== null) this.discard(key);
@@ -96,7 +99,8 @@ export class Loads {
         const earlier = group.latest;
         const wasRunning = earlier?.state === "running";
         const read = await this.#read(group, lookup, wasRunning);
-        const value = parseEntry(read);
+        const found = read === "timed-out" ? null : read.found;
+        const value = found === null ? undefined : parseIfJson(decodeValue(found.value));
         if (value !== undefined || lookup.signal?.aborted === true) return value;
         const { latest } = group;
         const isCurrent =
@@ -122,13 +126,21 @@ export class Loads {
     for (const key of this.#groups.keys()) if (key.startsWith(prefix)) this.discard(key);
   }
 
+  /** A read that is still waiting would not see a write that this client makes after it. */
+  #stopSharingReads({ prefix, isExact }: KeyFilter): void {
+    for (const key of isExact ? [prefix] : this.#groups.keys()) {
+      const group = this.#groups.get(key);
+      if (group !== undefined && key.startsWith(prefix)) group.unsent = null;
+    }
+  }
+
   #isDiscarded(group: Group): boolean {
     return this.#groups.get(group.key) !== group;
   }
 
   #isUnwritten(group: Group, load: Load, read: ReadResult): boolean {
     if (read === "timed-out" || this.#isDiscarded(group)) return false;
-    return !this.#reads.support.isKnown || read.writtenAt <= load.index;
+    return this.#reads.support.state === "no" || read.writtenAt <= load.index;
   }
 
   #read(group: Group, lookup: Lookup, needsWrittenAt: boolean): Promise<ReadResult> {
@@ -201,9 +213,12 @@ export class Loads {
   }
 
   #store(json: string, { cache, write }: Lookup, { found, index }: EntryRead): void {
-    const condition: PutCondition = this.#reads.support.isKnown
-      ? { kind: "revision", revision: found?.revision ?? noRevision, unwrittenSince: index }
-      : { kind: "always" };
+    const { state } = this.#reads.support;
+    if (state === "unknown") return;
+    const condition: PutCondition =
+      state === "yes"
+        ? { kind: "revision", revision: found?.revision ?? noRevision, unwrittenSince: index }
+        : { kind: "always" };
     write(json, condition).catch((error: Error) => {
       if (this.#calls.closed.aborted) return;
       const text = `\`getOrLoad\` cannot store a value in the cache ${quote(cache)}`;
@@ -217,11 +232,10 @@ async function loadJson({ load }: Lookup): Promise<Json> {
   return value === undefined ? undefined : toJson(value, loadResult, noLimit);
 }
 
-/** Returns undefined if the entry is missing or is not JSON. */
-function parseEntry(read: ReadResult): unknown {
-  if (read === "timed-out" || read.found === null) return undefined;
+/** @internal Returns undefined if the text is not JSON. Such an entry counts as a miss. */
+export function parseIfJson(text: string): unknown {
   try {
-    return entryAt("", read.found).json();
+    return parseJson(text);
   } catch {
     return undefined;
   }

@@ -13,6 +13,8 @@ export class CacheIndex {
   /** The entries that were evicted since the store was loaded. This counter is not replicated. */
   evictions = 0;
   readonly byAge = new KeysByAge();
+  /** Called for each entry that is replaced or deleted. It must not modify the store. */
+  onRemoved: ((key: string) => void) | null = null;
 
   /** Adds (`by` is 1) or removes (`by` is -1) an entry. */
   count(
@@ -28,5 +30,6 @@ export class CacheIndex {
     this.valueLengths += by * valueLength;
     if (by > 0) this.byAge.add(key, revision);
     else this.byAge.remove(key, revision);
+    if (by < 0) this.onRemoved?.(key);
   }
 }

@@ -11,6 +11,7 @@ import { errorMessage } from "../../../src/base/error.ts";
 import { RaftRecorder } from "../spec/raft-recorder.ts";
 import { prepareTlc } from "../spec/tlc.ts";
 import { checkTraces } from "../spec/traces.ts";
+import { checkCaches } from "./caches/scenario.ts";
 import { Coverage, coverageCounters } from "./coverage.ts";
 import { checkGreedyClient } from "./greedy-client.ts";
 import { checkHealing } from "./healing/scenario.ts";
@@ -52,6 +53,7 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
     "only-order": toggle(
       "run only the scenarios that check the order of a client's calls (I34, L11, L12)",
     ),
+    "only-caches": toggle("run only the scenario with cache hits from memory (I35)"),
     "check-spec": toggle("check the steps of the servers against docs/spec/raft.tla (needs Java)"),
     "worker-index": integer(null, { min: 0 }),
   },
@@ -64,12 +66,15 @@ const scenarios = {
   overlaps: checkOverlaps,
   greedy: checkGreedyClient,
   order: checkOrder,
+  caches: checkCaches,
 } as const;
 const scenarioNames = Object.keys(scenarios) as (keyof typeof scenarios)[];
 const [onlyScenario, secondScenario] = scenarioNames.filter((name) => flags[`only-${name}`]);
 
 /** The maximum number of failures that each worker minimizes. Minimizing takes up to 80 runs. */
 const shrunkMax = 3;
+/** The scenario with caches also runs for every Nth seed of an ordinary run. */
+const cachesInterval = 5;
 const progressMs = 5000;
 /** The number of runs that each invocation of the TLC model checker checks. */
 const tracesPerCheck = 20;
@@ -188,10 +193,14 @@ function runOneSeed(
     without.size === 0
   )
     reports.push(describeMinimalFailure(shrink(seed, { failure, steps })));
+  // This scenario needs Bun, whereas run.ts is also part of the simulator's web UI.
+  const caches = seed % cachesInterval === 0 ? runScenario("caches", seed) : null;
+  if (caches?.failure != null) reports.push(caches.failure);
   return {
-    ...{ seed, steps: run.steps, simulatedMs: run.simulatedMs, extraChecks },
+    ...{ seed, steps: run.steps, simulatedMs: run.simulatedMs },
+    extraChecks: [...extraChecks, ...(caches?.extraChecks ?? [])],
     coverage: run.coverage.entries(),
-    failure: failure === null ? null : reports.join("\n"),
+    failure: reports.length === 0 ? null : reports.join("\n"),
   };
 }
 
@@ -256,7 +265,7 @@ class Summary {
   printExtraChecks(): void {
     const count = (name: string) => this.#extraChecks.filter((check) => check === name).length;
     print(
-      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}; greedy clients: ${count("greedy")}; order scenarios: ${count("order")}`,
+      `runs repeated: ${count("twice")}; histories checked for linearizability: ${count("linearizability")}; scenarios with several stores: ${count("stores")}; healing scenarios: ${count("healing")}; overlap scenarios: ${count("overlaps")}; greedy clients: ${count("greedy")}; order scenarios: ${count("order")}; cache scenarios: ${count("caches")}`,
     );
   }
 }

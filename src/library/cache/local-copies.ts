@@ -1,0 +1,329 @@
+/**
+ * The cache entries that a client keeps in its memory, and the windows in which it may serve them
+ * (docs/internals/architecture.md, "Hits from memory"). This class sends nothing.
+ *
+ * A kept entry was current at its own log index or at its cache's, whichever is higher. A check
+ * lists what was replaced after the cache's index, so it brings all kept entries up to its own.
+ *
+ *     closed ──▶ requested ──▶ open ──▶ requested …
+ *        ▲───────────┘ the check has failed, or was answered without a window
+ *
+ * The leader does not wait for a client's own window before it answers that client's writes and
+ * reads of single keys. The client must therefore report them here before it acts on their results.
+ */
+
+import { assert } from "../../base/assert.ts";
+import { addMs, distantPast, type LogIndex, type Millis, noIndex } from "../../base/ids.ts";
+import { LinkedList } from "../../base/linked-list.ts";
+import { type GrantedWindow, windowTiming } from "../../operations/cache-check.ts";
+import { cacheNameOf, cachePrefixOf } from "../../operations/cache-keys.ts";
+import type { StoredValue } from "../../operations/command.ts";
+import type { KeyFilter } from "../../operations/key-filter.ts";
+import { decodeValue } from "../entry.ts";
+
+/** The heap that a kept entry needs besides its key and value. */
+const entryOverheadBytes = 500;
+/**
+ * After this many hits at one reading of the clock, a read goes to the cluster. Simulated time passes
+ * only during requests, so a loop that polls a key would otherwise never end.
+ */
+const hitsPerInstantMax = 100;
+/** Allocating a buffer for each small value would take as long as parsing it. */
+const poolBytes = 8192;
+
+/** When a check was made, on the monotonic clock and on the wall clock. */
+type Requested = { readonly state: "requested"; readonly at: Millis; readonly unixMs: number };
+
+type Window =
+  | { readonly state: "closed" }
+  | Requested
+  | {
+      readonly state: "open";
+      readonly until: Millis;
+      /** The monotonic clock stops while the machine is suspended, so the wall clock counts too. */
+      readonly fromUnixMs: number;
+      /** An entry that expires by this time on the store's clock may expire within the window. */
+      readonly expiryMax: number;
+    };
+
+/** The client's copy of one cache. It exists while it has slots. */
+type Copy = {
+  /** The prefix of its keys in the store. */
+  readonly prefix: string;
+  /** By the key within the cache, so that a hit need not build the key in the store. */
+  readonly slots: Map<string, Slot>;
+  /** 0 until the first entry is kept. */
+  index: LogIndex;
+  window: Window;
+};
+
+/** @internal An entry in memory. Its value is decoded at the first hit. */
+export type Kept = { readonly stored: StoredValue; text: string | null };
+
+/** @internal */
+export type Hit = Kept & { readonly text: string };
+
+/** A key that is kept or is being read. Once a slot is removed, its pending reads are not kept. */
+type Slot = {
+  readonly key: string;
+  readonly copy: Copy;
+  kept: Kept | null;
+  /** The log index of the newest read. */
+  index: LogIndex;
+  readCount: number;
+  /** The neighbors in the order of use, if an entry is kept. */
+  previous: Slot | null;
+  next: Slot | null;
+};
+
+/** @internal A read that is on its way to the cluster. */
+export type PendingRead = {
+  readonly slot: Slot;
+  /** The entry that was kept when the read began. */
+  readonly kept: StoredValue | null;
+  /** Set if the read asks for a window. */
+  readonly request: Requested | null;
+  readonly since: LogIndex | undefined;
+};
+
+/** @internal What a read has found out about an entry. The caller owns the value. */
+export type EntryRead = {
+  readonly found: StoredValue | null;
+  /** The log index at which the entry was read. */
+  readonly index: LogIndex;
+  /** No write has named the key between this index and `index`. */
+  readonly writtenAt: LogIndex;
+  readonly window?: GrantedWindow | undefined;
+};
+
+type Clocks = { readonly now: () => Millis; readonly unixMs: () => number };
+
+const closed: Window = { state: "closed" };
+
+/** The store's time is rounded down to a millisecond. */
+const expiryMaxOf = ({ unixMs }: GrantedWindow): number => unixMs + windowTiming.holdMs + 1;
+
+const prefixOf = (key: string): string => cachePrefixOf(cacheNameOf(key) ?? "");
+
+/** A string needs two bytes for each character unless it is ASCII. */
+function bytesOf(key: string, { stored: { value }, text }: Kept): number {
+  const textBytes = text === null ? 0 : text.length * (text.length === value.length ? 1 : 2);
+  return entryOverheadBytes + key.length + value.length + textBytes;
+}
+
+/** @internal */
+export class LocalCopies {
+  readonly #bytesMax: number;
+  readonly #clocks: Clocks;
+  /** By prefix. */
+  readonly #copies = new Map<string, Copy>();
+  /** The slots that keep an entry, least recently used first. */
+  readonly #byUse = new LinkedList<Slot>();
+  #bytes = 0;
+  #lastHitAt: Millis = distantPast;
+  #hitsAtInstant = 0;
+  #pool = new Uint8Array(0);
+  #poolUsed = 0;
+
+  constructor(bytesMax: number, clocks: Clocks) {
+    this.#bytesMax = bytesMax;
+    this.#clocks = clocks;
+  }
+
+  /** Returns the entry if it may be served without a request. The caller must not change it. */
+  hit(prefix: string, keyInCache: string): Hit | null {
+    const slot = this.#copies.get(prefix)?.slots.get(keyInCache);
+    if (slot === undefined || slot.kept === null) return null;
+    const { window } = slot.copy;
+    const now = this.#clocks.now();
+    if (window.state !== "open" || this.#hasEnded(window, now)) return null;
+    const { kept } = slot;
+    const { expiresAt } = kept.stored;
+    if (expiresAt !== undefined && expiresAt <= window.expiryMax) return null;
+    this.#hitsAtInstant = now === this.#lastHitAt ? this.#hitsAtInstant + 1 : 1;
+    this.#lastHitAt = now;
+    if (this.#hitsAtInstant > hitsPerInstantMax) {
+      this.#hitsAtInstant = 0;
+      return null;
+    }
+    this.#byUse.remove(slot);
+    this.#byUse.append(slot);
+    if (kept.text === null) this.#decode(slot.key, kept);
+    return kept as Hit;
+  }
+
+  /** Returns a copy of a kept value for a caller. Small copies are cut from a shared buffer. */
+  copyOf({ value }: StoredValue): Uint8Array {
+    if (value.length === 0 || value.length > poolBytes / 8) return new Uint8Array(value);
+    if (this.#poolUsed + value.length > this.#pool.length) {
+      this.#pool = new Uint8Array(poolBytes);
+      this.#poolUsed = 0;
+    }
+    const from = this.#poolUsed;
+    this.#pool.set(value, from);
+    // Callers can create wider views, such as a Float64Array, only at aligned offsets.
+    this.#poolUsed += 8 * Math.ceil(value.length / 8);
+    return this.#pool.subarray(from, from + value.length);
+  }
+
+  #decode(key: string, kept: Kept): void {
+    this.#bytes -= bytesOf(key, kept);
+    kept.text = decodeValue(kept.stored.value);
+    this.#bytes += bytesOf(key, kept);
+    this.#evict();
+  }
+
+  #hasEnded({ until, fromUnixMs }: Extract<Window, { state: "open" }>, now: Millis): boolean {
+    return now >= until || Math.abs(this.#clocks.unixMs() - fromUnixMs) >= windowTiming.trustMs;
+  }
+
+  /** Returns the prefix of the key's cache if a read of the key would now ask for a window. */
+  cacheToCheck(key: string): string | null {
+    const slot = this.#slotOf(key);
+    return slot !== undefined && this.#needsWindow(slot) ? slot.copy.prefix : null;
+  }
+
+  /** A miss asks for no window, because each window can delay the writers. */
+  #needsWindow({ kept, copy: { window } }: Slot): boolean {
+    if (kept === null || window.state === "requested") return false;
+    return window.state === "closed" || this.#hasEnded(window, this.#clocks.now());
+  }
+
+  /** Answers a read that began before this check of its cache, unless the entry must be read again. */
+  afterCheck(key: string, { index, window }: EntryRead): EntryRead | null {
+    const stored = this.#slotOf(key)?.kept?.stored;
+    if (window === undefined || stored === undefined) return null;
+    if (stored.expiresAt !== undefined && stored.expiresAt <= expiryMaxOf(window)) return null;
+    return { found: { ...stored, value: this.copyOf(stored) }, index, writtenAt: index };
+  }
+
+  /** Call it before a read is submitted, and `endRead` once it has ended. */
+  beginRead(key: string): PendingRead {
+    const slot = this.#slotOf(key) ?? this.#addSlot(key);
+    const { copy } = slot;
+    const kept = slot.kept?.stored ?? null;
+    slot.readCount += 1;
+    if (!this.#needsWindow(slot)) return { slot, kept, request: null, since: undefined };
+    const { now, unixMs } = this.#clocks;
+    const request: Requested = { state: "requested", at: now(), unixMs: unixMs() };
+    copy.window = request;
+    return { slot, kept, request, since: copy.index };
+  }
+
+  /** `outcome` is null if the read has failed, or if its result must not be kept. */
+  endRead({ slot, request }: PendingRead, outcome: EntryRead | null): void {
+    if (request !== null) this.#onChecked(slot.copy, request, outcome);
+    const current = this.#slotOf(slot.key);
+    if (outcome !== null && current !== undefined && outcome.index >= current.index) {
+      // A check with a higher index may already have listed the key. If the slot has been replaced,
+      // this client has written the key since. Either way, an older value must not outlive the read.
+      const isKept = current === slot && outcome.index >= slot.copy.index;
+      if (isKept || outcome.index > current.index)
+        this.#keep(current, isKept ? outcome.found : null, outcome.index);
+    }
+    slot.readCount -= 1;
+    if (current !== undefined) this.#removeIfUnused(current);
+  }
+
+  #onChecked(copy: Copy, request: Requested, outcome: EntryRead | null): void {
+    assert(copy.window === request, "a cache has one check at a time");
+    copy.window = closed;
+    if (outcome?.window === undefined || this.#copies.get(copy.prefix) !== copy) return;
+    const { index, window } = outcome;
+    for (const key of window.replaced ?? Array.from(copy.slots.values(), (slot) => slot.key)) {
+      const slot = this.#slotOf(key);
+      if (slot === undefined || slot.index >= index) continue;
+      this.#keep(slot, null, slot.index);
+      this.#removeIfUnused(slot);
+    }
+    copy.index = index;
+    copy.window = {
+      state: "open",
+      until: addMs(request.at, windowTiming.trustMs),
+      fromUnixMs: request.unixMs,
+      expiryMax: expiryMaxOf(window),
+    };
+  }
+
+  /** Replaces what the slot keeps, and evicts other entries if the copies no longer fit. */
+  #keep(slot: Slot, found: StoredValue | null, index: LogIndex): void {
+    const { key, kept, copy } = slot;
+    slot.index = index;
+    slot.kept = null;
+    if (kept !== null) {
+      this.#bytes -= bytesOf(key, kept);
+      this.#byUse.remove(slot);
+    }
+    // With its text, a larger value could displace all other entries and still not fit.
+    if (found === null || found.value.length > this.#bytesMax / 4) return;
+    slot.kept =
+      found.revision === kept?.stored.revision
+        ? { stored: { ...found, value: kept.stored.value }, text: kept.text }
+        : { stored: { ...found, value: new Uint8Array(found.value) }, text: null };
+    this.#bytes += bytesOf(key, slot.kept);
+    this.#byUse.append(slot);
+    if (copy.index === noIndex) copy.index = index;
+    this.#evict();
+  }
+
+  #evict(): void {
+    while (this.#bytes > this.#bytesMax) {
+      const oldest = this.#byUse.first!;
+      this.#keep(oldest, null, oldest.index);
+      this.#removeIfUnused(oldest);
+    }
+  }
+
+  /** Drops these entries, and keeps their pending reads from bringing them back. */
+  readonly forget = ({ prefix, isExact }: KeyFilter): void => {
+    if (isExact) {
+      const slot = this.#slotOf(prefix);
+      if (slot !== undefined) this.#remove(slot);
+      return;
+    }
+    for (const { prefix: own, slots } of this.#copies.values()) {
+      if (!own.startsWith(prefix) && !prefix.startsWith(own)) continue;
+      for (const slot of slots.values()) if (slot.key.startsWith(prefix)) this.#remove(slot);
+    }
+  };
+
+  #slotOf(key: string): Slot | undefined {
+    const prefix = prefixOf(key);
+    return this.#copies.get(prefix)?.slots.get(key.slice(prefix.length));
+  }
+
+  #addSlot(key: string): Slot {
+    const prefix = prefixOf(key);
+    const copy = this.#copies.get(prefix) ?? {
+      prefix,
+      slots: new Map(),
+      index: noIndex,
+      window: closed,
+    };
+    const slot = {
+      key,
+      copy,
+      kept: null,
+      index: noIndex,
+      readCount: 0,
+      previous: null,
+      next: null,
+    };
+    this.#copies.set(prefix, copy);
+    copy.slots.set(key.slice(prefix.length), slot);
+    return slot;
+  }
+
+  #removeIfUnused(slot: Slot): void {
+    if (slot.kept === null && slot.readCount === 0) this.#remove(slot);
+  }
+
+  #remove(slot: Slot): void {
+    const { key, copy } = slot;
+    this.#keep(slot, null, slot.index);
+    const wasPresent = copy.slots.delete(key.slice(copy.prefix.length));
+    assert(wasPresent, "a slot is removed once");
+    if (copy.slots.size === 0) this.#copies.delete(copy.prefix);
+    assert(this.#copies.size > 0 || this.#bytes === 0, "only kept entries take up space");
+  }
+}
