@@ -42,7 +42,7 @@ export const replicationLimits = {
   inflightMessagesMax: 64,
   /**
    * Minimum interval between appends to a spare follower. A follower is spare if its acknowledgment
-   * was not needed for the last commit. The interval applies only to routes that preserve order.
+   * was not needed for the last commit.
    */
   spareIntervalMs: 4,
   /**
@@ -91,6 +91,8 @@ export type RaftSettings = {
   readonly appendBytesMax: number;
   /** Whether to run a pre-vote before starting an election (dissertation 9.6). */
   readonly preVote: boolean;
+  /** Replaces `replicationLimits.spareIntervalMs`. With 0, every follower gets its entries at once. */
+  readonly spareIntervalMs?: number;
   /** Whether to send heartbeats less often while the cluster is idle (heartbeat-pace.ts). */
   readonly idles?: boolean;
   /** How old log entries are packed in memory. Default: `defaultPacking`. */

@@ -265,13 +265,20 @@ test("matching_partial, partial_append_entries: an overlapping append adds only 
   stage.elect(1, [2, 3]);
   stage.exchange();
   stage.propose(1, 2);
-  stage.deliver({ from: 1, to: 2, name: "append?" });
+  const delayed = stage.keep({ from: 1, to: 2, name: "append?" });
   stage.lose();
+  // n2 rejects n1's probe, so n1 resends the delayed entries along with a new one.
+  stage.propose(1);
+  stage.lose();
+  for (let round = 0; round < 3; round++) stage.beat(1);
+  stage.deliver({ from: 1, to: 2, name: "append?" });
+  stage.deliver({ from: 2, to: 1, name: "append!" });
+  const resent = stage.keep({ from: 1, to: 2, name: "append?" });
+  stage.release(delayed);
+  stage.deliver({ from: 1, to: 2, name: "append?" });
   const { truncationCount } = stage.state(2).log;
   expect(stage.terms(2)).toEqual([1, 1, 1]);
-  // No acknowledgement has arrived, so n1 resends the same entries along with a new one.
-  stage.propose(1);
-  for (let round = 0; round < 3; round++) stage.beat(1);
+  stage.release(resent);
   const [overlapping] = stage.packets({ from: 1, to: 2, name: "append?" }).slice(-1);
   expect(overlapping?.message).toMatchObject({ previous: { index: 1 } });
   stage.deliver({ from: 1, to: 2, name: "append?" });

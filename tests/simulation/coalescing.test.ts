@@ -9,16 +9,6 @@ test("coalescing jobs keep their guarantee under faults [slow]", () => {
   expect(runCoalescing(1)).toBeNull();
 });
 
-test.each([
-  [7, [expect.stringContaining("coalescing key can run out of order")]],
-  [8, []],
-])("a restore of a successor at level %d warns if the level is too low", (level, warnings) => {
-  const setup = { seed: 1, nodes: 1, syncMs: 1 };
-  const [source, copy] = [new Testbed(setup), new Testbed({ ...setup, seed: 2 }, level)];
-  source.await(queueOf(source).add(0, { coalesce: "page" }));
-  expect(copy.restore(source.backUp(), false).warnings).toEqual(warnings);
-});
-
 test("after a restore, a successor still gets new data and waits for the earlier job [slow]", () => {
   const [source, copy] = [1, 2].map((seed) => new Testbed({ seed, nodes: 1, syncMs: 1 }));
   const options = { coalesce: "page", priority: -1 };

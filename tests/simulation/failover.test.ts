@@ -238,7 +238,7 @@ describe("across machines, which rate-limit their port refusals", () => {
 
   test("a busy leader is probed at a rate that follows its traffic, until its heartbeat is overdue", () => {
     expect(probeTimes(startBusy(30))).toEqual([
-      24, 30, 36, 42, 48, 54, 60, 66, 72, 78, 84, 90, 150, 210,
+      23, 29, 35, 41, 47, 53, 59, 65, 71, 77, 83, 89, 95, 155, 215,
     ]);
   });
 

@@ -99,7 +99,7 @@ test("the store's largest prefix is found even if measuring takes several steps"
 });
 
 test("the space for rate limits triggers a warning before it runs out", () => {
-  const { send, problem } = startCluster({ memoryBytes: 4800 });
+  const { send, problem } = startCluster({ memoryBytes: 8000 });
   const key = (at: number) => `rate-limit/ip/${at}`;
   send(batch(8, (at) => ({ kind: "admit", key: key(at), limit: 1, windowMs: 1e6, cost: 1 })));
   expect(problem()).toMatch(

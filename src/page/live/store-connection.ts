@@ -105,7 +105,8 @@ export function throughGateway(key: string): Requests {
       if (!replies?.length) throw requestFailure(invalidReply, { mayBeApplied: false });
       return replies;
     });
-  const [current, stale] = [batchedReads("&batch"), batchedReads("&batch&stale")];
+  const current = batchedReads("&batch");
+  const stale = batchedReads("&batch&stale");
   const read = (operation: Operation, options: ReadOptions): Promise<Reply> =>
     (options.linearizable === false ? stale : current).read(
       operation,

@@ -34,6 +34,7 @@ test("calls on a cache's entry keep their order, also as a client's first calls"
 });
 
 test("a value that is too large for a cache removes the previous one", async (t) => {
+  t.warnings.expect("cache-failing");
   const cache = t.boat.cache("pages");
   await cache.put("k", "old");
   expect(await cache.put("k", new Uint8Array(2 << 20))).toBe(false);

@@ -88,6 +88,8 @@ export class RaftCluster {
           me,
           timing: defaultRaftTiming,
           appendBytesMax: options.appendBytesMax ?? 10_000,
+          // A test decides when each follower gets its messages.
+          spareIntervalMs: 0,
           preVote: options.preVote ?? true,
         },
         // A server that is not an initial member starts with an empty configuration.

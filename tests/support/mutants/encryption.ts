@@ -65,8 +65,8 @@ export const encryptionMutants: readonly Mutant[] = [
     name: "channels-of-a-replaced-secret-stay-open",
     why: "A stolen secret still gives access after it was replaced.",
     file: "protocol/secure-channels.ts",
-    before: "if (isAccepted(channel.roleKey) && !isRefused) continue;",
-    after: "if (!isRefused) continue;",
+    before: "if (isAccepted(channel.roleKey)) continue;",
+    after: "if (channel.roleKey) continue;",
   },
   {
     name: "recorded-handshake-valid-with-a-restored-secret",

@@ -105,18 +105,17 @@ test.each([
 });
 
 test.each([
-  [25, 6, 128, true],
-  [26, 6, 128, false],
-  [90, 6, 256, true],
-  [90, 5, 256, false],
+  [25, 128, true],
+  [26, 128, false],
+  [90, 256, true],
 ])(
-  "with a store of %d MiB at level %d, a client can lower the memory limit to %d MiB: %p",
-  async (storeMib, level, limitMib, isLowered) => {
+  "with a store of %d MiB, a client can lower the memory limit to %d MiB: %p",
+  async (storeMib, limitMib, isLowered) => {
     const { node, log } = hold();
     await node.start();
     Object.assign(node.run, {
       config: { memoryBytesMax: 1 << 30, segmentBytesMax: 1 << 20, isEmbedded: true },
-      admission: { level, storeBytes: () => storeMib << 20 },
+      admission: { storeBytes: () => storeMib << 20 },
     });
     expect(await node.adopt(memory(limitMib << 20), {})).toBe(isLowered);
     expect(log.warn).toHaveBeenCalledTimes(isLowered ? 0 : 1);

@@ -11,7 +11,7 @@ const steps = 1200;
 const only = process.env["SEED"];
 const count = Number(process.env["SEEDS"] ?? sweep({ sample: 80, whole: 200 }));
 /** The sample must include one of the few runs that keep their log when they install a snapshot. */
-const firstSeed = 21;
+const firstSeed = 201;
 const seeds =
   only === undefined ? Array.from({ length: count }, (_, at) => firstSeed + at) : [Number(only)];
 

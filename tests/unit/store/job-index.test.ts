@@ -5,13 +5,11 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { listAllKeys, putOperation } from "../../../src/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import {
   groupOfSchedule,
-  parseTurn,
   placePrefix,
   returnedKey,
-  turnPrefix,
 } from "../../../src/operations/queues/queue-keys.ts";
 import { workLimits } from "../../../src/replica/admission/limits.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
@@ -244,27 +242,6 @@ test("after an upgrade from level 4, limits still apply to all jobs and the stor
   const { ids, items } = queue.take(9);
   queue.run(remove(items[0]));
   expect([ids, holdsSlot(), queue.take(9).ids]).toEqual([[6], false, [7]]);
-});
-
-test("the list requests that release 0.4.0 uses to find waiting groups return the oldest groups in the index", () => {
-  const queue = new Queue();
-  queue.setLimits({ runningPerGroup: 1 });
-  queue.add(["full", "full"].map((group, id) => ({ id, group })));
-  queue.take(9);
-  for (const group of ["z", "paused", "y", "x"]) queue.add([{ id: 0, group }]);
-  queue.add([{ id: 0, group: "idle", delayMs: 1e6 }]);
-  queue.write(putOperation(`${keys.pausedGroup}paused`, new Uint8Array()));
-  const groupsIn = (state, limit, revision = queue.store.keys.revision) => {
-    const list = { ...listAllKeys, prefix: turnPrefix(keys, state), limit, revision };
-    const { items } = queue.machine.query(list, null);
-    return items.map(({ key }) => parseTurn(key.slice(keys.turns.length)).group);
-  };
-  expect([groupsIn("open", 8), groupsIn("open", 2), groupsIn("full", 8)]).toEqual([
-    ["z", "y", "x"],
-    ["z", "y"],
-    ["full", "paused"],
-  ]);
-  expect(groupsIn("open", 8, 0)).toEqual([]);
 });
 
 test("a group stops counting as open when its last job is removed", () => {

@@ -62,7 +62,8 @@ export function countHistory(): CountHistory {
 export type ShownQueue = ExplainedQueue & Stalls;
 
 export async function readSummary(read: Read, queue: string): Promise<ShownQueue> {
-  const [calls, keys] = [readingCalls(read), keysOfQueue(queue)];
+  const calls = readingCalls(read);
+  const keys = keysOfQueue(queue);
   const [summary, stalls] = await Promise.all([
     explainQueue(calls, keys, {}),
     readStalls(calls.root, keys),
@@ -76,7 +77,8 @@ export async function togglePause(
   queue: string,
   shown: PauseState & { readonly group?: string },
 ): Promise<void> {
-  const [calls, keys] = [writingCalls(), keysOfQueue(queue)];
+  const calls = writingCalls();
+  const keys = keysOfQueue(queue);
   const { group } = shown;
   const current = await readPause(calls.root, keys, group, {});
   if (current.isPaused && (!shown.isPaused || current.pausedUntil !== shown.pausedUntil))
