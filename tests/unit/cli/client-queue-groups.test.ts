@@ -214,6 +214,17 @@ test.each([
   expect(confirm.mock.lastCall[0]).toBe(`Delete ${what}?`);
 });
 
+test("a job that is added while the question is open is not deleted", async () => {
+  const { queue, run } = await flood();
+  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
+  using _confirm = spyOn(questions, "confirm").mockImplementation(async () => {
+    await queue.add(0, { id: "late", group: "acme" });
+    return true;
+  });
+  expect((await run("cancel hooks --group acme")).stdout).toBe("ok  3 jobs cancelled\n");
+  expect(await queue.get("late")).toMatchObject({ state: "waiting" });
+});
+
 test("retry and discard respect --group, and `discard --all` needs a confirmation", async () => {
   const { queue, run } = await flood();
   const worker = await queue.work(() => Promise.reject(new PermanentError()), { onError() {} });
