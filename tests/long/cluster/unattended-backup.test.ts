@@ -6,7 +6,7 @@ import { afterEach, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync, renameSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../../scripts/shared/application.ts";
-import { buildRelease, type Release } from "../../../scripts/shared/releases.ts";
+import { buildRelease, lastRelease, type Release } from "../../../scripts/shared/releases.ts";
 import { parseFiles } from "../../../src/backup/catalog.ts";
 import { connect } from "../../../src/index.ts";
 import { freePorts } from "../../support/harness/ports.ts";

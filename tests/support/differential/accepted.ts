@@ -81,6 +81,31 @@ const oldCommands = anyOf(
 );
 
 export const accepted: readonly Accepted[] = [
+  {
+    pattern:
+      /^type .*(from type 'Job<.*: isLastAttempt, snoozes|Pick<(Queue, "cancel"|Boat, "dispose")>)/,
+    step: "If a typed mock",
+  },
+  {
+    pattern: anyOf(
+      /^option \w+\((a signal|an Error)\): .* became \{"error":"invalid-argument"/,
+      /^cron .* became .*"repeat: `cron` is invalid: (the step in .* is above|.* would run every day)/,
+    ),
+    step: "Correct the calls for which 0.11.0 warns",
+  },
+  {
+    pattern:
+      /^option lock\(\{ waitMs: [0-2](\.5)? \}\), at \.error: "not-acquired" became "no-answer"/,
+    step: "a lock fails with the outage's code",
+  },
+  {
+    pattern: /^option add\(\{ keepIdMs: [\d.]+ \}\), at \.1: \{"state":"completed".* became null$/,
+    step: "completed jobs disappear after `keepIdMs`",
+  },
+  {
+    pattern: /^(removed|command) .*(legacyHandshake|legacy-handshake|LEGACY_HANDSHAKE)/,
+    step: "Remove `--legacy-handshake`",
+  },
   { pattern: oldFields, step: "duplicate JSON fields" },
   { pattern: oldCommands, step: "old names of commands and flags" },
   {

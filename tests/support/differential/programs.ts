@@ -47,6 +47,9 @@ class Player {
     // cron.ts covers such expressions.
     if (step.kind === "repeat" && step.isCron && step.seconds !== 5)
       return await this.take({ ...step, seconds: 5 });
+    // The model omits "wait" to test the default, which is "allow" in the last release.
+    if (step.kind === "repeat" && step.overlap === "wait")
+      return await this.take({ ...step, overlap: "skip", group: undefined } as Step);
     if (step.kind === "listJobs" && step.group !== undefined) return null;
     switch (step.kind) {
       case "work":
