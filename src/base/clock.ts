@@ -19,4 +19,6 @@ export interface Clock {
    * is processed. Simulated clocks do not need to implement this.
    */
   readonly beforeInput?: (callback: () => void) => void;
+  /** Returns true while `now` can fall behind real time, as it does under fake timers. */
+  readonly canLag?: () => boolean;
 }

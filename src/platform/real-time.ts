@@ -52,6 +52,8 @@ export class RealTime {
     return this.#now;
   };
 
+  readonly canLag = (): boolean => this.#isFaked();
+
   /** Calls `callback` after `ms` milliseconds. Returns a function that cancels the call. */
   after(ms: number, callback: () => void): () => void {
     if (this.#isFaked()) return afterWait(ms, callback);

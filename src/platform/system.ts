@@ -34,6 +34,7 @@ export const systemClock: Clock = {
     return () => cancel();
   },
   defer: realTime.defer,
+  canLag: realTime.canLag,
   // Use a promise instead of `queueMicrotask`, which test runners may replace with a fake.
   beforeInput: (callback) => void resolved.then(callback),
 };

@@ -46,7 +46,11 @@ export class EntryReads {
 
   constructor(calls: Calls, memoryBytes: number = cacheMemoryBytesDefault) {
     const { client } = calls;
-    const clocks = { now: client.clock.now, unixMs: calls.machine.unixMs ?? Date.now };
+    const clocks = {
+      now: client.clock.now,
+      canLag: () => client.clock.canLag?.() === true,
+      unixMs: calls.machine.unixMs ?? Date.now,
+    };
     this.#calls = calls;
     this.support = new CheckSupport(client);
     this.copies = memoryBytes === 0 ? null : new LocalCopies(memoryBytes, clocks);

@@ -96,7 +96,12 @@ export type EntryRead = {
   readonly window?: GrantedWindow | undefined;
 };
 
-type Clocks = { readonly now: () => Millis; readonly unixMs: () => number };
+type Clocks = {
+  readonly now: () => Millis;
+  /** See `Clock.canLag`. A clock that can lag cannot tell whether a window is still open. */
+  readonly canLag: () => boolean;
+  readonly unixMs: () => number;
+};
 
 const closed: Window = { state: "closed" };
 
@@ -174,6 +179,7 @@ export class LocalCopies {
   }
 
   #hasEnded({ until, fromUnixMs }: Extract<Window, { state: "open" }>, now: Millis): boolean {
+    if (this.#clocks.canLag()) return true;
     return now >= until || Math.abs(this.#clocks.unixMs() - fromUnixMs) >= windowTiming.trustMs;
   }
 

@@ -7,7 +7,7 @@ import { formatMetrics } from "../../../src/diagnostics/metrics.ts";
 import { PermanentError } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { atLevel, useWarnings } from "../../unit/library/jobs/support.ts";
+import { useWarnings } from "../../unit/library/jobs/support.ts";
 import { errorOf, times, useBench } from "../../unit/library/recipe-support.ts";
 
 const t = useBench();
@@ -142,15 +142,13 @@ const hourMs = 3_600_000;
 const longId = "a long ID".padEnd(900, ".");
 
 test.each([
-  ["completed", "a short ID", "order/7", 6],
-  ["completed", "a long ID", longId, 6],
-  ["failed", "a short ID", "order/7", 6],
-  ["failed", "a long ID", longId, 6],
-  ["failed", "a long ID", longId, 5],
+  ["completed", "a short ID", "order/7"],
+  ["completed", "a long ID", longId],
+  ["failed", "a short ID", "order/7"],
+  ["failed", "a long ID", longId],
 ])(
   "a job that has just %s in a full store with %s is not discarded as old",
-  async (state, _, id, level) => {
-    await t.restart(atLevel(level));
+  async (state, _, id) => {
     const app = await underKeyQuota();
     const queue = t.boat.queue("app/q");
     await queue.add(0, { id, group: "g", keepIdMs: 24 * hourMs });
@@ -165,7 +163,7 @@ test.each([
     const job = await queue.get(id);
     expect(job).toMatchObject({ state, group: "g", errors: [] });
     expect(job.result).toBeUndefined();
-    if (level === 6) expect(job.times.finishedAt).toBeGreaterThan((await t.boat.now()) - 3000);
+    expect(job.times.finishedAt).toBeGreaterThan((await t.boat.now()) - 3000);
     expect((await queue.list({ state })).map((one) => one.id)).toEqual([id]);
 
     const selector = { state, group: "g", olderThanMs: hourMs };

@@ -24,13 +24,13 @@ const skipped = names(
 /** Fields that may stay non-empty. Their contents are still searched. */
 const lasting = names(
   // One entry for each peer or client.
-  "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
+  "AddressMap.#byHost AddressMap.#byHost[] PeerLevels.#peers OldReleases.#askedAt PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
   "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members ReplicaComponents.state.role.followers ReplicaComponents.state.role.votes",
   "ChannelTable.#channels ChannelTable.#channelsById ChannelTable.#addedCount PlannedStop.#clients PlannedStop.#earlierClients",
   // A server that was removed or stays cut off never responds, but the data queued for it is
   // bounded.
-  "AddressMap.#byHost[][].waiting ChannelTable.#channels[].link.waiting",
-  "Initiator.#attempts Initiator.#attempts[].link.waiting Initiator.#attemptsByNonce",
+  "WaitingMessages.#entries",
+  "Initiator.#attempts Initiator.#attemptsByNonce",
   "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
   "ReplicaComponents.state.role.followers[].inflight ReplicaComponents.state.role.followers[].inflightBytes ReplicaComponents.state.role.followers[].inflight[].bytes",
   // A deposed leader's writes stay pending until the log has an entry at their index.
@@ -41,6 +41,9 @@ const lasting = names(
   "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",
   // These fields have a bounded size, or describe files.
   "Cookies.#keys StreamReceiver.#ranges SequentialMap.#values",
+  // A burst that has lost a datagram stays until 128 newer ones have displaced it.
+  "BurstAssembler.#incomplete BurstAssembler.#incomplete[].hasPart BurstAssembler.#incomplete[].missingCount",
+  "BurstAssembler.#incomplete[].partBytes BurstAssembler.#incomplete[].totalBytes",
   // One entry for each shared limit, and the last 8,192 registrations.
   "LimitMonitor.#uses LimitMonitor.#searches Registrations.#byName",
   // Ranges that were considered lost but did arrive are dropped only when the stream next sends.

@@ -48,6 +48,13 @@ test("hits need no request until the window has ended, and then one for the whol
   expect(await requestsOf(readAll)).toEqual(["cache-check"]);
 });
 
+test("a clock that can fall behind, as under fake timers, gives no hits from memory", async () => {
+  const boat = await t.cluster.connect();
+  boat.host().clock.canLag = () => true;
+  await openWindow(boat);
+  expect(await requestsOf(() => textOf("k", boat))).toEqual(["cache-check"]);
+});
+
 test("concurrent reads share a check, and only a changed entry is read again", async () => {
   const keys = ["k", "same", "changed"];
   for (const key of keys) await cache().put(key, "1");
