@@ -48,8 +48,10 @@ class Player {
     if (step.kind === "repeat" && step.isCron && step.seconds !== 5)
       return await this.take({ ...step, seconds: 5 });
     // The model omits "wait" to test the default, which is "allow" in the last release.
-    if (step.kind === "repeat" && step.overlap === "wait")
-      return await this.take({ ...step, overlap: "skip", group: undefined } as Step);
+    if (step.kind === "repeat" && step.overlap === "wait") {
+      const { group: _, ...ungrouped } = step;
+      return await this.take({ ...ungrouped, overlap: "skip" });
+    }
     if (step.kind === "listJobs" && step.group !== undefined) return null;
     switch (step.kind) {
       case "work":
