@@ -55,7 +55,9 @@ export class EntryReads {
     this.support = new CheckSupport(client);
     this.copies = memoryBytes === 0 ? null : new LocalCopies(memoryBytes, clocks);
     if (this.copies !== null) {
-      this.#sharedChecks = new SharedChecks(calls.machine, this.copies);
+      this.#sharedChecks = new SharedChecks(calls.machine, this.copies, (prefix) =>
+        this.#send(prefix, {}),
+      );
       calls.entryListeners.push(this.#sharedChecks.release, this.copies.forget);
     }
     const forgetAll = (): void => this.copies?.forget({ prefix: "", isExact: false });
@@ -120,8 +122,9 @@ export class EntryReads {
 
   #operationFor(key: string, pending: PendingRead | null, settings: ReadSettings): Operation {
     const kept = pending?.kept ?? null;
-    if (kept === null && !(settings.needsWrittenAt === true && this.support.state === "yes"))
-      return getOperation(key);
-    return { kind: "cache-check", key, known: kept?.revision ?? noRevision, since: pending?.since };
+    const since = pending?.since;
+    const needsWrittenAt = settings.needsWrittenAt === true && this.support.state === "yes";
+    if (kept === null && since === undefined && !needsWrittenAt) return getOperation(key);
+    return { kind: "cache-check", key, known: kept?.revision ?? noRevision, since };
   }
 }

@@ -183,15 +183,21 @@ export class LocalCopies {
     return now >= until || Math.abs(this.#clocks.unixMs() - fromUnixMs) >= windowTiming.trustMs;
   }
 
-  /** Returns the prefix of the key's cache if a read of the key would now ask for a window. */
+  /**
+   * Returns the prefix of the key's cache if a read of the key would now renew its window. A client
+   * that has had no window may lack the right to check the whole cache.
+   */
   cacheToCheck(key: string): string | null {
     const slot = this.#slotOf(key);
-    return slot !== undefined && this.#needsWindow(slot) ? slot.copy.prefix : null;
+    return slot?.copy.window.state === "open" && this.#needsWindow(slot) ? slot.copy.prefix : null;
   }
 
-  /** A miss asks for no window, because each window can delay the writers. */
-  #needsWindow({ kept, copy: { window } }: Slot): boolean {
-    if (kept === null || window.state === "requested") return false;
+  /**
+   * A miss asks for no window, because each window can delay the writers. A read of the cache's
+   * prefix is a shared check.
+   */
+  #needsWindow({ key, kept, copy: { prefix, window } }: Slot): boolean {
+    if ((kept === null && key !== prefix) || window.state === "requested") return false;
     return window.state === "closed" || this.#hasEnded(window, this.#clocks.now());
   }
 

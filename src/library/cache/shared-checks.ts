@@ -2,6 +2,9 @@
  * Lets the reads of one turn of the event loop share a check of their cache. The check is sent after
  * all of them have begun, so it answers each read whose entry it leaves in memory, even if it comes
  * too late to open a window. If each read sent its own, many callers would make every check late.
+ *
+ * A shared check names the cache's prefix instead of an entry. The leader can hold the reply about
+ * an entry, which would delay the reads of the others.
  */
 import type { ClientMachine } from "../../connection/client.ts";
 import type { KeyFilter } from "../../operations/key-filter.ts";
@@ -20,14 +23,20 @@ type Waiter = {
 export class SharedChecks {
   readonly #machine: ClientMachine;
   readonly #copies: LocalCopies;
+  readonly #sendCheck: (prefix: string) => Promise<EntryRead>;
   /** The reads of this turn, by the prefix of their cache. */
   readonly #unsent = new Map<string, Waiter[]>();
   /** The reads that depend on a shared check, whether or not it has been sent, by their key. */
   readonly #waiting = new Map<string, Set<Waiter>>();
 
-  constructor(machine: ClientMachine, copies: LocalCopies) {
+  constructor(
+    machine: ClientMachine,
+    copies: LocalCopies,
+    sendCheck: (prefix: string) => Promise<EntryRead>,
+  ) {
     this.#machine = machine;
     this.#copies = copies;
+    this.#sendCheck = sendCheck;
   }
 
   read(prefix: string, read: Omit<Waiter, "resolve">): Promise<EntryRead> {
@@ -53,17 +62,20 @@ export class SharedChecks {
 
   #check(prefix: string, batch: readonly Waiter[]): void {
     this.#unsent.delete(prefix);
-    const first = batch.find((waiter) => this.#remove(waiter));
-    if (first === undefined) return;
     for (const { onSend } of batch) onSend?.();
-    const checked = first.send();
-    first.resolve(checked);
-    const answerOthers = (answer: (waiter: Waiter) => EntryRead | Promise<EntryRead>): void => {
+    if (batch.length === 1) {
+      // A lone read is its own check, so a changed entry needs no second round trip.
+      const waiter = batch[0]!;
+      if (this.#remove(waiter)) waiter.resolve(waiter.send());
+      return;
+    }
+    const checked = this.#sendCheck(prefix);
+    const answerAll = (answer: (waiter: Waiter) => EntryRead | Promise<EntryRead>): void => {
       for (const waiter of batch) if (this.#remove(waiter)) waiter.resolve(answer(waiter));
     };
     checked.then(
-      (check) => answerOthers(({ key, send }) => this.#copies.afterCheck(key, check) ?? send()),
-      () => answerOthers(() => checked),
+      (check) => answerAll(({ key, send }) => this.#copies.afterCheck(key, check) ?? send()),
+      () => answerAll(() => checked),
     );
   }
 

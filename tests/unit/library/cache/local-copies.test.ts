@@ -59,6 +59,7 @@ test("concurrent reads share a check, and only a changed entry is read again", a
   const keys = ["k", "same", "changed"];
   for (const key of keys) await cache().put(key, "1");
   for (const key of keys) await textOf(key);
+  await openWindow();
   await cache(t.other).put("changed", "2");
   const readAll = async () =>
     expect(await Promise.all(keys.map((key) => textOf(key)))).toEqual(["1", "1", "2"]);
@@ -170,6 +171,25 @@ test("a held reply delays no other key", async () => {
   };
   expect(await msAfterChecks(calls)).toBeLessThan(60);
   await Promise.all(puts);
+});
+
+test("the read of a held entry delays no read that shares its check", async () => {
+  const reader = await t.cluster.connect();
+  await cache().put("same", "1");
+  await textOf("same", reader);
+  let totalMs = 0;
+  for (let count = 0; count < 10; count++) {
+    await openWindow(reader);
+    await t.cluster.advance(20);
+    // The first client's check makes the leader hold the replies about "k" after this write.
+    await textOf("k");
+    const calls = [cache(t.other).put("k", "2")];
+    await t.cluster.advance(3);
+    calls.push(textOf("k", reader));
+    totalMs += await msOf(() => textOf("same", reader));
+    await Promise.all(calls);
+  }
+  expect(totalMs).toBeLessThan(60);
 });
 
 test.each([
