@@ -5,7 +5,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { Calls } from "../../../src/library/calls.ts";
-import { putOperation, } from "../../../src/operations/command.ts";
+import { putOperation } from "../../../src/operations/command.ts";
 import { chooseJump, chooseSuccessor } from "../../../src/operations/revision-jump.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { testCluster } from "../../../src/testing.ts";

@@ -272,7 +272,9 @@ test.each([[undefined], [{}], [{ hasPeers: true }]])(
     expect(/--data.*folder/.test(await textOf("level-too-low"))).toBe(node !== undefined);
     expect(await textOf("unreachable")).toEndWith("may be running) (hint)");
     expect(await textOf("no-leader")).toEndWith(
-      isStarting ? 'first call `await boat.health({ check: "serving", timeoutMs: Infinity })`' : "()",
+      isStarting
+        ? 'first call `await boat.health({ check: "serving", timeoutMs: Infinity })`'
+        : "()",
     );
     expect(calls.startTimeoutMs()).toBe(isStarting ? Infinity : undefined);
     if (isStarting) requests[0].respond(committed({}));
