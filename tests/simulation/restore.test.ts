@@ -16,6 +16,7 @@ import type { OperatorError } from "../../src/base/error.ts";
 import { revision } from "../../src/base/ids.ts";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
 import { listAllKeys, putOperation } from "../../src/operations/command.ts";
+import { noIdentity } from "../../src/operations/identity.ts";
 import { splitLeaseId } from "../../src/operations/lease-tags.ts";
 import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
 import { createSite as createRestoreSite, memoryTarget } from "../support/harness/restore-site.ts";
@@ -29,8 +30,8 @@ afterEach(async () => {
 
 const day = 86_400_000;
 
-async function createSite(level?: number) {
-  const site = await createRestoreSite(level);
+async function createSite() {
+  const site = await createRestoreSite();
   cleanups.push(() => site.cluster.close());
   return site;
 }
@@ -75,8 +76,10 @@ async function fill(site: Site, count = 40): Promise<void> {
   for (let at = 0; at < count; at++) await site.put(`k${100 + at}`, `v${at}`, expiries[at % 4]);
 }
 
-async function savedSite(level?: number) {
-  const [old, memory] = [await createSite(level), memoryTarget()];
+async function savedSite({ hasNoId = false } = {}) {
+  const [old, memory] = [await createSite(), memoryTarget()];
+  // Write files as the releases did whose stores had no ID.
+  if (hasNoId) old.destination.source.identity = async () => noIdentity;
   await fill(old);
   await old.backUp(memory.target);
   return { old, ...memory };
@@ -357,17 +360,17 @@ test("a restore into the same store keeps its ID, its live leases and its curren
 test.each(
   sampled(
     [
-      ["before the command", undefined],
-      ["before the command, and the backup has no store id", 2],
-      ["just before the mark", undefined],
-      ["before an attempt that stops", undefined],
+      ["before the command", false],
+      ["before the command, and the backup has no store id", true],
+      ["just before the mark", false],
+      ["before an attempt that stops", false],
     ],
     4,
   ),
 )(
   "the backup continues after a restore overwrites a key that was written %s",
-  async (when, level) => {
-    const { old, target } = await savedSite(level);
+  async (when, hasNoId) => {
+    const { old, target } = await savedSite({ hasNoId });
     const site = await createSite();
     const more: Partial<RestoreOptions> = { overwrites: true };
     if (when === "just before the mark") {
@@ -387,7 +390,7 @@ test.each(
     await site.backUp(target);
     expect(lastSuccessor(await target.stores(), "t")?.owner).toMatchObject({
       id: site.store().identity.id,
-      parent: old.store().identity.id,
+      parent: hasNoId ? 0 : old.store().identity.id,
     });
   },
 );
