@@ -65,7 +65,7 @@ type Parts = {
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();
-  const stays = `${folder} stays below feature level ${latestLevel}, so newer calls fail with level-too-low`;
+  const stays = `${folder} stays below feature level ${latestLevel}, so it lacks the features and fixes of that level`;
 
   async function waitForGuests(): Promise<void> {
     const startedAt = systemClock.now();

@@ -9,7 +9,7 @@ import { restoreStubs, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-const stays = `/d stays below feature level ${latestLevel}, so newer calls fail with level-too-low`;
+const stays = `/d stays below feature level ${latestLevel}, so it lacks the features and fixes of that level`;
 const heldBack = `${stays}: a process running an earlier release is using it. The level will be raised after that process exits`;
 const raised = `raised the feature level of /d from 2 to ${latestLevel}: earlier releases can no longer open it`;
 const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`;

@@ -11,27 +11,35 @@ import { withDataFlag } from "../../../src/base/data-flag.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
-import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { latestLevel, previousReleaseLevel } from "../../../src/machine/feature-level.ts";
 import { cachesPrefix } from "../../../src/operations/cache-keys.ts";
 import { type Recording, recordings } from "../../support/harness/application-data.ts";
 import { unpackFolder } from "../../support/harness/compressed-folder.ts";
 import { eventually } from "../../support/harness/real-cluster.ts";
 import { posixTest } from "../../support/harness/skip.ts";
+import { Folder, LogWriter, put, register } from "../cli/inspect-support.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
+
+/** Returns options for `open` that collect its warnings about the feature level. */
+function optionsFor(data: string) {
+  const warnings: string[] = [];
+  const log = ({ level, message }: LogEntry): void => {
+    if (level === "warn" && message.includes("feature level")) warnings.push(message);
+  };
+  return { options: { data, log, shared: true, timeoutMs: 60_000 }, warnings };
+}
 
 async function oldFolder(name: string, recording: Recording) {
   const data = join(base, name);
   unpackFolder({ from: join(recording.folder, "embedded"), to: data });
   await acceptCopiedData({ data });
-  const warnings: string[] = [];
-  const log = ({ level, message }: LogEntry): void => {
-    if (level === "warn" && message.includes("feature level")) warnings.push(message);
-  };
   const raised = `raised the feature level of ${data} from ${recording.level} to ${latestLevel}: earlier releases can no longer open it`;
-  return { options: { data, log, shared: true, timeoutMs: 60_000 }, warnings, raised };
+  return { ...optionsFor(data), raised };
 }
+
+const levelOf = async (boat) => (await boat.host().readSpace(60_000)).level;
 
 const older = recordings.filter(({ level }) => level < latestLevel);
 
@@ -49,32 +57,27 @@ test.each(older)(
   },
 );
 
-posixTest("the level stays at 8 while the caches' prefix holds keys [slow]", async () => {
-  const { options, warnings, raised } = await oldFolder(
-    "reserved",
-    recordings.find(({ level }) => level === 8)!,
-  );
+test("the level stays at 8 while the caches' prefix holds keys [slow]", async () => {
   const key = `${cachesPrefix}mine`;
-  const opening = open(options);
-  const guest = await eventually("the folder has a holder", async () => {
-    const place = { folder: options.data, node: nodeId(1) };
-    const holder = await findServingProcess(place, AbortSignal.timeout(60_000));
-    return holder.kind === "serving" ? holder.frames : null;
-  });
-  // A client of an earlier release delays the raise until the key is written.
-  guest.sendMessage({});
+  const members = { voters: [nodeId(1)], outgoing: [], learners: [] };
+  const journal = new LogWriter(1, { members }).enterTerm(1, 1);
+  using folder = Folder.of(
+    journal.write(["leader", "level-3", register, put(key, "kept")]).advanceCommit(),
+  );
+  await acceptCopiedData({ data: folder.path });
+  const { options, warnings } = optionsFor(folder.path);
   {
-    await using boat = await opening;
-    await boat.put(key, "kept");
-    guest.close();
-    await eventually("the raise is refused", () => warnings[1] ?? null);
-    expect(warnings[1]).toContain(
-      `stays below feature level 9, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}"`,
-    );
+    await using boat = await open(options);
+    expect(warnings).toEqual([
+      expect.stringContaining(
+        `stays below feature level 9, so newer calls fail with level-too-low: it has keys under "${cachesPrefix}"`,
+      ),
+    ]);
+    expect([await levelOf(boat), (await boat.get(key))?.text()]).toEqual([8, "kept"]);
     await boat.delete(key);
   }
-  await (await open(options)).dispose();
-  expect(warnings.slice(2)).toEqual([raised]);
+  await using boat = await open(options);
+  expect(await levelOf(boat)).toBe(latestLevel);
 });
 
 posixTest(
@@ -92,13 +95,10 @@ posixTest(
     expect(warnings).toEqual([
       expect.stringContaining("a process running an earlier release is using it"),
     ]);
-    expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
-      code: "level-too-low",
-      message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
-    });
+    expect(await levelOf(boat)).toBeLessThanOrEqual(previousReleaseLevel);
     guest.close();
     await eventually("the level is raised", () => warnings.includes(raised) || null);
-    expect(await boat.now()).toBeGreaterThan(0);
+    expect(await levelOf(boat)).toBe(latestLevel);
   },
 );
 

@@ -107,7 +107,7 @@ posixTest(
     const gateway = new Gateway({
       ...{ ...target, clusterId: target.cluster, listen: { host: "127.0.0.1", port: 0 } },
       ...{ tls: null, ownNode: null, hasSecret: false, origins: [], path: "", token: null },
-      ...{ control: async () => {}, controlsProcesses: false },
+      ...{ control: async () => {}, controlsProcesses: false, isInsecure: true },
     });
     await using page = await connect({
       nodes: `ws://127.0.0.1:${gateway.port}`,

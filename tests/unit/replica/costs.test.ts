@@ -67,7 +67,7 @@ const requestCosts: readonly Cost[] = [
 /** The seeds are chosen so that the client contacts the leader first. */
 const clusters = [
   { name: "a new cluster", rounds: 0, seed: 2 },
-  { name: "a cluster after faults", rounds: 3, seed: 17 },
+  { name: "a cluster after faults", rounds: 3, seed: 24 },
 ];
 
 describe.each(sampled(clusters, 2))("in $name", ({ rounds, seed }) => {
