@@ -202,7 +202,12 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const canReachMajority = responding.some(({ id }) => reachedBy(id).length >= needed);
   if (!canReachMajority) return `No leader: no node can reach a majority; ${formatCuts(cut)}.`;
   const who = silent.length === 0 ? "the nodes" : `${silentText(silent)}, and the others`;
-  return `No leader at the moment: ${who} are electing one, which usually takes a second or two.`;
+  const timeoutMs = Math.max(...responding.map(({ electionTimer }) => electionTimer?.maxMs ?? 0));
+  const takes =
+    timeoutMs > 2000
+      ? `can take ${Math.round(timeoutMs / 1000)} s`
+      : "usually takes a second or two";
+  return `No leader at the moment: ${who} are electing one, which ${takes}.`;
 }
 
 /**
@@ -395,7 +400,7 @@ function findLoss(members: readonly ObservedNode[]): string | null {
   );
   const [worst] = links.toSorted((a, b) => b.loss - a.loss);
   if (worst === undefined || worst.loss <= lossMax) return null;
-  return `${Math.round(100 * worst.loss)} % of the messages from node ${worst.from} to node ${worst.to} are lost`;
+  return `${Math.round(100 * worst.loss)} % of the recent messages from node ${worst.from} to node ${worst.to} were lost`;
 }
 
 // Finding cut links.

@@ -205,7 +205,7 @@ test("reports a slow disk and a lossy link", () => {
     links: links.map((link) => (link.from === 3 ? { ...link, probes: 20, lostProbes: 8 } : link)),
   }));
   expect(diagnoseCluster(lossy).text).toBe(
-    "Node 1 is the leader, but 40 % of the messages from node 3 to node 2 are lost.",
+    "Node 1 is the leader, but 40 % of the recent messages from node 3 to node 2 were lost.",
   );
 });
 

@@ -77,7 +77,7 @@ describe("diagnosis of a cluster with a leader", () => {
     ],
     [says(5, { commit: 3999, applied: 3999 }), "node 5 is 1001 log entries behind"],
     [set(2, { syncMs: 20 }), "the disk of node 2 is slow: a sync takes 20 ms"],
-    [link(3, 2, { lostProbes: 11 }), "11 % of the messages from node 3 to node 2 are lost"],
+    [link(3, 2, { lostProbes: 11 }), "11 % of the recent messages from node 3 to node 2 were lost"],
   ];
 
   test.each(faults.map(([, text], at) => [text, at]))(
@@ -160,7 +160,7 @@ describe("diagnosis of a cluster with a leader", () => {
     [
       3,
       [link(1, 2, { lostProbes: 20 }), link(1, 3, { probes: 10, lostProbes: 3 })],
-      "but 30 % of the messages from node 1 to node 3 are lost",
+      "but 30 % of the recent messages from node 1 to node 3 were lost",
     ],
   ])("describes the state in case %#, a cluster of %d nodes", (size, present, text) => {
     expect(diagnoseCluster(messagesOf(size, ...present))).toEqual({
