@@ -262,7 +262,7 @@ const nothingOlder = { after: idLimits.uint48Max, entriesAfter: logIndex(idLimit
 /**
  * Returns the milliseconds since the Unix epoch. The value never decreases while the process runs.
  */
-const wallClock = (): Millis => millis(performance.timeOrigin + performance.now());
+export const wallClock = (): Millis => millis(performance.timeOrigin + performance.now());
 
 /** Polls one endpoint, and remembers which of its events have been read. */
 class ActivityPoller {

@@ -18,7 +18,7 @@ import {
   type OperatorErrorDetails,
 } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { NodeAction, Partition } from "../gateway/control-action.ts";
+import type { Faults, NodeAction, Partition } from "../gateway/control-action.ts";
 import { challenge } from "../gateway/key-header.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { isSameMac } from "../protocol/encryption.ts";
@@ -69,6 +69,8 @@ export type ClusterState = {
   readonly states: Readonly<Record<string, string>>;
   readonly partition: string | null;
   readonly added: NodeId | null;
+  /** The recent changes of the faults, oldest first. Supervisors up to 0.11.0 omit it. */
+  readonly faults?: readonly Faults[];
 };
 
 type ControlReply =

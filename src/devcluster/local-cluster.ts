@@ -10,9 +10,10 @@ import { must, unreachable } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { type ClusterStatus, clusterStatus } from "../client/status/cluster-status.ts";
+import { wallClock } from "../connection/cluster-observer.ts";
 import { queryCluster, runAdminRequest } from "../connection/node-client.ts";
 import { clusterLevel } from "../diagnostics/cluster-level.ts";
-import type { Partition } from "../gateway/control-action.ts";
+import type { Faults, Partition } from "../gateway/control-action.ts";
 import { GatewayProcess } from "../gateway/gateway-process.ts";
 import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/config.ts";
 import type { FolderClaim } from "../node/data-folder.ts";
@@ -103,6 +104,7 @@ const timing = {
   upgradeMs: 2000,
 } as const;
 const failedNodeLogLines = 5;
+const faultRecordsMax = 200;
 
 export class LocalCluster {
   readonly #options: LocalClusterOptions;
@@ -117,6 +119,8 @@ export class LocalCluster {
   #control: ControlServer | null = null;
   readonly #gateways: GatewayProcess[] = [];
   #page: string | null = null;
+  /** Kept for the web UI, because a node cannot record that it is paused or stopped. */
+  #faults: readonly Faults[] = [];
   #status: ClusterStatus = clusterStatus([]);
   #readyInfo: ClusterReady | null = null;
   #leader: NodeId | null = null;
@@ -243,6 +247,7 @@ export class LocalCluster {
       ready: this.#readyInfo,
       states: Object.fromEntries(this.nodes.map(({ id, state }) => [id, state])),
       partition: partition === null ? null : formatPartition(partition),
+      faults: this.#faults,
     };
   }
 
@@ -313,6 +318,8 @@ export class LocalCluster {
   }
 
   #onSupervisorEvent(event: SupervisorEvent): void {
+    const faults = { at: wallClock(), ...this.#supervisor.faults };
+    this.#faults = [...this.#faults, faults].slice(-faultRecordsMax);
     const hasPidChanged = event.kind === "started" || event.kind === "ended";
     if (hasPidChanged && this.#phase === "running") this.#tryWriteFile();
     this.#options.onEvent(event);

@@ -6,7 +6,7 @@
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { Partition } from "../gateway/control-action.ts";
+import { type Faults, linkName, type Partition } from "../gateway/control-action.ts";
 import { type BlockedLinks, noBlockedLinks } from "../node/link-filter.ts";
 import type { ProcessExit } from "../platform/child-process.ts";
 import type { NodeProcess } from "./node-process.ts";
@@ -107,6 +107,18 @@ export class Supervisor {
 
   get partition(): Partition | null {
     return this.#partition;
+  }
+
+  get faults(): Omit<Faults, "at"> {
+    const ids = this.#nodeIds;
+    return {
+      halted: this.nodes
+        .filter(({ state }) => state !== "running" && state !== "not-started")
+        .map(({ id, state }) => ({ node: id, state: state === "paused" ? state : "stopped" })),
+      cutLinks: ids.flatMap((from) =>
+        blockedLinksOf(from, ids, this.#partition).sendTo.map((to) => linkName(from, to)),
+      ),
+    };
   }
 
   start(node: NodeId): Promise<void> {

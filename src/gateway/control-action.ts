@@ -1,8 +1,9 @@
 /**
  * The actions that an operator can perform on a cluster from the web UI. The process that started
- * the gateway executes them.
+ * the gateway executes them, and reports the faults that result.
  */
 import { isNodeId, type NodeId } from "../base/ids.ts";
+import type { FeedMessage } from "../client/status/cluster-activity.ts";
 
 const nodeActions = ["kill", "stop", "restart", "pause", "resume"] as const;
 export type NodeAction = (typeof nodeActions)[number];
@@ -24,6 +25,21 @@ export type ControlAction =
   | { readonly kind: "transfer"; readonly node: NodeId }
   | { readonly kind: "partition"; readonly partition: Partition }
   | { readonly kind: "heal" };
+
+/** The faults of a local cluster, from time `at` until the next record. */
+export type Faults = {
+  readonly at: number;
+  /** The nodes whose process is not running. */
+  readonly halted: readonly { readonly node: number; readonly state: "paused" | "stopped" }[];
+  /** The links that drop all datagrams, named by `linkName`. */
+  readonly cutLinks: readonly string[];
+};
+
+/** A line of `/feed`. It has `faults` if they have changed, and the list replaces the earlier one. */
+export type FeedLine = FeedMessage & { readonly faults?: readonly Faults[] };
+
+/** Returns the name of a one-way link, such as `1>2`. */
+export const linkName = (from: number, to: number): string => `${from}>${to}`;
 
 /** Converts a JSON value to an action. Returns null if it is not a valid action. */
 export function parseControlAction(json: unknown): ControlAction | null {

@@ -69,7 +69,12 @@ import {
   unbufferedHeaders,
 } from "./access.ts";
 import type { Certificates } from "./certificates.ts";
-import { type ControlAction, parseControlAction } from "./control-action.ts";
+import {
+  type ControlAction,
+  type Faults,
+  type FeedLine,
+  parseControlAction,
+} from "./control-action.ts";
 import { healthResponse } from "./health.ts";
 import { addKeyHeaders, authorizationsOf, challenge } from "./key-header.ts";
 import { readBatchLimits, readsSchema, repliesSchema } from "./read-batch.ts";
@@ -118,6 +123,8 @@ export type GatewayOptions = {
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
   /** Whether `control` can start and stop nodes. */
   readonly controlsProcesses: boolean;
+  /** Returns the recent faults of a `cluster up` cluster, or an empty list if they are unknown. */
+  readonly readFaults?: (() => Promise<readonly Faults[]>) | undefined;
   /** The absolute path of the data folder, for a `cluster up` cluster or an embedded node. */
   readonly dataFolder?: string | undefined;
 };
@@ -479,19 +486,28 @@ export class Gateway {
             controller.close();
           };
           this.#feeds.add(end);
+          let faults: readonly Faults[] = [];
+          let sentFaultsAt = Number.NEGATIVE_INFINITY;
           const onMessage = (message: FeedMessage): void => {
             // If the response contains the maximum number of events, the node has more waiting, so
             // poll again immediately.
             if (message.activity?.events.length === activityLimits.eventsMax) setTimeout(ask);
-            if (observer !== undefined)
-              controller.enqueue(encodeUtf8(`${JSON.stringify(message)}\n`));
+            const faultsAt = faults.at(-1)?.at ?? sentFaultsAt;
+            const line: FeedLine = faultsAt === sentFaultsAt ? message : { ...message, faults };
+            sentFaultsAt = faultsAt;
+            if (observer !== undefined) controller.enqueue(encodeUtf8(`${JSON.stringify(line)}\n`));
           };
           observer = this.#observe(nodes, { followsMembers: true, wantsEvents: true, onMessage });
+          const hasSpace = (): boolean => (controller.desiredSize ?? 0) > 0;
           const ask = (): void => {
-            if ((controller.desiredSize ?? 0) > 0) void observer?.observe();
+            if (hasSpace()) void observer?.observe();
           };
-          timer = setInterval(ask, httpLimits.feedMs);
-          ask();
+          const poll = async (): Promise<void> => {
+            if (hasSpace()) faults = (await this.#options.readFaults?.()) ?? [];
+            ask();
+          };
+          timer = setInterval(poll, httpLimits.feedMs);
+          void poll();
         },
         cancel: stop,
       },

@@ -10,8 +10,8 @@ import { type Route, readAddress } from "./console/route.ts";
 import { upperFirst } from "./format.ts";
 import { LiveCluster } from "./live/live-cluster.ts";
 import { openSession } from "./live/session.ts";
-import { isRunning, startFrames } from "./playback.ts";
-import { chosenTime, revision, source } from "./state.ts";
+import { jumpTo, startFrames } from "./playback.ts";
+import { revision, source } from "./state.ts";
 
 const keyName = "rusty-boat key";
 
@@ -136,10 +136,7 @@ function openAddress(): string | null {
       .filter((part) => !part.startsWith("key="));
     history.replaceState(null, "", rest.length === 0 ? location.pathname : `#${rest.join("&")}`);
   }
-  if (parameters.has("at")) {
-    chosenTime.value = Number(parameters.get("at"));
-    isRunning.value = false;
-  }
+  if (parameters.has("at")) jumpTo(Number(parameters.get("at")));
   readAddress(firstView);
   return parameters.get("key");
 }

@@ -3,9 +3,8 @@
  * can be paused and played back.
  */
 import { signal } from "@preact/signals";
-import { chosenTime, revision, source } from "./state.ts";
+import { chosenTime, isRunning, revision, showPresent, source } from "./state.ts";
 
-export const isRunning = signal(true);
 /** Playback speed multiplier, where 1 is normal speed. */
 export const speed = signal(1);
 
@@ -44,9 +43,10 @@ function play(ms: number): void {
   revision.value += 1;
 }
 
-export function showPresent(): void {
-  chosenTime.value = null;
-  revision.value += 1;
+/** Shows an earlier time, and pauses there. */
+export function jumpTo(at: number): void {
+  isRunning.value = false;
+  chosenTime.value = at;
 }
 
 /**

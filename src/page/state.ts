@@ -12,6 +12,8 @@ export const source = signal<ClusterSource | null>(null);
 export const revision = signal(0);
 /** The time that the user has selected, or null to follow the present. */
 export const chosenTime = signal<number | null>(null);
+/** False while playback is paused. */
+export const isRunning = signal(true);
 /**
  * Log index of the entry whose timeline is shown, or null to follow the newest entry that a
  * majority of nodes has applied.
@@ -56,13 +58,27 @@ export const shownStart = computed((): number => {
   return value === null ? 0 : Math.max(value.recording.start, value.now() - shownMs.value);
 });
 
-const noCluster: ClusterView = { at: 0, nodes: [], leader: null, term: 0 };
+const noCluster: ClusterView = { at: 0, nodes: [], leader: null, term: 0, cutLinks: new Set() };
 
 export const view = computed((): ClusterView => {
   revision.value;
   const { value } = source;
   return value === null ? noCluster : clusterAt(value.recording, viewTime.value);
 });
+
+/** The cluster's current state, which the controls act on even while an earlier time is shown. */
+export const present = computed((): ClusterView => {
+  if (chosenTime.value === null) return view.value;
+  const { recording, now } = currentSource();
+  return clusterAt(recording, now());
+});
+
+/** Follows the present again. Only a simulated cluster can stay paused there. */
+export function showPresent(): void {
+  chosenTime.value = null;
+  if (source.value?.simulate === undefined) isRunning.value = true;
+  revision.value += 1;
+}
 
 /**
  * All periods in the recording during which a node was the leader. The selected time does not
@@ -88,7 +104,7 @@ effect(() => {
 });
 
 export async function perform(control: Control): Promise<void> {
-  chosenTime.value = null;
+  showPresent();
   if (control.kind === "put" || control.kind === "delete")
     ownWrite.value = { key: control.key, after: Math.max(...view.value.nodes.map((n) => n.last)) };
   const error = (await source.value?.control(control)) ?? null;

@@ -3,10 +3,10 @@
  * and the entire UI for the simulator.
  */
 import type { ComponentChildren } from "preact";
-import { type Diagnosis, diagnoseCluster } from "../../diagnostics/diagnosis.ts";
+import type { Diagnosis } from "../../diagnostics/diagnosis.ts";
 import type { ClusterView } from "../model/cluster-view.ts";
-import { messagesAt, type Recording } from "../model/recording.ts";
-import { currentSource, lastCommand, view } from "../state.ts";
+import { type Health, healthAt } from "../model/health.ts";
+import { chosenTime, currentSource, lastCommand, view } from "../state.ts";
 import { Charts } from "./charts.tsx";
 import { ClusterEvents } from "./cluster-events.tsx";
 import { Write } from "./journey-view.tsx";
@@ -54,37 +54,27 @@ export function App(props: {
   );
 }
 
-/**
- * The cluster diagnosis compares the current status messages with the messages from this many
- * milliseconds earlier. The comparison shows whether a disk is slow right now or was only slow in
- * the past.
- */
-const comparedMs = 5000;
-
-function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnosis {
-  const messages = messagesAt(recording, at);
-  if (messages.length > 0) return diagnoseCluster(messages, messagesAt(recording, at - comparedMs));
-  if (recording.tracks.size === 0)
-    return { state: "broken", text: "Waiting for the first response from a node." };
-  if (at < recording.start)
-    return { state: "broken", text: "The nodes no longer have data for this time." };
-  // The selected time is from before the web UI was opened. The nodes keep a history of events, but
-  // no history of link or disk health, so the diagnosis can only say which node was the leader.
-  return leader === null
-    ? { state: "broken", text: "No leader." }
-    : { state: "well", text: `Node ${leader.id} is the leader.` };
-}
-
+/** Diagnoses the cluster's present state. */
 export function diagnose(cluster: ClusterView): Diagnosis {
   const { recording, problem } = currentSource();
-  if (problem === null) return diagnosisAt(recording, cluster);
-  return { state: "broken", text: `No updates from the cluster: ${problem}.` };
+  if (problem !== null)
+    return { state: "broken", text: `No updates from the cluster: ${problem}.` };
+  if (recording.tracks.size === 0)
+    return { state: "broken", text: "Waiting for the first response from a node." };
+  const { state, text } = healthAt(recording, cluster);
+  if (state === "unknown") return { state: "broken", text: "No updates from the cluster." };
+  return { state, text };
 }
 
-const stateNames = { well: "Healthy", degraded: "Degraded", broken: "Unavailable" } as const;
+const stateNames = {
+  well: "Healthy",
+  degraded: "Degraded",
+  broken: "Unavailable",
+  unknown: "Not recorded",
+} as const;
 
 /** Badge for the cluster's health. Each state has its own color, shape and label. */
-export function StateBadge({ state }: Pick<Diagnosis, "state">) {
+export function StateBadge({ state }: Pick<Health, "state">) {
   return (
     <span class="badge" data-state={state}>
       {stateNames[state]}
@@ -97,7 +87,10 @@ export function StateBadge({ state }: Pick<Diagnosis, "state">) {
  * attention.
  */
 function Headline() {
-  const { text, state } = diagnose(view.value);
+  const { text, state } =
+    chosenTime.value === null
+      ? diagnose(view.value)
+      : healthAt(currentSource().recording, view.value);
   return (
     <div class="headline" data-state={state}>
       <StateBadge state={state} />

@@ -4,16 +4,22 @@
  */
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { type Durations, durationBucketsMs } from "../../protocol/activity.ts";
 import { formatCount, formatMs, formatTime } from "../format.ts";
-import { lastAt, type Recording } from "../model/recording.ts";
+import { ratesOf } from "../model/rates.ts";
 import { timeRange, timeStepsMs } from "../model/time-axis.ts";
-import { allLeaderships, chosenTime, currentSource, shownStart } from "../state.ts";
+import { jumpTo } from "../playback.ts";
+import { allLeaderships, currentSource, shownStart, viewTime } from "../state.ts";
 
 const height = 130;
 const refreshMs = 1000;
 
-type Line = { readonly label: string; readonly color: string; readonly dash?: number[] };
+type Line = {
+  readonly label: string;
+  readonly color: string;
+  readonly dash?: number[];
+  /** Draws a dot for each value, so that a value between two gaps is visible. */
+  readonly hasDots?: boolean;
+};
 
 export function Charts() {
   const end = currentSource().now();
@@ -23,16 +29,18 @@ export function Charts() {
     start: shownStart.value,
     end: Math.floor(end / refreshMs) * refreshMs,
   });
-  const last = <Value,>(values: readonly Value[]): Value | undefined => values.at(-1);
-  const perSecond = Math.round(last(rates.writesPerSecond) ?? 0);
-  const [median, slow] = perSecond === 0 ? [] : [last(rates.medianMs), last(rates.slowMs)];
+  const shown = rates.times.findLastIndex((time) => time <= viewTime.value);
+  const perSecond = rates.writesPerSecond[shown] ?? null;
+  const [median, slow] = perSecond ? [rates.medianMs[shown], rates.slowMs[shown]] : [];
   return (
     <section class="panel charts" aria-labelledby="charts-title">
       <header>
         <h2 id="charts-title">Throughput and latency</h2>
       </header>
       <p>
-        {formatCount(perSecond, "entry", "entries")} per second
+        {perSecond === null
+          ? "Not measured at this time"
+          : `${formatCount(Math.round(perSecond), "entry", "entries")} per second`}
         {median == null ? "" : `, half of them committed within ${formatMs(median)}`}
         {slow == null ? "" : `, 99 % within ${formatMs(slow)}`}
       </p>
@@ -47,8 +55,8 @@ export function Charts() {
         times={rates.times}
         series={[rates.medianMs, rates.slowMs]}
         lines={[
-          { label: "median, ms", color: "--stored" },
-          { label: "99 %, ms", color: "--asks", dash: [4, 3] },
+          { label: "median, ms", color: "--stored", hasDots: true },
+          { label: "99 %, ms", color: "--asks", dash: [4, 3], hasDots: true },
         ]}
       />
     </section>
@@ -123,12 +131,11 @@ export function Chart(props: {
         cursor: { points: { show: false }, drag: { x: false, y: false } },
         series: [
           {},
-          ...lines.map(({ color, dash = [] }) => ({
+          ...lines.map(({ color, dash = [], hasDots = false }) => ({
             stroke: () => colorOf(parent, color),
             width: 1.5,
             dash,
-            points: { show: false },
-            spanGaps: true,
+            points: { show: hasDots, size: 4, fill: () => colorOf(parent, color) },
           })),
         ],
         hooks: props.hooks ?? { drawClear: [drawLeaders], ready: [showOnClick] },
@@ -193,77 +200,5 @@ const showOnClick = (plot: uPlot): void =>
     if (left === undefined || left < 0) return;
     // While the recording is still very short, the time axis extends into the future. Clamp the
     // clicked time to the last sample.
-    chosenTime.value = Math.min(plot.posToVal(left, "x"), plot.data[0].at(-1) ?? 0);
+    jumpTo(Math.min(plot.posToVal(left, "x"), plot.data[0].at(-1) ?? 0));
   });
-
-type Rates = {
-  readonly times: readonly number[];
-  readonly writesPerSecond: readonly number[];
-  /** Median latency in each interval, or null for an interval without measurements. */
-  readonly medianMs: readonly (number | null)[];
-  readonly slowMs: readonly (number | null)[];
-};
-
-const intervalsMax = 120;
-/** Shortest interval between two points on a chart. Nodes only report latencies twice a second. */
-const intervalMsMin = 1000;
-
-/** Computes write throughput and latency over time from the samples in the recording. */
-function ratesOf(
-  recording: Recording,
-  { start, end }: { readonly start: number; readonly end: number },
-): Rates {
-  const recordedMs = Math.max(0, end - start);
-  const intervalMs = Math.max(intervalMsMin, recordedMs / intervalsMax);
-  const count = Math.floor(recordedMs / intervalMs);
-  const times = Array.from({ length: count + 1 }, (_, at) => end - (count - at) * intervalMs);
-  const commits = times.map((time) =>
-    Math.max(0, ...recording.nodes.map(({ progress }) => lastAt(progress, time)?.commit ?? 0)),
-  );
-  const latencies = times.map((time, at) =>
-    at === 0 ? [] : commitsBetween(recording, times[at - 1]!, time),
-  );
-  return {
-    times,
-    writesPerSecond: commits.map((commit, at) =>
-      at === 0 ? 0 : (1000 * Math.max(0, commit - commits[at - 1]!)) / intervalMs,
-    ),
-    medianMs: latencies.map((counts) => percentile(counts, 0.5)),
-    slowMs: latencies.map((counts) => percentile(counts, 0.99)),
-  };
-}
-
-/**
- * Returns a histogram of the commit latencies measured between `from` and `to`, summed over all
- * nodes.
- */
-function commitsBetween(recording: Recording, from: number, to: number): readonly number[] {
-  const sum = new Array<number>(durationBucketsMs.length + 1).fill(0);
-  for (const { messages } of recording.tracks.values()) {
-    const [before, after] = [from, to].map(
-      (time) => lastAt(messages, time)?.activity?.durations.commit,
-    );
-    if (after === undefined || after === before) continue;
-    const isRestarted = before !== undefined && total(before) > total(after);
-    for (const [bucket, count] of after.counts.entries())
-      sum[bucket]! += count - (isRestarted ? 0 : (before?.counts[bucket] ?? 0));
-  }
-  return sum;
-}
-
-const total = ({ counts }: Durations): number => counts.reduce((sum, count) => sum + count, 0);
-
-/**
- * Returns the upper bound of the histogram bucket that contains the percentile, or null if the
- * histogram is empty.
- */
-function percentile(counts: readonly number[], share: number): number | null {
-  const all = counts.reduce((sum, count) => sum + count, 0);
-  if (all === 0) return null;
-  let seen = 0;
-  const bucket = counts.findIndex((count) => {
-    seen += count;
-    return seen >= share * all;
-  });
-  return durationBucketsMs[bucket] ?? durationBucketsMs.at(-1)!;
-}

@@ -1,4 +1,4 @@
-/** The list of cluster events, newest first. Clicking an event's timestamp jumps to that time. */
+/** The list of cluster events, newest first. Clicking an event's timestamp pauses at that time. */
 import { useRef } from "preact/hooks";
 import { formatMs, formatNodes, formatTime, upperFirst } from "../format.ts";
 import {
@@ -7,9 +7,11 @@ import {
   explainElection,
   type Leadership,
 } from "../model/leaderships.ts";
+import { describeCuts } from "../model/link-state.ts";
 import type { Recording } from "../model/recording.ts";
-import type { ClusterSource, Note } from "../model/source.ts";
-import { allLeaderships, chosenTime, currentSource, view } from "../state.ts";
+import type { ClusterSource } from "../model/source.ts";
+import { jumpTo } from "../playback.ts";
+import { allLeaderships, currentSource, view } from "../state.ts";
 
 const partNames: Readonly<Record<ElectionPart["name"], string>> = {
   silence: "no message from a leader",
@@ -54,14 +56,7 @@ export function ClusterEvents() {
 function Line({ event: { at, kind, text, election } }: { readonly event: ClusterEventItem }) {
   return (
     <li data-kind={kind}>
-      <button
-        type="button"
-        class="moment"
-        title="Jump to this time"
-        onClick={() => {
-          chosenTime.value = at;
-        }}
-      >
+      <button type="button" class="moment" title="Jump to this time" onClick={() => jumpTo(at)}>
         {formatTime(at)}
       </button>
       <div>
@@ -90,7 +85,8 @@ function Reason({ election }: { readonly election: Election }) {
         {losers.length === 0
           ? null
           : `${upperFirst(formatNodes([...new Set(losers.map(({ node }) => node))].sort((a, b) => a - b)))} did not get a majority. `}
-        {`Votes: ${formatNodes(voters)}. No writes for ${formatMs(totalMs)}.`}
+        {voters.length === 0 ? null : `Votes: ${formatNodes(voters)}. `}
+        {`No writes for ${formatMs(totalMs)}.`}
       </p>
       <div class="parts" role="img" aria-label={parts.map(describePart).join(", ")}>
         {parts.map((part) => (
@@ -116,14 +112,14 @@ function Reason({ election }: { readonly election: Election }) {
 const describePart = ({ name, ms }: ElectionPart): string => `${partNames[name]} ${formatMs(ms)}`;
 
 /**
- * One row in the event list: an election with its explanation, a node that stopped responding, a
+ * One row in the event list: an election with its explanation, a node that stopped responding, cut links, a
  * node's report (such as replaced log entries), or a user action.
  */
 type ClusterEventItem = {
   readonly at: number;
   readonly id: string;
   /** Type of event. A `note` is a user action or an injected fault. */
-  readonly kind: "election" | "node" | "report" | "note";
+  readonly kind: "election" | "node" | "links" | "report" | "note";
   readonly text: string;
   readonly election: Election | null;
 };
@@ -160,7 +156,8 @@ function clusterEventsUntil(
     return { at: winner.from, id: `election ${winner.term}`, kind: "election", text, election };
   });
   for (const note of notes) found.push(plain("note", note.at, note.text));
-  addNodes(found, recording, notes);
+  addNodes(found, recording);
+  addLinks(found, recording);
   return found
     .filter((one) => one.at <= at)
     .sort((a, b) => b.at - a.at)
@@ -175,19 +172,19 @@ const plain = (kind: ClusterEventItem["kind"], at: number, text: string): Cluste
   election: null,
 });
 
-/**
- * If a node stops or resumes responding within this time after a user action on that node, the
- * change is attributed to the action. The event list then shows only the action.
- */
-const reactionMsMax = 5000;
+function addLinks(found: ClusterEventItem[], { faults, nodes }: Recording): void {
+  const ids = nodes.map(({ id }) => id);
+  for (const [position, { at, cutLinks }] of faults.entries()) {
+    if (`${cutLinks}` === `${faults[position - 1]?.cutLinks ?? []}`) continue;
+    const text = describeCuts(ids, new Set(cutLinks)) ?? "all links are restored";
+    found.push(plain("links", at, upperFirst(text)));
+  }
+}
 
-function addNodes(found: ClusterEventItem[], recording: Recording, notes: readonly Note[]): void {
+function addNodes(found: ClusterEventItem[], recording: Recording): void {
   for (const { id, availability, reports } of recording.tracks.values()) {
     for (const [position, { at, error }] of availability.entries()) {
       if (position === 0 && error === null) continue;
-      const isReaction = ({ node, at: time }: Note) =>
-        node === id && at >= time && at - time < reactionMsMax;
-      if (notes.some(isReaction)) continue;
       found.push(
         plain(
           "node",

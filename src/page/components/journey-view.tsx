@@ -49,17 +49,18 @@ export function Write() {
           Follow the latest
         </button>
       </header>
-      {journey === null ? (
-        <p class="note">
-          {Number.isFinite(index) && index > 0
-            ? `Entry ${index} was not recorded.`
-            : "There are no entries yet."}
-        </p>
-      ) : (
-        <Way journey={journey} />
-      )}
+      {journey === null ? <p class="note">{explainMissing(index)}</p> : <Way journey={journey} />}
     </section>
   );
+}
+
+function explainMissing(index: number): string {
+  const { nodes } = view.value;
+  const isKnown = nodes.every(({ isLogRecorded }) => isLogRecorded);
+  if (index === 0) return isKnown ? "There are no entries yet." : "No entries were recorded.";
+  return isKnown && nodes.every(({ last }) => last < index)
+    ? `Entry ${index} does not exist at this time.`
+    : `Entry ${index} was not recorded.`;
 }
 
 function Way({ journey }: { readonly journey: Journey }) {
@@ -159,7 +160,9 @@ function summary({ nodes, quorum, write, start, isExact }: Journey): string {
     return `The nodes were too busy to record every step. They always record entries ${sampledIndexes}, ${2 * sampledIndexes} and so on.`;
   const leader = nodes.find(({ isLeader }) => isLeader);
   if (leader?.committed == null)
-    return "Not committed yet: a majority of the nodes must have it on disk.";
+    return nodes.some(({ committed }) => committed !== null)
+      ? "Committed. The leader's steps were not recorded."
+      : "Not committed yet: a majority of the nodes must have it on disk.";
   const committed = `Committed after ${formatMs(leader.committed - start)}, when ${formatNodes(quorum)} had it on disk.`;
   if (write?.answeredAt == null) return committed;
   return `${committed} ${upperFirst(`the client received its response after ${formatMs(write.answeredAt - start)}.`)}`;

@@ -4,12 +4,12 @@
  */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { noRevision } from "../../base/ids.ts";
-import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../format.ts";
+import { nextRevision, type Revision } from "../../base/ids.ts";
+import { formatCount, formatKey, formatNumber, formatTime, toKey, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { previewOf } from "../model/folders.ts";
-import { expectReply, listPage } from "../model/reader.ts";
-import { revisionAt } from "../model/recording.ts";
+import { readKeysAt, revisionAt } from "../model/keys-at.ts";
+import { expectReply } from "../model/reader.ts";
 import { chosenTime, currentSource, perform, selectedIndex, viewTime } from "../state.ts";
 import { Name, ValuePreview } from "./stored-text.tsx";
 
@@ -24,16 +24,18 @@ type Props = { readonly linkTo?: (name: string) => ComponentChildren };
 export function Keys({ linkTo }: Props) {
   const [prefix, setPrefix] = useState("");
   const [selected, setSelected] = useState<string | null>(null);
-  // Read the current revision, unless the user has selected a time in the past.
-  const revision =
-    chosenTime.value === null
-      ? noRevision
-      : (revisionAt(currentSource().recording, viewTime.value) ?? noRevision);
-  const { value: page, error } = useLoaded(
-    (read) =>
-      listPage(read, { prefix: toKey(prefix), limit: shownMax, includeValues: true, revision }),
-    [prefix, revision],
+  const time = chosenTime.value;
+  const sample = time === null ? null : revisionAt(currentSource().recording, time);
+  const wanted = time === null ? "present" : (sample?.revision ?? "not-recorded");
+  const { value, error } = useLoaded(
+    async (read) => ({
+      wanted,
+      page: await readKeysAt(read, wanted, { prefix: toKey(prefix), limit: shownMax }),
+    }),
+    [prefix, wanted],
   );
+  // While a read is under way, `value` can still hold the keys of another time.
+  const page = value?.wanted === wanted ? value.page : null;
   return (
     <section class="panel keys" aria-labelledby="keys-title">
       <header>
@@ -47,13 +49,18 @@ export function Keys({ linkTo }: Props) {
         />
       </header>
       {currentSource().permissions.processes ? <PutForm /> : null}
-      {page === null || error !== null ? (
+      {wanted === "not-recorded" ? (
+        <p class="note">
+          Not recorded. The keys are known only for the time since you opened the web UI.
+        </p>
+      ) : page === null || error !== null ? (
         <p class="note">{error === null ? "Reading …" : `${upperFirst(error)}.`}</p>
       ) : (
         <>
           <p class="note">
             {page.continueAfter === null ? "" : "The first "}
             {formatCount(page.items.length, "key")} at revision {formatNumber(page.revision)}
+            {sample === null ? "" : `, as of ${formatTime(sample.at)}`}
           </p>
           <table class="scrolled">
             <tbody>
@@ -68,7 +75,9 @@ export function Keys({ linkTo }: Props) {
                     >
                       <Name name={key} />
                     </button>
-                    {key === selected ? <History name={key} link={linkTo?.(key)} /> : null}
+                    {key === selected ? (
+                      <History name={key} until={page.revision} link={linkTo?.(key)} />
+                    ) : null}
                   </td>
                   {key === selected ? null : (
                     <td class="value">
@@ -86,17 +95,25 @@ export function Keys({ linkTo }: Props) {
   );
 }
 
-/** Shows a key's recent versions, with a button that opens the timeline of its last write. */
-function History({ name, link }: { readonly name: string; readonly link: ComponentChildren }) {
+/**
+ * Shows a key's recent versions up to revision `until`, with a button that opens the timeline of its
+ * last write.
+ */
+function History(props: {
+  readonly name: string;
+  readonly until: Revision;
+  readonly link: ComponentChildren;
+}) {
+  const { name, until, link } = props;
   const { value: history } = useLoaded(
     async (read) =>
       expectReply(
-        await read({ kind: "history", key: name, before: noRevision, limit: 10 }),
+        await read({ kind: "history", key: name, before: nextRevision(until), limit: 10 }),
         "history",
       ),
-    [name],
+    [name, until],
   );
-  const written = currentSource().recording.lastWriteOf(name);
+  const written = currentSource().recording.lastWriteOf(name, viewTime.value);
   return (
     <div class="history">
       {history?.items.map(({ revision, value }) => (

@@ -21,7 +21,8 @@ export function Links() {
         )}
       </header>
       <p class="note">
-        Round-trip time in ms, from row to column; × marks a link that is down.
+        Round-trip time in ms, from row to column; × marks a link that is down, and ? one that was
+        not recorded.
         {!processes ? "" : " Click to cut one direction."}
       </p>
       <table style={{ "--nodes": ids.length }}>
@@ -51,7 +52,7 @@ export function Links() {
 }
 
 function Link({ from, to }: { readonly from: number; readonly to: number }) {
-  const { text, about, state } = linkState(currentSource(), { from, to }, view.value.at);
+  const { text, about, state } = linkState(currentSource().recording, { from, to }, view.value.at);
   const isCut = state === "cut";
   return (
     <button

@@ -6,9 +6,10 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { statusOf } from "../../client/status/cluster-activity.ts";
 import { clusterLevel, formatLevelNote } from "../../diagnostics/cluster-level.ts";
-import { formatCount, formatNodes, formatNumber } from "../format.ts";
+import { formatNodes, formatNumber } from "../format.ts";
 import type { NodeView } from "../model/cluster-view.ts";
 import { electionTimerAt } from "../model/election-timer.ts";
+import { isIsolated } from "../model/link-state.ts";
 import {
   type LogCell,
   type LogColumn,
@@ -16,8 +17,9 @@ import {
   logColumns,
   type Stage,
 } from "../model/log-window.ts";
+import { describeLog, describeRole, firstConflict } from "../model/node-summary.ts";
 import { messagesAt } from "../model/recording.ts";
-import { currentSource, selectedIndex, view } from "../state.ts";
+import { currentSource, present, selectedIndex, view } from "../state.ts";
 import { killLeader, performWithConfirmation } from "./risky-controls.ts";
 import { WithCommands } from "./stored-text.tsx";
 
@@ -57,7 +59,7 @@ export function Nodes() {
         <h2 id="nodes-title">Nodes and their logs</h2>
         <Legend />
         {!permissions.processes ? null : (
-          <button type="button" disabled={cluster.leader === null} onClick={killLeader}>
+          <button type="button" disabled={present.value.leader === null} onClick={killLeader}>
             Kill the leader
           </button>
         )}
@@ -79,11 +81,12 @@ export function Nodes() {
             <NodeName node={node} />
             <Cells
               columns={columns}
+              conflict={firstConflict(recording, cluster, node)}
               cells={columns.map((column) =>
                 logCell(recording.tracks.get(node.id)!, node, column, cluster.at),
               )}
             />
-            {permissions.members ? <NodeControls node={node} /> : null}
+            {permissions.members ? <NodeControls id={node.id} /> : null}
           </div>
         ))}
       </div>
@@ -130,6 +133,10 @@ function Legend() {
           {stage === "memory" ? "sent" : stageNames[stage]}
         </li>
       ))}
+      <li>
+        <span class="cell" data-stage="disk" data-conflicts />
+        conflicts
+      </li>
       <li>
         <span class="cell" data-stage="disk">
           <del>1</del>
@@ -196,6 +203,8 @@ const shortIndex = ({ from, to }: LogColumn): string =>
 function Cells(props: {
   readonly columns: readonly LogColumn[];
   readonly cells: readonly LogCell[];
+  /** The index from which the node's entries conflict with the leader's log. */
+  readonly conflict: number | null;
 }) {
   const selected = selectedIndex.value;
   return (
@@ -203,7 +212,9 @@ function Cells(props: {
       {props.cells.map(({ stage, term, removedTerm }, at) => {
         const { from, to } = props.columns[at]!;
         const isSelected = selected !== null && from <= selected && selected <= to;
-        const about = term === null ? stageNames[stage] : `term ${term}, ${stageNames[stage]}`;
+        const conflicts = stage !== "missing" && props.conflict !== null && to >= props.conflict;
+        const state = `${stageNames[stage]}${conflicts ? ", conflicts with the leader's log" : ""}`;
+        const about = term === null ? state : `term ${term}, ${state}`;
         return (
           <button
             type="button"
@@ -211,6 +222,7 @@ function Cells(props: {
             key={from}
             class="cell"
             data-stage={stage}
+            data-conflicts={conflicts}
             data-selected={isSelected}
             title={`Entry ${to}: ${about}`}
             aria-label={`Entry ${to}: ${about}`}
@@ -232,9 +244,11 @@ function NodeName({ node }: { readonly node: NodeView }) {
     <div class="node-name">
       <RoleIcon state={stateOf(node)} />
       <strong>Node {node.id}</strong>
-      <span class="role">{roleText(node)}</span>
+      <span class="role">{describeRole(view.value, node)}</span>
       <span class="note">
-        {node.isRecorded ? `term ${node.term} · ${noteOn(node)}` : "its log is unknown"}
+        {node.isRecorded
+          ? `term ${node.term} · ${describeLog(currentSource().recording, view.value, node)}`
+          : "its log is unknown"}
       </span>
       <ElectionTimer node={node} />
     </div>
@@ -261,26 +275,6 @@ function ElectionTimer({ node: { id, role, error } }: { readonly node: NodeView 
   );
 }
 
-function roleText({ error, isRecorded, role, leader }: NodeView): string {
-  if (error !== null) return error;
-  if (!isRecorded) return "not recorded";
-  if (role === "follower") return leader === null ? "no known leader" : `follows node ${leader}`;
-  return {
-    "pre-candidate": "requesting pre-votes",
-    candidate: "requesting votes",
-    leader: "leads",
-  }[role];
-}
-
-function noteOn({ error, role, votes, durable, commit }: NodeView): string {
-  const granted = votes.filter((vote) => vote.granted).map((vote) => vote.node);
-  if (error !== null) return `${formatCount(durable, "entry", "entries")} on disk`;
-  if (granted.length > 0) return `has votes from ${formatNodes(granted.toSorted((a, b) => a - b))}`;
-  if (role === "leader") return `${formatCount(commit, "entry", "entries")} committed`;
-  const behind = (view.value.leader?.commit ?? 0) - durable;
-  return behind > 1 ? `${formatNumber(behind)} entries behind` : "up to date";
-}
-
 /**
  * Icon with a distinct shape for each role, so that roles can be told apart without relying on
  * color.
@@ -303,14 +297,15 @@ function RoleIcon({ state }: { readonly state: string }) {
   );
 }
 
-function NodeControls({ node }: { readonly node: NodeView }) {
-  const { id, error, role } = node;
+function NodeControls({ id }: { readonly id: number }) {
+  const { nodes, leader } = present.value;
+  const node = nodes.find((one) => one.id === id)!;
   return (
     <fieldset class="controls" aria-label={`Controls for node ${id}`}>
       {currentSource().permissions.processes ? <FailureControls node={node} /> : null}
       <button
         type="button"
-        disabled={error !== null || role === "leader" || view.value.leader === null}
+        disabled={node.error !== null || leader === null || leader.id === id}
         aria-label={`Elect node ${id}`}
         onClick={() => performWithConfirmation({ kind: "transfer", node: id })}
       >
@@ -326,12 +321,13 @@ function NodeControls({ node }: { readonly node: NodeView }) {
  */
 function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
   const hasStopped = error === "stopped";
-  // A node that is unresponsive but not stopped is treated as paused, because its process still
-  // exists.
-  const isPaused = error !== null && !hasStopped;
-  const cuts = currentSource().cutLinks(view.value.at);
-  const others = view.value.nodes.map((node) => node.id).filter((other) => other !== id);
-  const isIsolated = others.every((other) => cuts.has(`${id}>${other}`));
+  const isPaused = error === "paused";
+  const { nodes, cutLinks } = present.value;
+  const isCutOff = isIsolated(
+    id,
+    nodes.map((node) => node.id),
+    cutLinks,
+  );
   const name = `node ${id}`;
   return (
     <>
@@ -364,14 +360,14 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
       </button>
       <button
         type="button"
-        aria-label={`${isIsolated ? "Rejoin" : "Isolate"} ${name}`}
+        aria-label={`${isCutOff ? "Rejoin" : "Isolate"} ${name}`}
         onClick={() =>
           performWithConfirmation(
-            isIsolated ? { kind: "heal" } : { kind: "partition", groups: [[id]] },
+            isCutOff ? { kind: "heal" } : { kind: "partition", groups: [[id]] },
           )
         }
       >
-        {isIsolated ? "Rejoin" : "Isolate"}
+        {isCutOff ? "Rejoin" : "Isolate"}
       </button>
     </>
   );

@@ -4,10 +4,11 @@
  */
 import { statusOf } from "../../client/status/cluster-activity.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
+import { linkName } from "../../gateway/control-action.ts";
 import { clusterAt, majorityOf } from "../model/cluster-view.ts";
 import { hasQuorum, linkState } from "../model/link-state.ts";
 import { messagesAt } from "../model/recording.ts";
-import { type ClusterSource, type Control, cutsAfter, linkName } from "../model/source.ts";
+import { type ClusterSource, type Control, cutsAfter } from "../model/source.ts";
 import { perform, source } from "../state.ts";
 import { askForConfirmation, type Question } from "./confirmation.tsx";
 
@@ -25,7 +26,9 @@ function confirmationFor(control: Control, cluster: ClusterSource): Question | n
   const stopped = nodes.filter(({ error }) => error !== null).map(({ id }) => id);
   const down = ids.flatMap((from) =>
     ids
-      .filter((to) => ["cut", "silent"].includes(linkState(cluster, { from, to }, now).state))
+      .filter((to) =>
+        ["cut", "silent"].includes(linkState(cluster.recording, { from, to }, now).state),
+      )
       .map((to) => linkName(from, to)),
   );
   const before = { voters, stopped, cuts: new Set(down) };

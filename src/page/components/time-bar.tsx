@@ -4,13 +4,16 @@
  */
 import { useState } from "preact/hooks";
 import { formatTime } from "../format.ts";
-import { isRunning, pause, showPresent, speed, step } from "../playback.ts";
+import { workingSpans } from "../model/leaderships.ts";
+import { jumpTo, pause, speed, step } from "../playback.ts";
 import {
   allLeaderships,
   chosenTime,
   currentSource,
+  isRunning,
   shownMs,
   shownStart,
+  showPresent,
   viewTime,
 } from "../state.ts";
 
@@ -45,9 +48,7 @@ export function TimeBar() {
           max={end}
           step={1}
           value={time}
-          onInput={(event) => {
-            chosenTime.value = event.currentTarget.valueAsNumber;
-          }}
+          onInput={(event) => jumpTo(event.currentTarget.valueAsNumber)}
         />
       </div>
       <output class="clock">{formatTime(time)}</output>
@@ -59,17 +60,19 @@ export function TimeBar() {
   );
 }
 
-/** Draws one bar for each leader's time in office. Gaps are periods without a leader. */
+/** Draws one bar for each leader's time in office. Gaps are periods without a working leader. */
 function Leaders({ start, end }: { readonly start: number; readonly end: number }) {
   const position = (at: number): number => (100 * (Math.max(at, start) - start)) / (end - start);
+  const { recording } = currentSource();
+  const spans = allLeaderships.value.flatMap((one) => workingSpans(recording, one));
   return (
     <div class="leaders" aria-hidden="true">
-      {allLeaderships.value.map(({ node, term, from, to }) => {
+      {spans.map(({ node, term, from, to }) => {
         if (to !== null && to < start) return null;
         const left = position(from);
         return (
           <span
-            key={term}
+            key={`${term} ${from}`}
             style={{ left: `${left}%`, width: `${position(to ?? end) - left}%` }}
             title={`node ${node} is the leader in term ${term}`}
           >

@@ -7,6 +7,7 @@ import { type FeedMessage, statusOf } from "../../client/status/cluster-activity
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { withinRights } from "../../connection/visible-keys.ts";
+import type { FeedLine } from "../../gateway/control-action.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError, hasCode } from "../../library/errors.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../operations/command.ts";
@@ -18,7 +19,6 @@ import { messagesAt, Recording } from "../model/recording.ts";
 import {
   type ClusterSource,
   type Control,
-  cutsAfter,
   type Note,
   noteOf,
   type Permissions,
@@ -79,8 +79,6 @@ export class LiveCluster implements ClusterSource {
    * server message that arrived with the lowest network delay so far.
    */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
-  /** History of the network links that were cut from this browser tab. */
-  readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
   constructor(session: Session, { onUpdate, onEnded }: Listeners) {
     const { key, self, requests, nodes, controlsProcesses, linkKey, dataFolder, hasCaches } =
@@ -105,7 +103,8 @@ export class LiveCluster implements ClusterSource {
   readonly now = (): number =>
     Number.isFinite(this.#clockOffsetMs) ? performance.now() + this.#clockOffsetMs : 0;
 
-  #add(message: FeedMessage): void {
+  #add({ faults, ...message }: FeedLine): void {
+    if (faults !== undefined) this.recording.faults = faults;
     this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
     this.recording.add(message);
     const id = storeLedBy(message);
@@ -193,9 +192,6 @@ export class LiveCluster implements ClusterSource {
     }
   }
 
-  readonly cutLinks = (at: number): ReadonlySet<string> =>
-    this.#cuts.findLast((change) => change.at <= at)?.links ?? new Set();
-
   readonly control = async (control: Control): Promise<string | null> => {
     this.notes.push(noteOf(this.now(), control, this.clusterFlags));
     if (control.kind === "put" || control.kind === "delete") {
@@ -216,13 +212,7 @@ export class LiveCluster implements ClusterSource {
       body: JSON.stringify(toAction(control)),
     }).catch(() => null);
     if (response === null) return "the server is not responding";
-    if (!response.ok) return errorOf(response);
-    if ("node" in control) return null;
-    this.#cuts.push({
-      at: this.now(),
-      links: cutsAfter(control, { cuts: new Set(), nodes: [...this.recording.tracks.keys()] }),
-    });
-    return null;
+    return response.ok ? null : errorOf(response);
   };
 
   readonly read = (operation: ReadOperation, signal: AbortSignal): Promise<Reply> =>
@@ -246,7 +236,7 @@ export class LiveCluster implements ClusterSource {
   }
 
   readonly linkTo = (at: number): string =>
-    `#at=${Math.round(at)}${this.#linkKey === null ? "" : `&key=${this.#linkKey}`}`;
+    `#at=${Math.ceil(at)}${this.#linkKey === null ? "" : `&key=${this.#linkKey}`}`;
 }
 
 /**

@@ -19,6 +19,8 @@ export type NodeView = {
    * when it restarts.
    */
   readonly isRecorded: boolean;
+  /** False if the log positions below are unknown. A node forgets them sooner than its roles. */
+  readonly isLogRecorded: boolean;
   readonly role: StateEvent["role"];
   readonly term: number;
   readonly votedFor: number | null;
@@ -37,6 +39,8 @@ export type ClusterView = {
   /** The responsive leader with the highest term, or null if there is no such leader. */
   readonly leader: NodeView | null;
   readonly term: number;
+  /** The links that are known to be cut, named by `linkName`. */
+  readonly cutLinks: ReadonlySet<string>;
 };
 
 const unknownState = {
@@ -49,14 +53,16 @@ const unknownState = {
 const unknownProgress = { last: 0, durable: 0, commit: 0, applied: 0, followers: [] };
 
 export function nodeAt(track: NodeTrack, at: number): NodeView {
-  const state = lastAt(track.states, at);
+  const hasEnded = track.hasEnded(at);
+  const state = hasEnded ? undefined : lastAt(track.states, at);
+  const progress = hasEnded ? undefined : lastAt(track.progress, at);
   const { role, term, votedFor, leader, votes } = state ?? unknownState;
-  const { last, durable, commit, applied, followers } =
-    lastAt(track.progress, at) ?? unknownProgress;
+  const { last, durable, commit, applied, followers } = progress ?? unknownProgress;
   return {
     id: track.id,
-    error: lastAt(track.availability, at)?.error ?? null,
+    error: hasEnded ? null : (lastAt(track.availability, at)?.error ?? null),
     isRecorded: state !== undefined,
+    isLogRecorded: progress !== undefined,
     role,
     term,
     votedFor,
@@ -74,7 +80,8 @@ export function clusterAt(recording: Recording, at: number): ClusterView {
   const nodes = recording.nodes.map((track) => nodeAt(track, at));
   const leaders = nodes.filter(({ role, error }) => role === "leader" && error === null);
   const [leader = null] = leaders.sort((a, b) => b.term - a.term);
-  return { at, nodes, leader, term: Math.max(0, ...nodes.map(({ term }) => term)) };
+  const term = Math.max(0, ...nodes.map((node) => node.term));
+  return { at, nodes, leader, term, cutLinks: recording.cutLinksAt(at) };
 }
 
 export const majorityOf = (count: number): number => Math.floor(count / 2) + 1;

@@ -3,9 +3,9 @@
  * learned that it was committed.
  */
 import {
+  countUntil,
   type EntryVersion,
   lastAt,
-  type NodeTrack,
   type ProgressEvent,
   type Recording,
 } from "./recording.ts";
@@ -53,12 +53,17 @@ export function journeyOf(
 ): Journey | null {
   // Nodes can have different entries at one index. The timeline is that of the newest term's entry.
   const [entry] = recording.nodes
-    .flatMap((track) => versionAt(track, index, at) ?? [])
+    .flatMap((track) => track.entryAt(index, at) ?? [])
     .sort((a, b) => b.term - a.term);
   const isOlder = ({ term }: EntryVersion): boolean => term < (entry?.term ?? 0);
+  const commits = recording.nodes.flatMap(({ id, progress }) => {
+    const event = progress.find(({ commit }) => commit >= index);
+    return event === undefined || event.at > at ? [] : [{ id, followers: event.followers }];
+  });
+  const commit = commits.find(({ followers }) => followers.length > 0);
   const recorded = recording.nodes.map((track): NodeSteps => {
-    const { id, progress, entries } = track;
-    const own = versionAt(track, index, at);
+    const { id, progress, entries, states } = track;
+    const own = track.entryAt(index, at);
     const removedAt = Math.max(
       Number.NEGATIVE_INFINITY,
       ...(entries.get(index) ?? []).flatMap(({ removedAt }) =>
@@ -67,22 +72,20 @@ export function journeyOf(
     );
     const reached = (step: Step): number | null => {
       if (own !== undefined && isOlder(own)) return null;
-      const event = firstReaching(progress, step, { index, after: removedAt });
-      return event === null || event.at > at ? null : event.at;
+      return firstReaching(progress, step, { index, after: removedAt, until: at })?.at ?? null;
     };
-    const committed = progress.find(({ commit }) => commit >= index);
+    const received = reached("last");
+    // Until the entry is committed, its leader is the node that appended it.
+    const hasAppended = received !== null && lastAt(states, received)?.role === "leader";
     return {
       node: id,
-      isLeader: recording.nodes.length === 1 || (committed?.followers.length ?? 0) > 0,
-      received: reached("last"),
+      isLeader: recording.nodes.length === 1 || (commit ? commit.id === id : hasAppended),
+      received,
       durable: reached("durable"),
       committed: reached("commit"),
       applied: reached("applied"),
     };
   });
-  const commit = recording.nodes
-    .map(({ progress }) => progress.find((event) => event.commit >= index))
-    .find((event) => (event?.followers.length ?? 0) > 0);
   const confirmed = (commit?.followers ?? []).filter(({ acknowledged }) => acknowledged >= index);
   const { nodes, quorum } = inCausalOrder(
     recorded,
@@ -92,7 +95,9 @@ export function journeyOf(
     [received, durable, applied].filter((time) => time !== null),
   );
   if (times.length === 0) return null;
-  const write = writes.find((one) => one.index === index) ?? null;
+  const sent = writes.find((one) => one.index === index) ?? null;
+  const write =
+    sent !== null && (sent.answeredAt ?? at) > at ? { ...sent, answeredAt: null } : sent;
   const leader = nodes.find(({ isLeader }) => isLeader);
   const committedAt = leader?.committed ?? null;
   return {
@@ -102,23 +107,14 @@ export function journeyOf(
     conflicting:
       recording.nodes.flatMap(({ entries }) => entries.get(index) ?? []).find(isOlder) ?? null,
     key: entry?.key ?? null,
-    term: entry?.term ?? recording.nodes.map((track) => track.termOf(index)).find(Boolean) ?? null,
+    term:
+      entry?.term ?? recording.nodes.map((track) => track.termAt(index, at)).find(Boolean) ?? null,
     operation: entry?.operation ?? null,
     isExact: nodes.length === 1 || committedAt === null || leader?.received !== committedAt,
     start: Math.min(write?.sentAt ?? Number.POSITIVE_INFINITY, ...times),
     end: Math.max(write?.answeredAt ?? 0, ...times),
     quorum,
   };
-}
-
-/** Returns the entry that a node had at `index` at time `at`, if it was recorded. */
-function versionAt(
-  { progress, entries }: NodeTrack,
-  index: number,
-  at: number,
-): EntryVersion | undefined {
-  if ((lastAt(progress, at)?.last ?? 0) < index) return undefined;
-  return entries.get(index)?.find(({ removedAt }) => removedAt === null || removedAt > at);
 }
 
 /**
@@ -156,19 +152,24 @@ export function inCausalOrder(
 }
 
 /**
- * Returns the first event that shows the node's `step` at or past `index`. Only events later than
- * the time `after` are considered. The search runs backward, because users mostly look at recent
+ * Returns the first event that shows the node's `step` at or past `index`. Only events between
+ * the times `after` and `until` count. The search runs backward, because users mostly look at recent
  * log entries.
  */
 function firstReaching(
   progress: readonly ProgressEvent[],
   step: Step,
-  { index, after }: { readonly index: number; readonly after: number },
+  {
+    index,
+    after,
+    until,
+  }: { readonly index: number; readonly after: number; readonly until: number },
 ): ProgressEvent | null {
-  let first = progress.length;
+  const count = countUntil(progress, until);
+  let first = count;
   while (first > 0 && progress[first - 1]!.at > after && progress[first - 1]![step] >= index)
     first -= 1;
   // If the oldest recorded event has already reached `index`, the step may have happened before the
   // recording began, so its time is unknown.
-  return first === 0 ? null : (progress[first] ?? null);
+  return first === 0 || first === count ? null : progress[first]!;
 }

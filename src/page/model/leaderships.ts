@@ -2,7 +2,7 @@
  * Derives each node's periods as leader from a recording, along with the duration of each election
  * phase.
  */
-import { lastAt, type Recording, type StateEvent } from "./recording.ts";
+import { lastAt, type Recording, type ReportEvent, type StateEvent } from "./recording.ts";
 
 export type Leadership = {
   readonly node: number;
@@ -17,20 +17,83 @@ export type Leadership = {
  * restarts, so the followers' events are also used to identify past leaders.
  */
 export function leaderships(recording: Recording): readonly Leadership[] {
-  const byTerm = new Map<number, Leadership>();
-  for (const { id, states, availability } of recording.tracks.values()) {
+  const byTerm = new Map<number, Leadership & { readonly isOwn: boolean }>();
+  for (const { id, states } of recording.tracks.values()) {
     for (const [position, { leader, term, at }] of states.entries()) {
       if (leader === null) continue;
-      const silence = availability.find((one) => one.at >= at && one.error !== null);
-      const end = Math.min(states[position + 1]?.at ?? Infinity, silence?.at ?? Infinity);
-      const to = Number.isFinite(end) ? end : null;
-      const known = byTerm.get(term);
-      const own = leader === id || known === undefined ? { to } : {};
-      const from = Math.min(at, known?.from ?? at);
-      byTerm.set(term, { node: leader, term, to: null, ...known, ...own, from });
+      const isOwn = leader === id;
+      const to = states[position + 1]?.at ?? Infinity;
+      const other = byTerm.get(term);
+      if (other?.isOwn === true && !isOwn) continue;
+      const known = other?.isOwn === isOwn ? other : { from: at, to };
+      const times = { from: Math.min(at, known.from), to: Math.max(to, known.to ?? to) };
+      byTerm.set(term, { node: leader, term, isOwn, ...times });
     }
   }
-  return [...byTerm.values()].sort((a, b) => a.term - b.term);
+  const sorted = [...byTerm.values()].sort((a, b) => a.term - b.term);
+  return sorted.map((one, position) => {
+    const { node, term, from } = one;
+    const end = Math.max(from, endOf(recording, one, sorted[position + 1]));
+    return { node, term, from, to: Number.isFinite(end) ? end : null };
+  });
+}
+
+/**
+ * Returns when a leader stopped working. A paused or isolated leader records that too late, because
+ * it leads in its own eyes until it hears of its successor.
+ */
+function endOf(
+  recording: Recording,
+  { node, to }: Leadership,
+  next: Leadership | undefined,
+): number {
+  const end = Math.min(to ?? Infinity, next?.from ?? Infinity);
+  const outage = outagesOf(recording, node).find(({ from, to }) => from <= end && end <= to);
+  if (outage !== undefined) return outage.from;
+  if (next === undefined || end < next.from) return end;
+  const campaign = campaignOf(recording, next);
+  return campaign?.silentMs == null ? end : campaign.at - campaign.silentMs;
+}
+
+type Span = { readonly from: number; readonly to: number };
+
+/** Returns the periods in which a node did not respond. The last one can end at infinity. */
+function outagesOf(recording: Recording, node: number): readonly Span[] {
+  const changes = (recording.tracks.get(node)?.availability ?? []).filter(
+    ({ error }, at, all) => (error === null) !== ((all[at - 1]?.error ?? null) === null),
+  );
+  return changes.flatMap(({ at, error }, position) =>
+    error === null ? [] : [{ from: at, to: changes[position + 1]?.at ?? Infinity }],
+  );
+}
+
+/** Splits a leadership at the outages that were too short to cause an election. */
+export function workingSpans(recording: Recording, leadership: Leadership): readonly Leadership[] {
+  const outages = outagesOf(recording, leadership.node).filter(
+    ({ from, to }) => from > leadership.from && to < (leadership.to ?? Infinity),
+  );
+  return [leadership.from, ...outages.map(({ to }) => to)].map((from, position) => ({
+    ...leadership,
+    from,
+    to: outages[position]?.from ?? leadership.to,
+  }));
+}
+
+const campaignOf = (recording: Recording, { node, from }: Leadership): ReportEvent | undefined =>
+  recording.tracks
+    .get(node)
+    ?.reports.findLast(({ code, at }) => code.endsWith("campaign-started") && at <= from);
+
+/**
+ * Returns the votes that the winner counted, from its report "… elected by n2, n3". Other nodes can
+ * vote for it later, as a paused node does when it resumes.
+ */
+function votersOf(recording: Recording, { node, from }: Leadership): readonly number[] {
+  const report = recording.tracks
+    .get(node)!
+    .reports.findLast(({ code, at }) => code === "leader-elected" && at <= from);
+  const names = report?.text.split("elected by")[1] ?? "";
+  return (names.match(/\d+/g) ?? []).map(Number).sort((a, b) => a - b);
 }
 
 /**
@@ -47,7 +110,7 @@ export type Election = {
   readonly previous: Leadership | null;
   /** True if the previous leader transferred leadership to the winner. */
   readonly isTransfer: boolean;
-  /** The nodes that voted for the winner. */
+  /** The nodes whose votes elected the winner. Empty if they were not recorded. */
   readonly voters: readonly number[];
   readonly parts: readonly ElectionPart[];
   readonly startedAt: number;
@@ -72,7 +135,6 @@ export function explainElection(
   const isElected = ({ role, term }: StateEvent) => role === "leader" && term === winner.term;
   if (!track?.states.some(isElected)) return null;
   const before = track.states.filter(({ at }) => at <= winner.from);
-  const candidate = before.findLast(({ role }) => role === "candidate");
   const votedAt =
     before.find(({ role, term }) => role === "candidate" && term === winner.term)?.at ??
     winner.from;
@@ -80,9 +142,7 @@ export function explainElection(
   const preVoteAt =
     before.find(({ role, at }) => role === "pre-candidate" && at >= (follower?.at ?? 0))?.at ??
     votedAt;
-  const campaign = track.reports.findLast(
-    ({ code, at }) => code.endsWith("campaign-started") && at <= winner.from,
-  );
+  const campaign = campaignOf(recording, winner);
   const silentMs = campaign?.silentMs ?? null;
   const quietSince =
     silentMs === null ? Math.min(previous?.to ?? recording.start, preVoteAt) : votedAt - silentMs;
@@ -97,17 +157,11 @@ export function explainElection(
     { name: "votes", ms: winner.from - votedAt },
     { name: "commit", ms: committedAt - winner.from },
   ];
-  const voters = new Set([winner.node]);
-  for (const { id, states } of recording.tracks.values()) {
-    const state = states.findLast(({ term }) => term === winner.term);
-    if (state?.votedFor === winner.node) voters.add(id);
-  }
-  for (const { node, granted } of candidate?.votes ?? []) if (granted) voters.add(node);
   return {
     winner,
     previous,
     isTransfer: campaign?.code === "transfer-campaign-started",
-    voters: [...voters].sort((a, b) => a - b),
+    voters: votersOf(recording, winner),
     losers,
     startedAt,
     parts: parts.filter(({ ms }) => ms > 0),

@@ -3,35 +3,34 @@
  * are enough for a quorum.
  */
 import { diagnosisLimits } from "../../diagnostics/diagnosis.ts";
-import { majorityOf } from "./cluster-view.ts";
-import { lastAt } from "./recording.ts";
-import { type ClusterSource, linkName } from "./source.ts";
+import { linkName } from "../../gateway/control-action.ts";
+import { formatNodes } from "../format.ts";
+import { majorityOf, nodeAt } from "./cluster-view.ts";
+import type { Recording } from "./recording.ts";
 
 export type LinkState = {
   readonly text: string;
   readonly about: string;
   /**
-   * Health of the link. `cut` means that the user cut the link in the web UI. `down` means that one
+   * Health of the link. `cut` means that the user has cut the link. `down` means that one
    * of the link's two nodes is not responding.
    */
   readonly state: "well" | "lossy" | "unknown" | "cut" | "silent" | "down";
 };
 
 export function linkState(
-  { recording, cutLinks }: ClusterSource,
+  recording: Recording,
   { from, to }: { readonly from: number; readonly to: number },
   at: number,
 ): LinkState {
-  const track = recording.tracks.get(to);
-  const silent = [from, to].find((id) => {
-    const availability = recording.tracks.get(id)?.availability ?? [];
-    return (lastAt(availability, at)?.error ?? null) !== null;
-  });
-  if (cutLinks(at).has(linkName(from, to))) return { text: "×", about: "cut", state: "cut" };
+  const silent = [from, to].find((id) => nodeAt(recording.tracks.get(id)!, at).error !== null);
+  if (recording.cutLinksAt(at).has(linkName(from, to)))
+    return { text: "×", about: "cut", state: "cut" };
   if (silent !== undefined)
     return { text: "×", about: `down, node ${silent} is not responding`, state: "down" };
-  const message = track === undefined ? undefined : lastAt(track.messages, at);
-  const link = message?.activity?.links.find((one) => one.from === from);
+  const activity = recording.tracks.get(to)!.messageAt(at)?.activity ?? null;
+  if (activity === null) return { text: "?", about: "not recorded", state: "unknown" };
+  const link = activity.links.find((one) => one.from === from);
   if (link === undefined || link.silentMs === null)
     return { text: "·", about: "nothing received yet", state: "unknown" };
   if (link.silentMs > diagnosisLimits.silentMsMax)
@@ -50,6 +49,28 @@ export function linkState(
     about: `round trip ${ms.toFixed(1)} ms${lost}`,
     state: loss > 10 ? "lossy" : "well",
   };
+}
+
+/** Returns true if all links between node `id` and the other `nodes` are cut. */
+export function isIsolated(
+  id: number,
+  nodes: readonly number[],
+  cuts: ReadonlySet<string>,
+): boolean {
+  const isCutOff = (other: number): boolean =>
+    other === id || (cuts.has(linkName(id, other)) && cuts.has(linkName(other, id)));
+  return nodes.length > 1 && nodes.every(isCutOff);
+}
+
+/** Returns a clause such as "node 1 is isolated", or null if no link is cut. */
+export function describeCuts(nodes: readonly number[], cuts: ReadonlySet<string>): string | null {
+  const isolated = nodes.filter((id) => isIsolated(id, nodes, cuts));
+  if (isolated.length > 0)
+    return `${formatNodes(isolated)} ${isolated.length === 1 ? "is" : "are"} isolated`;
+  const [first, ...others] = cuts;
+  if (first === undefined) return null;
+  if (others.length > 0) return `${cuts.size} links are cut`;
+  return `the link from node ${first.replace(">", " to node ")} is cut`;
 }
 
 /**

@@ -76,13 +76,12 @@ export function logCell(track: NodeTrack, node: NodeView, column: LogColumn, at:
   const index = Math.min(column.to, Math.max(column.from, node.last));
   const stage = stageOf(node, index);
   const versions = track.entries.get(index) ?? [];
-  const current = versions.find(({ removedAt }) => removedAt === null || removedAt > at);
   const removed = versions.findLast(
     ({ removedAt }) => removedAt !== null && removedAt <= at && at - removedAt < limits.removedMs,
   );
   return {
     stage,
-    term: stage === "missing" ? null : (current?.term ?? track.termOf(index)),
+    term: stage === "missing" ? null : track.termAt(index, at),
     removedTerm: removed?.term ?? null,
   };
 }

@@ -3,9 +3,8 @@
  * Each view is computed from the recording and a timestamp, so the same code displays both the
  * present and the past.
  */
-import { type Revision, revision } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/status/cluster-activity.ts";
-import { parseNodeStatus } from "../../client/status/node-status.ts";
+import type { Faults } from "../../gateway/control-action.ts";
 import type { ActivityEvent, RecentEntry } from "../../protocol/activity.ts";
 
 export type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
@@ -38,6 +37,8 @@ const limits = {
    */
   messageMs: 250,
   messagesMax: 4000,
+  /** How long a message describes a node. Nodes are polled much more often than this. */
+  messageAgeMsMax: 10_000,
 } as const;
 
 export class NodeTrack {
@@ -45,7 +46,13 @@ export class NodeTrack {
   readonly states: StateEvent[] = [];
   readonly progress: ProgressEvent[] = [];
   readonly reports: ReportEvent[] = [];
-  readonly availability: Availability[] = [];
+  /** The node's reachability as the observer saw it. */
+  readonly #observed: Availability[] = [];
+  /** When the node's process was paused, stopped or running, if that is known. */
+  #halts: readonly Availability[] = [];
+  #availability: readonly Availability[] | null = null;
+  /** Each removal of the log's entries from index `from` on. */
+  readonly #truncations: (Timed & { readonly from: number })[] = [];
   /**
    * A sampled subset of the node's messages, stripped of events and log entries. Each message is a
    * snapshot of the node's status, links and latencies.
@@ -68,8 +75,11 @@ export class NodeTrack {
     // Strip the duration from errors such as "silent for 1000 ms", so that a growing duration does
     // not count as a change.
     const error = message.error?.replace(/ for .*/, "") ?? null;
-    const isChanged = this.availability.at(-1)?.error !== error;
-    if (isChanged) this.availability.push({ at, error });
+    const isChanged = this.#observed.at(-1)?.error !== error;
+    if (isChanged) {
+      this.#observed.push({ at, error });
+      this.#availability = null;
+    }
     for (const event of activity?.events ?? []) this.#addEvent(event);
     for (const { index, ...entry } of activity?.entries ?? []) this.#addEntry(index, entry);
     const hasNewState = activity?.events.some(({ kind }) => kind === "state") ?? false;
@@ -78,8 +88,48 @@ export class NodeTrack {
     const kept = activity === null ? null : { ...activity, events: [], entries: [] };
     this.messages.push({ ...message, error, activity: kept });
     if (this.messages.length > limits.messagesMax) this.messages.splice(0, limits.messagesMax / 2);
-    for (const events of [this.states, this.progress, this.reports, this.availability, this.#terms])
+    const { states, progress, reports } = this;
+    for (const events of [
+      states,
+      progress,
+      reports,
+      this.#observed,
+      this.#terms,
+      this.#truncations,
+    ])
       if (events.length > limits.eventsMax) events.splice(0, events.length / 2);
+  }
+
+  setFaults(faults: readonly Faults[]): void {
+    const halts = faults.map(({ at, halted }) => ({
+      at,
+      error: halted.find(({ node }) => node === this.id)?.state ?? null,
+    }));
+    this.#halts = halts.filter(({ error }, at) => error !== (halts[at - 1]?.error ?? null));
+    this.#availability = null;
+  }
+
+  get availability(): readonly Availability[] {
+    this.#availability ??= mergeAvailability(this.#observed, this.#halts);
+    return this.#availability;
+  }
+
+  /** Returns the message that describes the node at time `at`, unless it is too old for that. */
+  messageAt(at: number): FeedMessage | undefined {
+    const message = lastAt(this.messages, at);
+    return message !== undefined && at - message.at <= limits.messageAgeMsMax ? message : undefined;
+  }
+
+  /** True if the node's role, term, vote or leader changed between `message` and time `at`. */
+  hasChangedSince(message: FeedMessage, at: number): boolean {
+    // The newest message is exempt, because clock skew can put an event after its own message.
+    if (message === this.messages.at(-1)) return false;
+    return (lastAt(this.states, at)?.at ?? message.at) > message.at;
+  }
+
+  /** True if the node's messages have ended before `at`, as they do when the node is removed. */
+  hasEnded(at: number): boolean {
+    return at - (this.messages.at(-1)?.at ?? at) > limits.messageAgeMsMax;
   }
 
   #addEvent(event: ActivityEvent): void {
@@ -94,12 +144,27 @@ export class NodeTrack {
     }
   }
 
-  /** Returns the term of the entry at `index`, or null if it is unknown. */
-  termOf(index: number): number | null {
+  /** Returns the entry that the node had at `index` at time `at`, if it was recorded. */
+  entryAt(index: number, at: number): EntryVersion | undefined {
+    if ((lastAt(this.progress, at)?.last ?? 0) < index) return undefined;
+    const removedAt = this.#nextRemoval(index, at);
+    return this.entries.get(index)?.find((version) => version.removedAt === removedAt);
+  }
+
+  /** Returns the term of the entry that the node had at `index` at time `at`, or null if unknown. */
+  termAt(index: number, at: number): number | null {
+    const entry = this.entryAt(index, at);
+    if (entry !== undefined) return entry.term;
+    if (this.#nextRemoval(index, at) !== null) return null;
     return this.#terms.findLast(({ from, to }) => from <= index && index <= to)?.term ?? null;
   }
 
+  #nextRemoval(index: number, time: number): number | null {
+    return this.#truncations.find(({ at, from }) => at > time && from <= index)?.at ?? null;
+  }
+
   #removeEntries(from: number, at: number): void {
+    this.#truncations.push({ at, from });
     while ((this.#terms.at(-1)?.from ?? 0) >= from) this.#terms.pop();
     const last = this.#terms.at(-1);
     if (last !== undefined) last.to = Math.min(last.to, from - 1);
@@ -126,6 +191,26 @@ export class NodeTrack {
   }
 }
 
+/**
+ * Combines what the observer saw with the known halts of a process. A halt explains the node's
+ * silence, and lasts until the node responds again.
+ */
+function mergeAvailability(
+  observed: readonly Availability[],
+  halts: readonly Availability[],
+): readonly Availability[] {
+  const merged: Availability[] = [];
+  for (const { at } of [...observed, ...halts].sort((a, b) => a.at - b.at)) {
+    const seen = lastAt(observed, at);
+    const halt = lastAt(halts, at);
+    const error = halt?.error ?? seen?.error ?? null;
+    const isAfterHalt = halt?.error === null && halt.at > (seen?.at ?? halt.at);
+    if (error !== null && isAfterHalt) continue;
+    if (error !== merged.at(-1)?.error) merged.push({ at, error });
+  }
+  return merged;
+}
+
 /** Returns the last event at or before `time`. `events` must be sorted by time. */
 export function lastAt<Event extends Timed>(
   events: readonly Event[],
@@ -135,7 +220,7 @@ export function lastAt<Event extends Timed>(
 }
 
 /** Returns the number of events at or before `time`. */
-const countUntil = (events: readonly Timed[], time: number): number =>
+export const countUntil = (events: readonly Timed[], time: number): number =>
   countWhile(events, ({ at }) => at <= time);
 
 const countBefore = (events: readonly Timed[], time: number): number =>
@@ -161,6 +246,21 @@ export class Recording {
   readonly tracks = new Map<number, NodeTrack>();
   start = Number.POSITIVE_INFINITY;
   end = Number.NEGATIVE_INFINITY;
+  #faults: readonly Faults[] = [];
+
+  /** The faults that a local cluster or a simulation has reported, oldest first. */
+  get faults(): readonly Faults[] {
+    return this.#faults;
+  }
+
+  set faults(faults: readonly Faults[]) {
+    this.#faults = faults;
+    for (const track of this.tracks.values()) track.setFaults(faults);
+  }
+
+  cutLinksAt(at: number): ReadonlySet<string> {
+    return new Set(lastAt(this.#faults, at)?.cutLinks);
+  }
 
   add(message: FeedMessage): void {
     const { at, node, activity } = message;
@@ -171,18 +271,23 @@ export class Recording {
     if (known !== undefined) return known.add(message);
     const track = new NodeTrack(node);
     this.tracks.set(node, track);
+    track.setFaults(this.#faults);
     track.add(message);
   }
 
   /**
    * Returns the index of the newest recorded log entry that changed `key`, or null if no such entry
-   * was recorded.
+   * was recorded. With `committedAt`, only the entries that were committed at that time count.
    */
-  lastWriteOf(key: string): number | null {
+  lastWriteOf(key: string, committedAt?: number): number | null {
     let newest: number | null = null;
-    for (const { entries } of this.tracks.values())
+    for (const { entries, progress } of this.tracks.values()) {
+      const indexMax =
+        committedAt === undefined ? Infinity : (lastAt(progress, committedAt)?.commit ?? 0);
       for (const [index, versions] of entries)
-        if (versions.at(-1)!.key === key && index > (newest ?? 0)) newest = index;
+        if (versions.at(-1)!.key === key && index > (newest ?? 0) && index <= indexMax)
+          newest = index;
+    }
     return newest;
   }
 
@@ -210,14 +315,3 @@ export class Recording {
 /** Returns each node's latest message as of `time`. */
 export const messagesAt = (recording: Recording, time: number): readonly FeedMessage[] =>
   recording.nodes.flatMap(({ messages }) => lastAt(messages, time) ?? []);
-
-/**
- * Returns the highest store revision that any node had reported as of `time`, or null if it is
- * unknown.
- */
-export function revisionAt(recording: Recording, time: number): Revision | null {
-  const revisions = messagesAt(recording, time).flatMap(
-    ({ activity }) => (activity === null ? null : parseNodeStatus(activity.status)?.revision) ?? [],
-  );
-  return revisions.length === 0 ? null : revision(Math.max(...revisions));
-}

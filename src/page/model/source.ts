@@ -4,6 +4,7 @@
  */
 import { completeCommand, shellQuote } from "../../base/data-flag.ts";
 import { formatDuration } from "../../base/duration.ts";
+import { linkName } from "../../gateway/control-action.ts";
 import type { ReadOperation, Reply } from "../../operations/command.ts";
 import type { Recording } from "./recording.ts";
 
@@ -31,9 +32,6 @@ export type Control =
     }
   | { readonly kind: "delete"; readonly key: string };
 
-/** Returns the name of a one-way link, such as `1>2`. */
-export const linkName = (from: number, to: number): string => `${from}>${to}`;
-
 /** A write as observed by the client that sent it. */
 export type ClientWrite = {
   readonly key: string;
@@ -43,24 +41,18 @@ export type ClientWrite = {
   index: number | null;
 };
 
-/**
- * Record of a user action or an injected fault. `node` is the affected node, or null if the action
- * does not target a single node.
- */
-export type Note = { readonly at: number; readonly text: string; readonly node: number | null };
+/** Record of a user action or of a fault that a test injected. */
+export type Note = { readonly at: number; readonly text: string };
 
 export const noteOf = (at: number, control: Control, flags: readonly string[] = []): Note => ({
   at,
   text: completeCommand(commandFor(control), flags),
-  node: "node" in control ? control.node : null,
 });
 
 export type ClusterSource = {
   readonly recording: Recording;
   /** Returns the current time on the recording's clock. */
   readonly now: () => number;
-  /** Returns the links that were cut by user actions as of time `at`. */
-  readonly cutLinks: (at: number) => ReadonlySet<string>;
   /** Writes sent by simulated clients, oldest first. Empty for a real cluster. */
   readonly writes: readonly ClientWrite[];
   readonly permissions: Permissions;

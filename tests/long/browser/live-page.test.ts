@@ -5,6 +5,7 @@ import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
   RealCluster,
+  runExecutable,
   steadyLeaderFlag,
 } from "../../support/harness/real-cluster.ts";
 import { step } from "../../support/harness/step.ts";
@@ -39,6 +40,59 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
     await page.locator(".releases", { hasText }).waitFor();
     expect(browser.problems).toEqual([]);
     await page.close();
+  });
+
+  const healthy = /^Node \d is the leader, and nodes \d and \d follow\.$/;
+
+  test("does not show a key's value at a time before its writes", async () => {
+    const at = Date.now();
+    for (const value of ["blue", "red"])
+      await runExecutable(["client", "put", "color", value, "--data", cluster.folder]);
+    const page = await openAsOperator();
+    await page.locator(".keys tr", { hasText: "red" }).waitFor();
+    await page.goto(`${address}#at=${at}`);
+    await page.locator(".keys", { hasText: "Not recorded." }).waitFor();
+    expect(await page.locator(".keys tr").count()).toBe(0);
+    await page.close();
+  });
+
+  test("shows the real links after a double click, a reload and `cluster heal`", async () => {
+    const page = await openAsOperator();
+    await headline(page, healthy);
+    const node = ((await cluster.leader()) % 3) + 1;
+    const cut = page.locator('.link[data-state="cut"]');
+    let controls = 0;
+    page.on("request", (request) => (controls += Number(request.url().endsWith("/control"))));
+    await button(page, `Isolate node ${node}`).click();
+    await button(page, `Rejoin node ${node}`).waitFor();
+    // The second click of a slow double click, which now hits "Rejoin".
+    await page.mouse.down({ clickCount: 2 });
+    await page.mouse.up({ clickCount: 2 });
+    await page.reload();
+    await button(page, `Rejoin node ${node}`).waitFor();
+    expect([controls, await cut.count()]).toEqual([1, 4]);
+    await cluster.runClusterCommand("heal");
+    await button(page, `Isolate node ${node}`).waitFor();
+    expect(await cut.count()).toBe(0);
+    await headline(page, healthy);
+    await page.close();
+  });
+
+  test("a link to a paused leader shows the pause after the leader has resumed", async () => {
+    const page = await openAsOperator();
+    await headline(page, healthy);
+    const leader = await cluster.leader();
+    await button(page, `Pause node ${leader}`).click();
+    await button(page, `Resume node ${leader}`).waitFor();
+    await button(page, "Copy link").click();
+    await page.waitForURL(/#at=\d+&key=/);
+    await button(page, `Resume node ${leader}`).click();
+    await headline(page, healthy);
+    const linked = await open(new URL(page.url()).hash);
+    await headline(linked, new RegExp(`node ${leader} does not respond \\(paused\\)`));
+    await linked.locator(`.node-row[data-node="${leader}"]`, { hasText: "paused" }).waitFor();
+    await linked.locator(".leaders span").nth(1).waitFor({ state: "attached" });
+    for (const opened of [page, linked]) await opened.close();
   });
 
   test("lets an operator inject faults into the cluster", async () => {
@@ -105,7 +159,6 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
       async () => {
         const page = await openAsOperator();
         const node = ((await cluster.leader()) % 3) + 1;
-        const healthy = /^Node \d is the leader, and nodes \d and \d follow\.$/;
         const disturbed = new RegExp(`is the leader, but .*node ${node}`);
         for (const [control, command, result] of [
           ["Pause", "pause", disturbed],

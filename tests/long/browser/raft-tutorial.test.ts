@@ -70,6 +70,7 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     await electNode1();
     expect(await row(1).getByRole("timer").count()).toBe(0);
     await click("Pause node 1", "cluster pause 1");
+    await headline(page, /^No leader at the moment: .* can take 1\d s/);
     // Heartbeats keep a timer above 4 s, so a lower value shows that it is running down.
     await eventually("the timer of a follower runs down", async () => {
       const texts = await page.getByRole("timer").allTextContents();
@@ -81,6 +82,22 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     await runNextCommand();
     await click("Resume node 1", "cluster resume 1");
     await see('.node-row[data-node="1"]', "follows node");
+  });
+
+  await step("the election is replayed event by event", async () => {
+    const leader = await newLeader.getAttribute("data-node");
+    const election = page.locator('.cluster-events li[data-kind="election"]').first();
+    expect(await election.textContent()).toContain("Votes: nodes 2 and 3.");
+    await election.locator(".moment").click();
+    await button(page, "Run").waitFor();
+    await headline(page, new RegExp(`^Node ${leader} is the leader, but node 1 does not respond`));
+    await see(`.node-row[data-node="${leader}"]`, "leads");
+    while (!(await row(Number(leader)).textContent()).includes("requesting pre-votes")) {
+      await button(page, "Previous event").click();
+      if ((await newLeader.count()) === 0)
+        expect(await page.locator("h1").textContent()).toStartWith("No leader");
+    }
+    await button(page, "Now").click();
   });
 
   await step("a write is committed", async () => {
@@ -110,6 +127,8 @@ async function followTutorial(folder: UserFolder, launched: Promise<TestBrowser>
     await newLeader.waitFor();
     await see(".cluster-events li", "Node 1 steps down: no quorum");
     await row(1).getByRole("timer").waitFor();
+    await see('.node-row[data-node="1"]', /entry \d+ conflicts|\d entries conflict/);
+    await row(1).locator('.cell[data-conflicts="true"]').first().waitFor();
     await runNextCommand();
     await click("Rejoin node 1", "cluster heal");
     await row(1).locator("del").first().waitFor();

@@ -398,6 +398,16 @@ test("/feed sends past activity and then live activity, and closing a feed frees
   await until(async () => (await http.status("GET /feed")) === 200);
 });
 
+test("/feed reports the faults when it opens, and again whenever they change", async () => {
+  const faults = [{ at: 1, halted: [], cutLinks: ["1>2"] }];
+  using http = startGateway({ readFaults: async () => [...faults] });
+  const feed = linesOf(await http.ask("GET /feed"));
+  const next = async () => (await feed.next()).value.faults;
+  expect([await next(), await next()]).toEqual([faults, undefined]);
+  faults.push({ at: 2, halted: [], cutLinks: [] });
+  await until(async () => (await next())?.length === 2);
+});
+
 test("a draining gateway closes feeds and WebSockets, and finishes the requests in progress", async () => {
   const http = startGateway();
   const feed = await http.ask("GET /feed");

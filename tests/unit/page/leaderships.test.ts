@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { clusterAt } from "../../../src/page/model/cluster-view.ts";
 import { explainElection, leaderships } from "../../../src/page/model/leaderships.ts";
-import { recordingOf, stateMessage } from "./hand-recording.ts";
+import { feedMessage, recordingOf, stateMessage } from "./hand-recording.ts";
 
 /**
  * Node 9 still believes that it is the leader of term 9, but nodes 2 and 11 have elected node 10.
@@ -22,8 +22,17 @@ test("if two nodes claim to be the leader, the one with the higher term wins", (
   expect(clusterAt(recording, 300).leader.id).toBe(10);
 });
 
-test("nodes and voters are sorted numerically by ID", () => {
+test("nodes are sorted numerically by ID", () => {
   expect(clusterAt(recording, 300).nodes.map(({ id }) => id)).toEqual([2, 9, 10, 11]);
-  const [previous, winner] = leaderships(recording);
-  expect(explainElection(recording, winner, previous).voters).toEqual([2, 10, 11]);
+});
+
+test("the voters are the nodes whose votes the winner counted, sorted numerically by ID", () => {
+  const text = "n10 is leader of term 10, elected by n10, n2";
+  const report = { kind: "report", at: 200, code: "leader-elected", text, entries: null };
+  const voted = recordingOf(
+    stateMessage(10, 200, { role: "leader", term: 10 }),
+    feedMessage(10, 200, { events: [report] }),
+    stateMessage(11, 900, { role: "follower", term: 10, leader: 10 }),
+  );
+  expect(explainElection(voted, leaderships(voted)[0], null).voters).toEqual([2, 10]);
 });

@@ -2,8 +2,16 @@
  * Tests the web UI's playback controls: playing, pausing, stepping and returning to the present.
  */
 import { afterEach, beforeEach, expect, test } from "bun:test";
-import { isRunning, pause, startFrames, step } from "../../../src/page/playback.ts";
-import { chosenTime, perform, revision, selectedIndex, source } from "../../../src/page/state.ts";
+import { jumpTo, pause, startFrames, step } from "../../../src/page/playback.ts";
+import {
+  chosenTime,
+  isRunning,
+  perform,
+  revision,
+  selectedIndex,
+  showPresent,
+  source,
+} from "../../../src/page/state.ts";
 import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { feedMessage, recordingOf, stateMessage } from "./hand-recording.ts";
 
@@ -49,6 +57,14 @@ test("pausing freezes the playback time", () => {
   chosenTime.value = 800;
   pause();
   expect([50, 50].map(frame)).toEqual([800, 800]);
+});
+
+test("a jump to an earlier time pauses there, and returning to the present ends the pause", () => {
+  const frame = frames();
+  jumpTo(300);
+  expect([50, 50].map(frame)).toEqual([300, 300]);
+  showPresent();
+  expect([chosenTime.value, isRunning.value]).toEqual([null, true]);
 });
 
 test("stepping visits the events of all nodes in order, in both directions", () => {

@@ -18,7 +18,7 @@ import {
   CertificateFollower,
   type Certificates,
 } from "../../../gateway/certificates.ts";
-import type { ControlAction } from "../../../gateway/control-action.ts";
+import type { ControlAction, Faults } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
 import { garbageCollector } from "../../../platform/garbage-collector.ts";
 import { loopbackHost } from "../../../platform/local-hosts.ts";
@@ -40,6 +40,7 @@ import {
 } from "./tls.ts";
 
 const transferTimeoutMs = 10_000;
+const faultsTimeoutMs = 1000;
 
 export const gatewayCommand = command({
   description:
@@ -112,6 +113,7 @@ export const gatewayCommand = command({
             machine,
             control: (action, members) => executeControl(action, args.data, target, members),
             controlsProcesses: target.isLocalCluster,
+            readFaults: target.isLocalCluster ? () => readFaults(args.data) : undefined,
             dataFolder: isFoundByFolder ? resolve(args.data) : undefined,
           }),
       );
@@ -208,6 +210,12 @@ const privateStoreError = (): OperatorError =>
     ],
     exitCode: exitCodes.usage,
   });
+
+const readFaults = (data: string): Promise<readonly Faults[]> =>
+  requestControl(data, { kind: "state" }, faultsTimeoutMs).then(
+    ({ faults = [] }) => faults,
+    () => [],
+  );
 
 async function executeControl(
   action: ControlAction,

@@ -5,6 +5,7 @@
 import { formatKey, formatMs, formatValue } from "../../../../src/page/format.ts";
 import { useLoaded } from "../../../../src/page/loading.ts";
 import { readLocks } from "../../../../src/page/model/lock-list.ts";
+import { chosenTime } from "../../../../src/page/state.ts";
 
 export function Locks() {
   const { value } = useLoaded(
@@ -12,13 +13,16 @@ export function Locks() {
       Promise.all(["lock/", "elect/"].map((prefix) => readLocks(read, { prefix, from: "" }))),
     [],
   );
-  const locks = value?.flatMap((page) => page.locks) ?? [];
+  const isPast = chosenTime.value !== null;
+  const locks = isPast ? [] : (value?.flatMap((page) => page.locks) ?? []);
   return (
     <section class="panel locks" aria-labelledby="locks-title">
       <header>
         <h2 id="locks-title">Locks and leases</h2>
       </header>
-      {locks.length === 0 ? <p class="note">No client holds a lock.</p> : null}
+      {locks.length === 0 ? (
+        <p class="note">{isPast ? "Not recorded for earlier times." : "No client holds a lock."}</p>
+      ) : null}
       {locks.map(({ name, entries }) => (
         <dl key={name}>
           <dt>

@@ -7,9 +7,10 @@ import { render } from "preact";
 import { App } from "../../../../src/page/components/app.tsx";
 import { Keys } from "../../../../src/page/components/keys.tsx";
 import { ignoreRepeatedClicks } from "../../../../src/page/components/repeated-clicks.ts";
-import { isRunning, startFrames } from "../../../../src/page/playback.ts";
+import { startFrames } from "../../../../src/page/playback.ts";
 import {
   chosenTime,
+  isRunning,
   lastCommand,
   revision,
   selectedIndex,

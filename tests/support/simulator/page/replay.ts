@@ -63,11 +63,10 @@ export class Replay implements ClusterSource {
   #addNote(line: string): void {
     if (hiddenLines.test(line)) return;
     const [, at = "0", text = ""] = /^\(at (\d+) \((.*)\)\)$/.exec(line) ?? [];
-    this.notes.push({ at: Number(at), text, node: null });
+    this.notes.push({ at: Number(at), text });
   }
 
   readonly now = (): number => this.#end;
-  readonly cutLinks = (): ReadonlySet<string> => new Set();
   readonly control = async (): Promise<string> => "a recorded run cannot be changed";
 
   /** Reads from the store as it was at the end of the run. */

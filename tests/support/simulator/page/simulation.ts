@@ -72,7 +72,6 @@ export class Simulation implements ClusterSource {
   readonly #observer: ClusterObserver;
   readonly #client: SimClient;
   readonly #random: Random;
-  readonly #cutHistory: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
   /** The scenario's actions that have not been performed yet. */
   #pending: TimedAction[];
   writesPerSecond = defaultWritesPerSecond;
@@ -195,19 +194,17 @@ export class Simulation implements ClusterSource {
     const cluster = this.#cluster;
     const at = this.now();
     const links = cutsAfter(control, {
-      cuts: this.cutLinks(at),
+      cuts: this.recording.cutLinksAt(at),
       nodes: [...cluster.servers.keys()],
     });
-    this.#cutHistory.push({ at, links });
+    // The observer sees at once when a simulated node halts.
+    this.recording.faults = [...this.recording.faults, { at, halted: [], cutLinks: [...links] }];
     cluster.network.rules.clear();
     for (const link of links) {
       const [from, to] = link.split(">").map((id) => cluster.addressName(Number(id)));
       cluster.network.rules.add(dropOneWay([from!], [to!]));
     }
   }
-
-  readonly cutLinks = (at: number): ReadonlySet<string> =>
-    this.#cutHistory.findLast((change) => change.at <= at)?.links ?? new Set();
 
   #submit(operation: Operation, key: string): void {
     const write: ClientWrite = { key, sentAt: this.now(), answeredAt: null, index: null };
