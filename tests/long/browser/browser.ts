@@ -28,11 +28,14 @@ export class TestBrowser {
     this.#context = context;
   }
 
-  static async launch(options: BrowserContextOptions = {}): Promise<TestBrowser> {
+  static async launch(
+    options: BrowserContextOptions = {},
+    flags: readonly string[] = [],
+  ): Promise<TestBrowser> {
     // An emulated GPU would only waste CPU time.
     const browser = await chromium.launch({
       executablePath: executablePath!,
-      args: ["--disable-gpu", "--disable-software-rasterizer"],
+      args: ["--disable-gpu", "--disable-software-rasterizer", ...flags],
     });
     // All pages open as tabs of one window, because each new window starts several processes.
     return new TestBrowser(await browser.newContext(options));

@@ -1,6 +1,7 @@
 /**
- * Tests the web UI, the WebSocket and the etcd API behind nginx, both with docs/deploy/nginx.conf
- * and with nginx's default settings. Also tests that the web UI's key stays out of Caddy's log.
+ * Tests the web UI, the WebSocket and the etcd API behind nginx, both with docs/deploy/nginx.conf,
+ * with and without TLS, and with nginx's default settings. Also tests that the web UI's key stays out
+ * of Caddy's log.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -8,6 +9,7 @@ import { dirname, join } from "node:path";
 import { blocksIn } from "../../../scripts/shared/manual.ts";
 import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
+import { storeLimits } from "../../../src/operations/limits.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
@@ -17,6 +19,7 @@ import {
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
 import { lacks, lacksProgram } from "../../support/harness/skip.ts";
+import { step } from "../../support/harness/step.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();
@@ -31,6 +34,12 @@ const site = `127.0.0.1:${ports.proxy}`;
 const upstream = `127.0.0.1:${ports.http}`;
 const credentials = { username: "ops", password: "sesame" };
 
+const documented = readFileSync(
+  join(import.meta.dir, "../../../docs/deploy/nginx.conf"),
+  "utf8",
+).replaceAll("127.0.0.1:7100", upstream);
+
+/** Returns the documented configuration without TLS, and with further locations. */
 function configuration(folder: string): string {
   const upgrade =
     "proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;";
@@ -42,16 +51,19 @@ function configuration(folder: string): string {
     location /kept { proxy_pass http://${upstream}; ${upgrade} }
     location = /socket { proxy_pass http://${upstream}/client; ${upgrade} }
     location /v3/ { proxy_pass http://127.0.0.1:${ports.etcd}; proxy_set_header Host $host; }`;
-  const documented = readFileSync(join(import.meta.dir, "../../../docs/deploy/nginx.conf"), "utf8")
+  const server = documented
     .replace("listen 443 ssl;", () => `listen ${site}; ${others}`)
-    .replaceAll(/ssl_.*/g, "")
-    .replaceAll("127.0.0.1:7100", upstream);
+    .replaceAll(/ssl_.*/g, "");
+  return mainConfiguration(folder, server);
+}
+
+function mainConfiguration(folder: string, server: string): string {
   const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(
     (name) => `${name}_temp_path ${folder}/${name};`,
   );
   return `daemon off; master_process off; pid ${folder}/pid; events {}
     http { access_log off; proxy_cache_path ${folder}/cache keys_zone=all:1m;
-      ${temporary.join(" ")} ${documented} }`;
+      ${temporary.join(" ")} ${server} }`;
 }
 
 /** Repeats a call without a key until the node has refused it, because a timeout proves nothing. */
@@ -413,6 +425,112 @@ test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
       for (const prefix of ["color", "mail/", "queue/mail-private/", "queue/mail/private/"])
         expect(await support.list({ prefix }).catch(({ code }) => code)).toBe("not-permitted");
     }
+  },
+);
+
+test.skipIf(lacksNginx || lacksChromium() || lacksProgram("openssl"))(
+  "the web UI works at the manual's https address, with every kind of key",
+  async () => {
+    await buildExecutable();
+    const cwd = temporaryFolder();
+    const origin = "https://boat.example";
+    await Bun.$`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=boat.example -keyout boat.key -out boat.pem`
+      .cwd(cwd)
+      .quiet();
+    // Only the port and the files differ from the manual. The browser believes that it uses port 443.
+    const server = documented
+      .replace("listen 443 ssl;", `listen ${site} ssl; port_in_redirect off;`)
+      .replaceAll("/etc/nginx", cwd);
+    const file = join(cwd, "nginx.conf");
+    writeFileSync(file, mainConfiguration(cwd, server));
+    await using _proxy = Bun.spawn([nginx!, "-e", join(cwd, "errors"), "-c", file]);
+    const browser = await TestBrowser.launch(
+      { ignoreHTTPSErrors: true, permissions: ["clipboard-read", "clipboard-write"] },
+      [`--host-resolver-rules=MAP boat.example ${site}`, "--no-proxy-server"],
+    );
+    await using _browser = { [Symbol.asyncDispose]: () => browser.close() };
+    const secretFile = join(cwd, "secret");
+    ensureSecretFile(secretFile);
+    const secret = readFileSync(secretFile, "utf8").trim();
+    const httpFlags = /--http .*/.exec(documented)![0].split(" ");
+    const log = Bun.file(join(cwd, "server.log"));
+    const serve = async (...words: string[]) => {
+      const child = Bun.spawn([executable, ...words, ...httpFlags], { stderr: log });
+      const init = { tls: { rejectUnauthorized: false }, headers: { host: "boat.example" } };
+      await eventually("ready", async () =>
+        (await fetch(`https://${site}/boat/readyz`, init).catch(() => null))?.ok ? true : null,
+      );
+      return child;
+    };
+
+    /** Signs in, follows the nodes, and saves a value. Returns whether HTTP requests were needed. */
+    async function use(key: string, name: string) {
+      const allowed = new RegExp(`^(data:|${origin}/boat)`);
+      const page = await browser.open(`${origin}/boat#key=${key}&view=cluster`, { allowed });
+      const routes: string[] = [];
+      page.on("request", (request) => routes.push(request.url()));
+      await headline(page, /^Node 1 is the leader/);
+      expect(page.url()).toBe(`${origin}/boat/#view=cluster`);
+      await button(page, "Copy link").click();
+      await eventually(
+        "the copied link",
+        async () =>
+          (await page.evaluate<string>("navigator.clipboard.readText()")).startsWith(
+            `${origin}/boat/#`,
+          ) || null,
+      );
+      await page.getByRole("link", { name: "Keys", exact: true }).click();
+      await button(page, "New key").click();
+      await page.getByLabel("Name", { exact: true }).fill(name);
+      await button(page, "Save").click();
+      await page.getByText(/^Saved at revision/).waitFor();
+      return { page, usesHttp: routes.some((url) => url.includes("/request")) };
+    }
+
+    await step("a node", async () => {
+      const nodes = `127.0.0.1:${ports.node}`;
+      const words = ["node", "--id=1", `--listen=${nodes}`, `--data=${cwd}`];
+      await using node = await serve(...words);
+      await using boat = await connect({ nodes, secret, timeoutMs: 60_000 });
+      const named = await use(await boat.createKey("shop", { write: "shop/" }), "shop/named");
+      const operator = await use(secret, "operator");
+      expect([named.usesHttp, operator.usesHttp, browser.problems]).toEqual([false, false, []]);
+
+      node.kill();
+      await operator.page.locator(".trouble").waitFor();
+      await node.exited;
+      await using _restarted = await serve(...words);
+      for (const [name, { page }] of [
+        ["shop/named", named],
+        ["operator", operator],
+      ] as const) {
+        await boat.put(name, "after the restart");
+        await page.bringToFront();
+        await page.locator(".value-text", { hasText: "after the restart" }).waitFor();
+        await page.locator(".trouble").waitFor({ state: "detached" });
+        await page.close();
+      }
+      // The browser has reported the proxy's errors during the restart.
+      for (const problem of browser.problems.splice(0))
+        expect(problem).toMatch(/502|ERR_INCOMPLETE/);
+    });
+
+    await step("the link of `cluster gateway`", async () => {
+      const data = join(cwd, "state");
+      await using boat = await open({ data, timeoutMs: 60_000, log: () => {} });
+      await using _gateway = await serve("cluster", "gateway", `--data=${data}`);
+      const [, key] = await eventually("the link", async () => /#key=(\S+)/.exec(await log.text()));
+      const { page, usesHttp } = await use(key, "large");
+      // The largest value must fit into the proxy's limit on a request's body.
+      await boat.put("large", "line\n".repeat(1e6).slice(0, storeLimits.valueBytesMax));
+      await page.locator(".facts", { hasText: "2 writes" }).waitFor();
+      await button(page, "TTL").click();
+      await page.getByLabel("Time to live").fill("1h");
+      await page.keyboard.press("Enter");
+      await page.getByText("The key expires in 1h.").waitFor();
+      expect([usesHttp, browser.problems]).toEqual([true, []]);
+      await page.close();
+    });
   },
 );
 
