@@ -224,6 +224,16 @@ export const metrics: readonly Metric[] = [
     samples: ({ status }) => status.space?.usedBytes ?? [],
   },
   {
+    names: ["rusty_boat_store_part_bytes"],
+    type: "gauge",
+    help: "Size of each part of the store. The sum is the total that `cluster status` and the web UI show.",
+    samples: ({ status }) =>
+      Object.entries(clusterSpace([status])?.parts ?? {}).map(([part, value]) => ({
+        labels: { part },
+        value,
+      })),
+  },
+  {
     names: ["rusty_boat_quota_bytes", "etcd_server_quota_backend_bytes"],
     type: "gauge",
     help: "Size above which writes that grow the store are rejected.",
@@ -232,7 +242,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_quota_warning"],
     type: "gauge",
-    help: "1 if the store uses 80 % of its quota or more.",
+    help: "1 if data that cannot be evicted uses 80 % of the quota or more.",
     samples: ({ status }) => Number(clusterSpace([status])?.isNearlyFull === true),
   },
   {
@@ -325,7 +335,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],
     type: "gauge",
-    help: "Number of watch subscriptions on the node.",
+    help: "Number of watch streams on the node.",
     samples: ({ status }) => status.watches?.watchers ?? 0,
   },
   {

@@ -612,7 +612,7 @@ export function readStore(
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
   if (operation.kind === "queue-query") return answerQueueQuery(store, operation, now);
   if (operation.kind === "cache-check") return checkEntry(store, operation);
-  if (operation.kind === "sizes") return measurePrefixes(keys, operation);
+  if (operation.kind === "sizes") return measurePrefixes(store, operation);
   if (operation.kind === "history") return withTimesOfChanges(store, readHistory(store, operation));
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };

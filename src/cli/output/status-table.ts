@@ -1,17 +1,14 @@
 /** Presents the status of a cluster as a headline with a table of its nodes, or as JSON. */
 
 import { formatAddress } from "../../base/address.ts";
+import { formatBytes } from "../../base/byte-size.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import { restoreMarkOf } from "../../client/restore-mark.ts";
-import {
-  type ClusterSpace,
-  clusterSpace,
-  formatCaches,
-  formatWindowCounters,
-} from "../../client/status/cluster-space.ts";
+import { type ClusterSpace, clusterSpace, formatTotal } from "../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../client/status/cluster-status.ts";
 import { unreachedLeader } from "../../client/status/cluster-status.ts";
 import type { ReportedMembers } from "../../client/status/node-status.ts";
+import { listParts } from "../../client/status/store-parts.ts";
 import { conflictJson, formatConflict, storeIdJson } from "../../client/stores/store-conflict.ts";
 import { findSplit, type StoreFacts } from "../../client/stores/store-facts.ts";
 import { hasDisplacedMember } from "../../client/stores/store-verdict.ts";
@@ -165,7 +162,6 @@ function statusText(view: StatusView): string {
     const isShort = `${line}  ${error}`.length <= columns;
     return colors.yellow(isShort ? `${line}  ${error}` : `${line}\n${fit(`  ${error}`)}`);
   });
-  const evictable = [formatCaches, formatWindowCounters].map((format) => format(spaceOf(status)));
   const warnings = [
     ...conflictLines(status),
     ...lostCommitLines(lostCommitsOf(status)),
@@ -180,11 +176,24 @@ function statusText(view: StatusView): string {
     colors.dim(heading),
     ...body,
     ...footer.map(colors.dim),
-    ...evictable.flatMap((line) => (line === null ? [] : [fit(line)])),
+    ...sizeLines(spaceOf(status)).map(fit),
     ...warnings.map((line) => colors.yellow(fit(line))),
     ...remedyLines(limitsOf(status), flags).map((line) => colors.yellow(wrapLine(line, columns))),
     ...levelLines(levelOf(status)).map(fit),
   ].join("\n");
+}
+
+/** Lists the parts of the store's size, if any of them is evictable. */
+function sizeLines(space: ClusterSpace | null): readonly string[] {
+  const parts = space === null ? [] : listParts(space);
+  if (space === null || !parts.some(({ isEvictable }) => isEvictable)) return [];
+  return [
+    `The store holds ${formatTotal(space)}:`,
+    ...parts.map(
+      ({ label, bytes, isEvictable, details }) =>
+        `  ${label}${isEvictable ? " (evictable)" : ""}: ${formatBytes(bytes)}${details === null ? "" : ` in ${details}`}`,
+    ),
+  ];
 }
 
 /**

@@ -4,7 +4,6 @@
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
-import { pluralize } from "../../base/plural.ts";
 import {
   quotaBytesOf,
   quotaWarningShare,
@@ -17,8 +16,10 @@ import type { TopUser } from "../../machine/shared-limits.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
 import { mostUpToDate } from "./cluster-status.ts";
 import type { NodeStatus } from "./node-status.ts";
+import { type StoreSize, storeSizeOf } from "./store-parts.ts";
 
-export type ClusterSpace = {
+export type ClusterSpace = StoreSize & {
+  /** The size for warnings, in which evictable data counts only up to 75 % of the quota. */
   readonly usedBytes: number;
   readonly quotaBytes: number;
   /** The quota that the members would have below feature level 6. At most `quotaBytes`. */
@@ -43,10 +44,6 @@ export type ClusterSpace = {
   /** The quota for each resource, which determines how much of the queues' index is charged. */
   readonly quota: StateCapacity;
   readonly breakdown?: SpaceBreakdown;
-  /** Absent below feature level 9. The evictions are those that one node has counted since it started. */
-  readonly caches?: NonNullable<NodeStatus["caches"]>;
-  /** Like `caches`, for the counters of the limiters' windows. Absent below feature level 10. */
-  readonly windowCounters?: NonNullable<NodeStatus["windowCounters"]>;
 };
 
 /**
@@ -84,8 +81,7 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
   return {
     ...(top && { top }),
     ...(breakdown && { breakdown }),
-    ...(newest.caches && { caches: newest.caches }),
-    ...(newest.windowCounters && { windowCounters: newest.windowCounters }),
+    ...storeSizeOf(newest, newest.space),
     quota,
     usedBytes,
     quotaBytes,
@@ -116,28 +112,16 @@ const adaptersByPrefix: ReadonlyMap<string, string> = new Map([
   ['prefix "unstorage/"', 'boatDriver({ cache: "NAME" })'],
 ]);
 
-/**
- * Returns a sentence such as `Caches use 27 MiB in 2400 entries, with 310 evictions.`, or null if no
- * cache is in use.
- */
-export function formatCaches(space: ClusterSpace | null): string | null {
-  const { bytes = 0, entries = 0, evictions = 0 } = space?.caches ?? {};
-  if (entries === 0 && evictions === 0) return null;
-  const size = `${formatBytes(bytes)} in ${pluralize(entries, "entry", "entries")}`;
-  return `Caches use ${size}, with ${pluralize(evictions, "eviction")}.`;
-}
-
-/** Like `formatCaches`, for the counters of the limiters' windows. */
-export function formatWindowCounters(space: ClusterSpace | null): string | null {
-  const { bytes = 0, counters = 0, evictions = 0 } = space?.windowCounters ?? {};
-  if (counters === 0 && evictions === 0) return null;
-  const size = `${formatBytes(bytes)} in ${pluralize(counters, "counter")}`;
-  return `The limiters' windows use ${size}, with ${pluralize(evictions, "eviction")}.`;
-}
-
-/** Formats the space usage, for example `12 MiB of its quota of 40 MiB (30 %)`. */
-export function formatUsage({ usedBytes, quotaBytes, isEnforced }: ClusterSpace): string {
-  const share = quotaBytes === 0 ? "" : ` (${Math.floor((100 * usedBytes) / quotaBytes)} %)`;
+function formatShare(bytes: number, { quotaBytes, isEnforced }: ClusterSpace): string {
+  const share = quotaBytes === 0 ? "" : ` (${Math.floor((100 * bytes) / quotaBytes)} %)`;
   const limit = isEnforced ? "its quota of" : "at most";
-  return `${formatBytes(usedBytes)} of ${limit} ${formatBytes(quotaBytes)}${share}`;
+  return `${formatBytes(bytes)} of ${limit} ${formatBytes(quotaBytes)}${share}`;
 }
+
+/** Formats the store's whole size, for example `12 MiB of its quota of 40 MiB (30 %)`. */
+export const formatTotal = (space: ClusterSpace): string => formatShare(space.totalBytes, space);
+
+/** Like `formatTotal`, for the warning about a nearly full store, which leaves evictable data out. */
+export const formatUsage = (space: ClusterSpace): string =>
+  formatShare(space.usedBytes, space) +
+  (space.totalBytes > space.usedBytes ? " for data that it cannot evict" : "");

@@ -18,7 +18,7 @@ import {
 } from "../../machine/shared-limits.ts";
 import { remainderOf } from "../../operations/sizes/sizes-read.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
-import { formatNumber, upperFirst } from "../format.ts";
+import { formatNumber, formatSpan, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
 import { expectReply, type Read } from "../model/reader.ts";
@@ -45,6 +45,16 @@ export function Remedy({ top }: { readonly top: TopUser | null | undefined }) {
   return remedy === null ? null : <WithCommands text={` ${formatAdvice(remedy, clusterFlags)} `} />;
 }
 
+/** Explains the sizes that the nodes report only in the form for warnings (store/queues/payloads.ts). */
+export function CappedNote() {
+  return (
+    <p class="note">
+      Evictable data counts here only up to 75 % of a limit. A named key's quota counts less for a
+      cache entry or a TTL than the store's quota does.
+    </p>
+  );
+}
+
 export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] }) {
   const limits = clusterLimits(statuses).filter(({ limit }) => limit !== "bytes");
   return (
@@ -60,7 +70,7 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
           <div key={limit} class="limit">
             <span>
               {label}
-              {isPerNode ? <span class="note"> of node {node}</span> : null}
+              {isPerNode ? <span class="note"> on node {node}</span> : null}
             </span>
             <span>
               {formatAmount(limit, used)} <span class="note">of {formatAmount(limit, max)}</span>
@@ -76,6 +86,9 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
           </div>
         );
       })}
+      {limits.some(({ limit }) => limit === "named-key" || limit === "disk") ? (
+        <CappedNote />
+      ) : null}
     </section>
   );
 }
@@ -87,22 +100,28 @@ const shownMax = 8;
  */
 const followedKeysMax = 10_000;
 
-const measure = (read: Read, prefix: string): Promise<PrefixSizes> =>
-  readPrefixSizes(async (operation) => expectReply(await read(operation), "sizes-listed"), {
-    prefix,
-    count: shownMax,
-    readable: liveCluster().rights.read,
-  });
+/** `measuredAt` is a value of `performance.now()`. */
+type Measurement = PrefixSizes & { readonly measuredAt: number };
+
+async function measure(read: Read, prefix: string): Promise<Measurement> {
+  const measuredAt = performance.now();
+  const sizes = await readPrefixSizes(
+    async (operation) => expectReply(await read(operation), "sizes-listed"),
+    { prefix, count: shownMax, readable: liveCluster().rights.read },
+  );
+  return { ...sizes, measuredAt };
+}
 
 export function Sizes() {
   const [prefix, setPrefix] = useState("");
   const [round, setRound] = useState(0);
-  const loaded = useLoaded<PrefixSizes>(
+  const loaded = useLoaded<Measurement>(
     async (read, previous) =>
       previous !== null && previous.total.keys > followedKeysMax ? previous : measure(read, prefix),
     [prefix, round],
   );
   const sizes = loaded.isCurrent ? loaded.value : null;
+  const isKept = sizes !== null && sizes.total.keys > followedKeysMax;
   return (
     <section class="panel sizes" aria-labelledby="sizes-title">
       <header>
@@ -117,7 +136,7 @@ export function Sizes() {
           )}
         </h2>
         <span class="actions">
-          {(sizes?.total.keys ?? 0) > followedKeysMax ? (
+          {isKept ? (
             <button type="button" onClick={() => setRound(round + 1)}>
               Measure again
             </button>
@@ -132,7 +151,9 @@ export function Sizes() {
         </span>
       </header>
       <ReadingState loaded={{ ...loaded, value: sizes }} />
+      {isKept ? <p>Measured {formatSpan(performance.now() - sizes.measuredAt)} ago.</p> : null}
       {sizes === null ? null : <SizesTable sizes={sizes} onOpen={setPrefix} />}
+      <p class="note">Leases and indexes belong to no prefix.</p>
     </section>
   );
 }

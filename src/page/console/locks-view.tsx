@@ -252,7 +252,7 @@ function Leases() {
           <code>{exampleLine("rusty-boat client put session/1 on --ttl 60s")}</code>.
         </p>
       ) : (
-        <table class="grid">
+        <table class="grid lease-table">
           <thead>
             <tr>
               {["Lease", "Expires in", "Keys"].map(columnHeader)}

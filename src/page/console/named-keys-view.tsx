@@ -31,7 +31,7 @@ import {
   usePaging,
   useShortcuts,
 } from "./controls.tsx";
-import { Meter } from "./limits-view.tsx";
+import { CappedNote, Meter } from "./limits-view.tsx";
 import { navigate, route, routeTo } from "./route.ts";
 import { liveCluster, send } from "./store.ts";
 
@@ -123,6 +123,7 @@ export function NamedKeys() {
             : "No matching keys. Revoked keys are not listed."}
         </p>
       )}
+      {page?.keys.some(({ quota }) => quota !== undefined) ? <CappedNote /> : null}
       <p class="note">
         Give each application its own key:{" "}
         <code>

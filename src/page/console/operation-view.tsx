@@ -7,8 +7,10 @@ import { formatBytes } from "../../base/byte-size.ts";
 import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { storeSizeOf } from "../../client/status/store-parts.ts";
 import { clusterLevel, formatLevelNote } from "../../diagnostics/cluster-level.ts";
 import { uptimeMs } from "../../diagnostics/diagnosis.ts";
+import { isNearLimit } from "../../machine/shared-limits.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
@@ -128,6 +130,7 @@ function MemberCells(props: {
   const { release, applied, space } = props.status;
   const lag = props.commit - applied;
   const { memoryBytes = 0, diskBytes = 0 } = space?.capacity ?? {};
+  const totalBytes = space === null ? 0 : storeSizeOf(props.status, space).totalBytes;
   const room = (bytes: number, isLowerBound: boolean) =>
     space === null ? (
       <span class="note">not reported</span>
@@ -135,8 +138,12 @@ function MemberCells(props: {
       <span class="note">at least {formatBytes(bytes)}</span>
     ) : (
       <>
-        <Meter used={space.usedBytes} of={bytes} />
-        {formatBytes(space.usedBytes)} <span class="note">of {formatBytes(bytes)}</span>
+        <Meter
+          used={totalBytes}
+          of={bytes}
+          warns={isNearLimit({ used: space.usedBytes, max: bytes })}
+        />
+        {formatBytes(totalBytes)} <span class="note">of {formatBytes(bytes)}</span>
       </>
     );
   return (

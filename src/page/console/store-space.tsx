@@ -2,28 +2,27 @@
 import { formatBytes } from "../../base/byte-size.ts";
 import { statusOf } from "../../client/status/cluster-activity.ts";
 import {
+  type ClusterSpace,
   clusterSpace,
-  formatCaches,
   formatLargest,
+  formatTotal,
   formatUsage,
-  formatWindowCounters,
 } from "../../client/status/cluster-space.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { listParts } from "../../client/status/store-parts.ts";
 import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
 import { remedyOf, type TopUser } from "../../machine/shared-limits.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
-import { formatNodes, toKey } from "../format.ts";
+import { formatCount, formatNodes, toKey } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
 import { Link } from "./controls.tsx";
-import { Meter, Remedy } from "./limits-view.tsx";
+import { Remedy } from "./limits-view.tsx";
 import { routeTo } from "./route.ts";
 
 /** The "Store" panel of the "Operation" view. */
 export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatus[] }) {
   const space = clusterSpace(statuses);
-  const caches = formatCaches(space);
-  const windows = formatWindowCounters(space);
   return (
     <section class="panel store-space" aria-labelledby="space-title">
       <header>
@@ -33,10 +32,8 @@ export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatu
         <p class="note">No node has reported its size.</p>
       ) : (
         <>
-          <p class="figure">{formatUsage(space)}</p>
-          <Meter used={space.usedBytes} of={space.quotaBytes} />
-          {caches === null ? null : <p>{caches}</p>}
-          {windows === null ? null : <p>{windows}</p>}
+          <p class="figure">{formatTotal(space)}</p>
+          <Parts space={space} />
           {space.top === undefined ? null : <Largest top={space.top} />}
           {remedyOf(space.top) === null ? null : (
             <p>
@@ -52,6 +49,44 @@ export function StoreSpace({ statuses }: { readonly statuses: readonly NodeStatu
         </>
       )}
     </section>
+  );
+}
+
+/** A bar with one segment for each part of the store's size, and the bar's legend. */
+function Parts({ space }: { readonly space: ClusterSpace }) {
+  const parts = listParts(space, formatCount);
+  const keptBytes = space.parts.data + space.parts.overhead;
+  const wholeBytes = Math.max(1, space.quotaBytes, space.totalBytes);
+  return (
+    <div class="store-parts" data-is-high={space.isNearlyFull}>
+      <span class="meter" aria-hidden="true">
+        {parts.map(({ part, bytes }) =>
+          bytes === 0 ? null : (
+            <span key={part} data-part={part} style={{ width: `${(100 * bytes) / wholeBytes}%` }} />
+          ),
+        )}
+      </span>
+      {parts.length === 1 ? null : (
+        <ul>
+          {parts.map(({ part, label, bytes, isEvictable, details }) => (
+            <li key={part} data-part={part}>
+              <span>
+                {label}
+                {isEvictable ? <span class="note"> (evictable)</span> : null}
+              </span>
+              <span>{formatBytes(bytes)}</span>
+              {details === null ? null : <span class="note">{details}</span>}
+            </li>
+          ))}
+        </ul>
+      )}
+      {keptBytes === space.totalBytes ? null : (
+        <p>
+          Evictable data gives way to other writes. Only the other {formatBytes(keptBytes)} can fill
+          the store or cause a warning.
+        </p>
+      )}
+    </div>
   );
 }
 

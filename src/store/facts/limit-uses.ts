@@ -88,7 +88,7 @@ class PrefixSearch {
     const { keys } = store;
     const prefix = this.#prefix;
     const page = measurePrefixes(
-      keys,
+      store,
       { kind: "sizes", prefix, from: "", to: "", after: this.#after },
       // Evictable keys give way to other data, so they are never what fills the store.
       (key) => keys.isEntry(key) || keys.isWindowCounter(key, keys.leaseOf(key)),

@@ -42,9 +42,14 @@ test("`status` and the metrics show the caches' size and evictions, and no warni
   expect(await lastLine()).toStartWith("node1 ");
   const cache = boat.cache("c");
   await cache.put("first", "");
-  expect(await lastLine()).toMatch(/^Caches use \d+ bytes in 1 entry, with 0 evictions\.$/);
+  expect(await lastLine()).toMatch(/^ {2}Caches \(evictable\): \d+ bytes in 1 entry, 0 evictions/);
   for (let at = 0; at < 20; at++) await cache.put(`${at}`, "x".repeat(10_000));
-  expect(await lastLine()).toBe("Caches use 139 KiB in 14 entries, with 7 evictions.");
+  const evictions = "7 evictions since node 1 last loaded the store";
+  expect((await status()).text().split("\n").slice(-3)).toEqual([
+    "The store holds 139 KiB of its quota of 195 KiB (71 %):",
+    "  Ordinary data: 0 bytes",
+    `  Caches (evictable): 139 KiB in 14 entries, ${evictions}`,
+  ]);
   const { caches } = (await status()).json().space;
   expect(caches).toMatchObject({ entries: 14, evictions: 7 });
   expect((await boat.metrics()).match(/^rusty_boat_(cache_|quota_warning).*/gm)).toEqual([
@@ -54,7 +59,7 @@ test("`status` and the metrics show the caches' size and evictions, and no warni
     'rusty_boat_cache_evictions_total{node="1"} 7',
   ]);
   await cache.clear();
-  expect(await lastLine()).toBe("Caches use 0 bytes in 0 entries, with 7 evictions.");
+  expect(await lastLine()).toBe(`  Caches (evictable): 0 bytes in 0 entries, ${evictions}`);
 });
 
 test("`status` and the metrics count the evictions of window counters, with no warning", async () => {
@@ -62,15 +67,37 @@ test("`status` and the metrics count the evictions of window counters, with no w
   for (let at = 0; at < 150; at++) await boat.increment(windowKeyOf(`${at}`), 1, { ttlMs: 1e6 });
   const { bytes, counters, evictions } = (await status()).json().space.windowCounters;
   expect([counters, evictions]).toEqual([131, 19]);
-  expect((await status()).text().split("\n").slice(-2)).toEqual([
-    expect.stringMatching(/^node1 /),
-    "The limiters' windows use 38.9 KiB in 131 counters, with 19 evictions.",
-  ]);
+  expect((await status()).text().split("\n").at(-1)).toBe(
+    "  Limiters' windows (evictable): 38.9 KiB in 131 counters, 19 evictions since node 1 last loaded the store",
+  );
   expect((await boat.metrics()).match(/^rusty_boat_window_.*/gm)).toEqual([
     `rusty_boat_window_counter_bytes{node="1"} ${bytes}`,
     'rusty_boat_window_counter_evictions_total{node="1"} 19',
   ]);
 });
+
+test.each([8, 9, 10])(
+  "at level %d, `du` and the overhead add up to the total of `status`",
+  async (level) => {
+    const { cluster, boat, run, status } = await start(level);
+    await boat.put("session", "a", { ttlMs: 1e6 });
+    await boat.increment(windowKeyOf("visitor"), 1, { ttlMs: 1e6 });
+    await boat.put("~boat-cache/c/:lasting", "");
+    await boat.put("~boat-cache/c/:brief", "", { ttlMs: 1e6 });
+    await boat.queue("mail").add("x".repeat(5000));
+    const worker = await boat.queue("mail").work(() => undefined);
+    await cluster.advance("1s");
+    await worker.stop();
+    await using _lock = await boat.lock("deploy");
+    const { totalBytes, usedBytes, parts } = (await status()).json().space;
+    const { bytes } = JSON.parse((await run(["du", "--json"])).stdout);
+    // Below 75 % of the quota, the node's own sum includes every part.
+    expect([bytes + parts.overhead, totalBytes]).toEqual([usedBytes, usedBytes]);
+    expect(parts.overhead).toBeGreaterThanOrEqual(512);
+    expect(parts.droppable).toBeWithin(5000, 5100);
+    expect([parts.caches > 0, parts.windowCounters > 0]).toEqual([level >= 9, level >= 10]);
+  },
+);
 
 test.each([
   ["keyv/", 'If these are cached values, use `new KeyvBoat(boat, { cache: "NAME" })`'],

@@ -16,7 +16,7 @@ import { readableBy } from "./visible-reads.ts";
 
 export const duCommand = command({
   description:
-    "Show the space used by each prefix (up to the next /), largest first. Sizes are counted as for quotas, excluding leases.",
+    "Show the space used by each prefix (up to the next /), largest first. Sizes are counted as for the store's quota, excluding leases and indexes.",
   args: {
     prefix: optionalArgument("Measure only keys with this prefix", keyType),
     limit: option("Maximum number of prefixes", countIn({ min: 1, max: 1_000_000, example: 20 }), {
