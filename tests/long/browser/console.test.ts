@@ -518,6 +518,20 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await doubleClick(button(page, "Discard").last(), gapMs, page.getByRole("dialog"));
     await answer("Cancel");
     expect(await queue.counts()).toMatchObject({ waiting: 2, failed: 2 });
+
+    for (const id of ["d", "e"]) await queue.add({}, { id, delayMs: 3_600_000 });
+    await link("2 Delayed").click();
+    await doubleClick(
+      button(page, "Run now").first(),
+      gapMs,
+      page.locator(".jobs li:only-child a"),
+    );
+    for (const color of ["red", "blue"]) await boat.put(`color${gapMs}`, color);
+    await show(`#view=keys&name=color${gapMs}`);
+    await doubleClick(button(page, "Undo this change"), gapMs, page.getByText("3 writes"));
+    await button(page, "Delete").click();
+    await answer("Cancel");
+    expect([(await queue.counts()).delayed, await textOf(`color${gapMs}`)]).toEqual([1, "red"]);
   });
 
   test("a confirmed action leaves out the jobs that its question did not cover", async () => {
@@ -684,9 +698,32 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       .getByRole("row", { name: /customers\/ 100,00\d/ })
       .waitFor();
     await page.locator(".limit", { hasText: /^Leases\d+ of 100,000/ }).waitFor();
+    for (const label of ["Connections in the last 10 s on node 1", "Watch streams on node 1"])
+      await page.locator(".limit", { hasText: label }).waitFor();
     await page.locator(".backup", { hasText: "Unknown" }).waitFor();
     await cluster.runClusterCommand("backup", join(cluster.folder, "backup"));
     await page.locator(".backup", { hasText: /\d s old.*No keys have changed since/ }).waitFor();
+  });
+
+  test("a tab shows the sign-in form after the cluster has restarted with a new link", async () => {
+    const options = { size: 1, basePort: basePort + 5 };
+    const other = `http://127.0.0.1:${options.basePort - 1}/`;
+    let restarted = await RealCluster.up(options);
+    onTestFinished(() => restarted.destroy());
+    const linkOf = () => `${other}#key=${readClusterFile(restarted.folder)?.supervisor?.token}`;
+    const tab = await browser.open(`${linkOf()}&view=keys`, {
+      allowed: RegExp(`^(data:|${other})`),
+    });
+    await button(tab, "New key").waitFor();
+    await restarted.runClusterCommand("down");
+    restarted = await RealCluster.up({ ...options, folder: restarted.folder });
+    await tab.getByText("The cluster no longer accepts your key").waitFor();
+    await tab.getByLabel("Key", { exact: true }).fill(linkOf());
+    await tab.keyboard.press("Enter");
+    await button(tab, "New key").waitFor();
+    await tab.close();
+    for (const problem of browser.problems.splice(0))
+      expect(problem).toMatch(/net::ERR_|status of (401|503)/);
   });
 
   test("each view fits in 390 pixels", async () => {
