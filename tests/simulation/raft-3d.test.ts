@@ -4,6 +4,7 @@
  * number of entries. Chunks are small so that each snapshot has several.
  */
 import { expect, test } from "bun:test";
+import { streamBudgets } from "../../src/protocol/stream/streams.ts";
 import { Lab } from "./lab.ts";
 import type { Reliability } from "./wiretap.ts";
 
@@ -50,8 +51,11 @@ function play({ victim: fate, network }: Course): Lab {
     for (const one of lab.all)
       if (one !== victim % 3) longest = Math.max(longest, lab.logLength(one));
     if (fate === "stays") continue;
-    if (fate === "is-cut-off") lab.connect(victim);
-    else lab.restart(victim);
+    if (fate === "is-cut-off") {
+      // Until a stream gives up, it would retransmit the missed entries.
+      lab.cluster.clock.advance(streamBudgets.silenceMsMax);
+      lab.connect(victim);
+    } else lab.restart(victim);
     lab.one(lab.command(), 3, true);
     leader = lab.checkOneLeader();
   }
