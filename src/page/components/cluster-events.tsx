@@ -155,9 +155,10 @@ function clusterEventsUntil(
     const text = `Node ${winner.node} became leader in term ${winner.term}`;
     return { at: winner.from, id: `election ${winner.term}`, kind: "election", text, election };
   });
-  for (const note of notes) found.push(plain("note", note.at, note.text));
   addNodes(found, recording);
   addLinks(found, recording);
+  // Added last, so that an action is listed below an effect that has the same time.
+  for (const note of notes) found.push(plain("note", note.at, note.text));
   return found
     .filter((one) => one.at <= at)
     .sort((a, b) => b.at - a.at)

@@ -82,7 +82,7 @@ export function Nodes() {
             <Cells
               columns={columns}
               conflict={firstConflict(recording, cluster, node)}
-              cells={columns.map((column) =>
+              cells={(node.isLogRecorded ? columns : []).map((column) =>
                 logCell(recording.tracks.get(node.id)!, node, column, cluster.at),
               )}
             />
