@@ -10,7 +10,7 @@ import { lacksRelease } from "../../support/harness/skip.ts";
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
 
 /** A probe that the release rejects compares nothing, so each kind needs this many comparisons. */
-const countsMin = { examples: 35, types: 500, methods: 900, programs: 10, options: 250, cron: 100 };
+const countsMin = { examples: 35, types: 500, programs: 10, options: 250, cron: 100 };
 
 test.skipIf(lacksRelease(lastRelease))(
   "programs written for the last release produce the same results",

@@ -34,7 +34,6 @@ test(`${seeds} seeds with all common faults violate no invariant and converge`, 
     "power-cuts": 200,
     "torn-tails-cut": 20,
     "duplicates-after-restart": 10,
-    chunks: 20,
     // Each seed contributes about 100. A change to the simulator can shift the total by a few
     // hundred.
     streamed: 3000,

@@ -94,9 +94,27 @@ export const accepted: readonly Accepted[] = [
     step: "Correct the calls for which 0.11.0 warns",
   },
   {
-    pattern:
+    pattern: anyOf(
       /^option lock\(\{ waitMs: [0-2](\.5)? \}\), at \.error: "not-acquired" became "no-answer"/,
+      /^suite "without a quorum, a lock's error has a cause.* - "code": "not-acquired"/,
+    ),
     step: "a lock fails with the outage's code",
+  },
+  {
+    pattern: /^suite "a prefix covers the channels .* the prefix "rooms" also covers/,
+    step: "refuse a prefix that ends in a letter or digit",
+  },
+  {
+    pattern: /^suite "`setLimits` replaces all limits.* \+ "rate":/,
+    step: "`setLimits` keeps the limits that a call omits",
+  },
+  {
+    pattern: /^suite ".* \+ "(bytes|changedAt|succeeded)": .* - Expected - 0 \+ Received \+ [12] $/,
+    step: "the fields that are now enumerable",
+  },
+  {
+    pattern: /^suite "the callback is rerun if its revision is compacted.* Expected: 2 Received: 1/,
+    step: "only because the history was compacted",
   },
   {
     pattern: /^option add\(\{ keepIdMs: [\d.]+ \}\), at \.1: \{"state":"completed".* became null$/,

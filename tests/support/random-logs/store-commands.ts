@@ -155,7 +155,8 @@ export class StoreCommands {
     return this.pick<object>(
       ...times(5, () => query),
       { ...list, revision: Math.max(0, list.revision - 9), isReversed: this.pick(false, true) },
-      { ...list, prefix: `${keys.turns}${this.pick("open", "full")}/` },
+      // Without values, 0.11.0 would answer with keys that it invents for clients of 0.4.0.
+      { ...list, prefix: `${keys.turns}${this.pick("open", "full")}/`, includeValues: true },
       { kind: "count", prefix, from: "", to: "", after: "", revision: 0 },
       { kind: "lease-keys", lease: this.pick(...leaseIds), after: "" },
     );

@@ -56,7 +56,7 @@ test.each(sampled(Object.entries(calls), 5))(
     const own = name.replace(/^queue\.|^tx\.(?=add)/, "");
     const unknown = await errorOf(() => call({ unknown: 1 }));
     expect(unknown.message).toMatch(new RegExp(`^(${name}|${own}): \`unknown\` is unknown; the `));
-    for (const option of unknown.message.split("these fields: ")[1].split(", ")) {
+    for (const option of unknown.message.match(/these fields: ([\w, ]+)/)[1].split(", ")) {
       const { code, applied, message } = await errorOf(() => call({ [option]: Symbol.iterator }));
       expect([option, code, applied]).toEqual([option, codes[option] ?? "invalid-argument", "no"]);
       expect(message).toMatch(new RegExp(`^(${name}|${own}): .*\`${option}\`.+\\w|\`${option}\`$`));

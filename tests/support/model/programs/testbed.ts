@@ -8,7 +8,7 @@ import { Destination, type DestinationOptions } from "../../../../src/backup/des
 import { restoreBackup } from "../../../../src/backup/restore/restore.ts";
 import type { BackupTarget } from "../../../../src/backup/target.ts";
 import type { Clock } from "../../../../src/base/clock.ts";
-import { featureLevel, formatHash, noStore } from "../../../../src/base/ids.ts";
+import { featureLevel } from "../../../../src/base/ids.ts";
 import {
   Client,
   type ClientMachine,
@@ -17,9 +17,9 @@ import {
 import { Connection } from "../../../../src/connection/connection.ts";
 import type { Boat } from "../../../../src/index.ts";
 import { chooseStoreId } from "../../../../src/operations/revision-jump.ts";
-import type { MachineStatus } from "../../../../src/protocol/status.ts";
 import { defaultPacking } from "../../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
+import type { ServerCodec } from "../../../../src/replica/machine-definition.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import { randomDelays } from "../../../../src/simulator/network.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
@@ -114,19 +114,12 @@ export class Machine {
   }
 }
 
-/**
- * The status of a released store, which runs inside this build's replica. The store of 0.10.0 returns
- * it as s-expressions, which the replica would ignore. Clients would then not recognize their store.
- */
-function describeReleased({ store, access }: StoreMachine): MachineStatus {
-  const { keys, sessions, leases, identity } = store;
-  const counts = { keys: keys.size, sessions: sessions.byId.size, leases: leases.byId.size };
-  return {
-    store: { revision: keys.revision, hash: formatHash(keys.contentHash), ...counts },
-    identity: identity.id === noStore ? null : identity,
-    awaitsRestore: access.awaitsRestore,
-  };
-}
+/** Fits the codec of 0.11.0, which also takes the client's features, into this build's replica. */
+const adaptReleasedCodec = (codec: ServerCodec): ServerCodec => ({
+  decodeRequests: (body, onUnknown) => codec.decodeRequests(body, onUnknown),
+  packResponses: (responses, bodyBytes, trailer) =>
+    Reflect.apply(codec.packResponses, codec, [responses, bodyBytes, undefined, trailer]),
+});
 
 export class Testbed {
   readonly cluster: SimCluster;
@@ -151,7 +144,8 @@ export class Testbed {
         unixMs: server.unixMs,
       });
       server.changeRelease(releasedBuild().latestLevel);
-      Object.assign(server, { definition: { ...definition, describe: describeReleased } });
+      const codec = adaptReleasedCodec(definition.codec);
+      Object.assign(server, { definition: { ...definition, codec } });
     }
     this.cluster.start();
   }

@@ -22,10 +22,9 @@ test.each(
   sampled(
     [
       ["results", () => text, { failed: 0 }],
-      ["errors", throws, { failed: 60 }],
       ["progress", (_, { progress }) => progress(text.slice(0, 9000)).then(throws), { failed: 60 }],
     ],
-    3,
+    2,
   ),
 )(
   "job %s can use at most half of the quota reserve, and all jobs still finish [slow]",
@@ -39,6 +38,16 @@ test.each(
     await queue.pause();
   },
 );
+
+test("job errors leave space for other writes, and all jobs still fail [slow]", async () => {
+  const { boat, queue } = await start();
+  await boat.transact((tx) => times(60, (at) => tx.add(queue, at, { id: `${at}` })));
+  await queue.work(throws, { backoffMs: 100, onError() {} });
+  await t.cluster.advance("10s");
+  expect(await usedBytes()).toBeLessThan(quotaBytes);
+  expect(await queue.counts()).toEqual({ waiting: 0, delayed: 0, running: 0, failed: 60 });
+  await boat.put("app/other", text.repeat(4));
+});
 
 test("a chain of jobs that add their successors stalls once it has used half of the quota reserve", async () => {
   const { queue } = await start();
