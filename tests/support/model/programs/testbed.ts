@@ -19,7 +19,6 @@ import type { Boat } from "../../../../src/index.ts";
 import { chooseStoreId } from "../../../../src/operations/revision-jump.ts";
 import { defaultPacking } from "../../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
-import type { ServerCodec } from "../../../../src/replica/machine-definition.ts";
 import { SimCluster } from "../../../../src/simulator/cluster.ts";
 import { randomDelays } from "../../../../src/simulator/network.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
@@ -114,13 +113,6 @@ export class Machine {
   }
 }
 
-/** Fits the codec of 0.11.0, which also takes the client's features, into this build's replica. */
-const adaptReleasedCodec = (codec: ServerCodec): ServerCodec => ({
-  decodeRequests: (body, onUnknown) => codec.decodeRequests(body, onUnknown),
-  packResponses: (responses, bodyBytes, trailer) =>
-    Reflect.apply(codec.packResponses, codec, [responses, bodyBytes, undefined, trailer]),
-});
-
 export class Testbed {
   readonly cluster: SimCluster;
   readonly machines: Machine[] = [];
@@ -144,8 +136,9 @@ export class Testbed {
         unixMs: server.unixMs,
       });
       server.changeRelease(releasedBuild().latestLevel);
-      const codec = adaptReleasedCodec(definition.codec);
-      Object.assign(server, { definition: { ...definition, codec } });
+      // The released store runs inside this build's replica, whose transport needs these two parts.
+      const { codec, createService } = server.definition;
+      Object.assign(server, { definition: { ...definition, codec, createService } });
     }
     this.cluster.start();
   }
