@@ -163,8 +163,9 @@ export class Cache {
         bytes: reads.copies!.copyOf(hit.stored),
         decoded: hit.text,
       });
-    const { found } = await reads.read(this.#prefix + keyInCache, options);
-    return found && entryAt(keyInCache, found);
+    const { found, text } = await reads.read(this.#prefix + keyInCache, options);
+    if (found === null || text === undefined) return found && entryAt(keyInCache, found);
+    return decodedEntry(key, found, { bytes: found.value, decoded: text });
   }
 
   /**

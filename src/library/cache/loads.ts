@@ -99,8 +99,10 @@ export class Loads {
         const earlier = group.latest;
         const wasRunning = earlier?.state === "running";
         const read = await this.#read(group, lookup, wasRunning);
-        const found = read === "timed-out" ? null : read.found;
-        const value = found === null ? undefined : parseIfJson(decodeValue(found.value));
+        const value =
+          read === "timed-out" || read.found === null
+            ? undefined
+            : parseIfJson(read.text ?? decodeValue(read.found.value));
         if (value !== undefined || lookup.signal?.aborted === true) return value;
         const { latest } = group;
         const isCurrent =

@@ -89,6 +89,8 @@ export type PendingRead = {
 /** @internal What a read has found out about an entry. The caller owns the value. */
 export type EntryRead = {
   readonly found: StoredValue | null;
+  /** The decoded value, if it comes from memory. */
+  readonly text?: string;
   /** The log index at which the entry was read. */
   readonly index: LogIndex;
   /** No write has named the key between this index and `index`. */
@@ -151,6 +153,10 @@ export class LocalCopies {
       this.#hitsAtInstant = 0;
       return null;
     }
+    return this.#use(slot, kept);
+  }
+
+  #use(slot: Slot, kept: Kept): Hit {
     this.#byUse.remove(slot);
     this.#byUse.append(slot);
     if (kept.text === null) this.#decode(slot.key, kept);
@@ -203,10 +209,12 @@ export class LocalCopies {
 
   /** Answers a read that began before this check of its cache, unless the entry must be read again. */
   afterCheck(key: string, { index, window }: EntryRead): EntryRead | null {
-    const stored = this.#slotOf(key)?.kept?.stored;
-    if (window === undefined || stored === undefined) return null;
-    if (stored.expiresAt !== undefined && stored.expiresAt <= expiryMaxOf(window)) return null;
-    return { found: { ...stored, value: this.copyOf(stored) }, index, writtenAt: index };
+    const slot = this.#slotOf(key);
+    if (window === undefined || slot === undefined || slot.kept === null) return null;
+    const { expiresAt } = slot.kept.stored;
+    if (expiresAt !== undefined && expiresAt <= expiryMaxOf(window)) return null;
+    const { stored, text } = this.#use(slot, slot.kept);
+    return { found: { ...stored, value: this.copyOf(stored) }, text, index, writtenAt: index };
   }
 
   /** Call it before a read is submitted, and `endRead` once it has ended. */
