@@ -220,7 +220,7 @@ export const metrics: readonly Metric[] = [
       "etcd_mvcc_db_total_size_in_use_in_bytes",
     ],
     type: "gauge",
-    help: "Size of the store. Caches and job data that can be dropped count only up to 75 % of the quota.",
+    help: "Size of the store, for alerts. Evictable data cannot raise it above 75 % of the quota.",
     samples: ({ status }) => status.space?.usedBytes ?? [],
   },
   {

@@ -49,8 +49,8 @@ export function Remedy({ top }: { readonly top: TopUser | null | undefined }) {
 export function CappedNote() {
   return (
     <p class="note">
-      Evictable data counts here only up to 75 % of a limit. A named key's quota counts less for a
-      cache entry or a TTL than the store's quota does.
+      Evictable data cannot raise these numbers above 75 % of a limit. A named key's quota counts
+      less for a cache entry or a TTL than the store's quota does.
     </p>
   );
 }

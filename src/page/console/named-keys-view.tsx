@@ -127,7 +127,8 @@ export function NamedKeys() {
       <p class="note">
         Give each application its own key:{" "}
         <code>
-          {exampleLine("rusty-boat cluster key create billing --write billing/")} &gt; billing.key
+          (umask 077; {exampleLine("rusty-boat cluster key create billing --write billing/")} &gt;
+          billing.key)
         </code>
       </p>
     </section>

@@ -145,3 +145,12 @@ test.each([
     expect([exit, stdout.includes("~boat-cache/")]).toEqual([0, isListed]);
   }
 });
+
+test("a refused put says that the cache entry has lost its old value", async () => {
+  const { boat, run } = await start();
+  await boat.cache("c").put("k", "old");
+  const put = async (key) => (await run(["put", key, "x".repeat(500_000)])).stderr;
+  expect(await put("~boat-cache/c/:k")).toContain("a cache entry loses its old value");
+  expect(await boat.cache("c").get("k")).toBeNull();
+  expect(await put("k")).toContain("nothing was written");
+});

@@ -28,6 +28,7 @@ import {
   type RequestResult,
 } from "../../../client/request.ts";
 import { type Failed, toFailed } from "../../../connection/connection.ts";
+import { isCacheKey } from "../../../operations/cache-keys.ts";
 import type { Operation, PutCondition, Reply } from "../../../operations/command.ts";
 import { isReadOperation } from "../../../operations/declarations.ts";
 import type { InvalidOperationReason } from "../../../operations/validation.ts";
@@ -269,7 +270,7 @@ export function replyError(
       ...explanation,
       message: `${nameOf(request)} ${isRead ? "found nothing" : "was not applied"}`,
       exitCode: exitCodes.negative,
-      effect: isRead ? "nothing was read" : "nothing was written",
+      effect: isRead ? "nothing was read" : effectOfRefusedWrite(operation, reply),
     });
   }
   const id = requestId === null ? "?" : formatRequestId(requestId);
@@ -355,6 +356,12 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
       return null;
   }
 }
+
+/** The store deletes a cache entry whose new value does not fit, because the old one is stale. */
+const effectOfRefusedWrite = (operation: Operation, reply: Reply): string =>
+  reply.kind === "store-full" && operation.kind === "put" && isCacheKey(operation.key)
+    ? "the value was not written, and a cache entry loses its old value"
+    : "nothing was written";
 
 function explainFailedCondition(
   operation: Operation,
