@@ -6,6 +6,7 @@ import { expect, onTestFinished, test } from "bun:test";
 import { Server } from "socket.io";
 import { PartJoiner, split } from "../../../src/adapters/socket.io/parts.ts";
 import { createAdapter } from "../../../src/adapters/socket.io.ts";
+import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
 
@@ -164,6 +165,24 @@ test.each(["3s", "7s", "20s"])("no request omits a server after an outage of %s"
     expect(await a.ids()).toEqual(["a", "b"]);
     await t.cluster.advance("200ms");
   }
+});
+
+test("after a gap, `onMissed` can call `fetchSockets`, and events do not wait for it", async () => {
+  const found = [];
+  const onMissed = async () => {
+    found.push(await a.ids());
+    await new Promise(() => undefined);
+  };
+  const [a, b] = [await start(t.boat, "a", { onMissed }), await start(t.other, "b")];
+  t.cluster.pause(a.boat);
+  await t.cluster.advance(watcherLimits.expiryMs + 2000);
+  b.io.emit("say", "lost");
+  await b.boat.compact((await b.boat.put("other", "")).revision);
+  t.cluster.resume(a.boat);
+  await t.cluster.advance("3s");
+  b.io.emit("say", "next");
+  await t.cluster.advance("100ms");
+  expect([found, a.events]).toEqual([[["a", "b"]], ["next"]]);
 });
 
 test("a server whose named key is revoked reports it, and is left out", async () => {

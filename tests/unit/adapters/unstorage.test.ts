@@ -3,6 +3,9 @@ import { expect, spyOn, test } from "bun:test";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { type Boat, BoatError } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
+import { useWarnings } from "../library/jobs/support.ts";
+
+const warnings = useWarnings();
 
 test("unstorage: a watch reports other clients' writes and expired keys", async () => {
   await using cluster = await testCluster();
@@ -52,6 +55,21 @@ test("unstorage: after a compaction, a watch reports every key as updated and th
   });
   await all.promise;
   expect(events).toEqual(["remove after-0", "update a", "update b", "remove after-1"]);
+});
+
+test("unstorage: a watch ends with a warning if its named key is revoked", async () => {
+  await using cluster = await testCluster();
+  const operator = await cluster.connect();
+  const secret = await operator.createKey("app", { write: ["unstorage/"] });
+  const boat = await cluster.connect({ secret });
+  await boatDriver({ boat }).watch(() => undefined);
+  const list = spyOn(boat, "list");
+  await operator.revokeKey("app");
+  await cluster.advance("2s");
+  expect([list.mock.calls.length, warnings.map(({ code }) => code)]).toEqual([
+    0,
+    ["not-permitted"],
+  ]);
 });
 
 test("unstorage: an error thrown by the callback is reported and does not stop the watch", async () => {
