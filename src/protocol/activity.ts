@@ -201,7 +201,7 @@ const wireActivity = struct({
 type WireActivity = ValueOf<typeof wireActivity>;
 
 export type NodeActivity = WireActivity & {
-  /** `queue` is the time that writes waited before their append. Nodes up to 0.8.0 omit it. */
+  /** `queue` is the time that writes waited before their append. */
   readonly durations: { readonly queue?: Durations };
 };
 

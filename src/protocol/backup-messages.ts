@@ -34,8 +34,7 @@ const backupQuery = union({
   stored: [3, { revision, ageMs: uint }],
   /**
    * Requests the TTLs of the given leases, some of which may have expired. The answer has the same
-   * format as the answer to `changes`, but contains only the TTLs and no changes. The node must
-   * support feature level 3.
+   * format as the answer to `changes`, but contains only the TTLs and no changes.
    */
   ttls: [4, { leases: array(uint, ttlQueryLeasesMax) }],
   /**

@@ -183,7 +183,7 @@ const rows = {
   unheard: listField("unheard", integer),
   /** The IDs of the secrets that the node accepts. There are two during a rotation. */
   secrets: withDefault("secrets", many(text), []),
-  /** The node's cluster ID, and the address that it gives to its peers. Reported since 0.6.0. */
+  /** The node's cluster ID, and the address that it gives to its peers. */
   cluster: optional("cluster-id", hexId),
   advertised: optional("advertises", text),
   /** The IDs in the node's `--peers` flag, if that flag lists several nodes. */
@@ -282,7 +282,7 @@ const rows = {
   ),
   /** The number of keys under the caches' prefix, if a store below feature level 9 has any. */
   reservedKeys: optional("reserved-keys", integer),
-  /** Whether the node is embedded in an application with the `backup` option. Since 0.7.0. */
+  /** Whether the node is embedded in an application with the `backup` option. */
   offersBackup: flag("offers-backup"),
   watches: optional(
     "watches",
@@ -365,7 +365,7 @@ const rows = {
   slowdown: nullable("slows-writes", struct({ cause: oneOf("snapshot", "lag"), node: integer })),
   /**
    * The size of the undelivered replies that the node holds for all its clients before it drops some.
-   * The full status omits it, and so do releases up to 0.10.0.
+   * The full status omits it.
    */
   replyBytesMax: optional("reply-bytes", integer),
   /**

@@ -10,8 +10,7 @@
  * keep those writes from being overwritten, the follower stops participating in Raft and reports
  * the problem until it is shut down.
  *
- * Followers that run an earlier release may not have this check. The leader therefore also reports
- * any signs of lost commits that it finds in heartbeat responses.
+ * The leader also reports any signs of lost commits that it finds in heartbeat responses.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";

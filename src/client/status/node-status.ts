@@ -1,7 +1,6 @@
 /**
  * A node's status in the form that clients use. It has every field of the table in
- * protocol/status.ts, and a few values that are derived from several fields or filled in for earlier
- * releases.
+ * protocol/status.ts, and a few values that are derived from several fields.
  */
 
 import { parseAddress } from "../../base/address.ts";
@@ -76,9 +75,6 @@ export type ReportedMembers = {
   readonly isChanging: boolean;
 };
 
-/** The only release whose status contains neither a release number nor a feature level. */
-const releaseWithoutLevels = "0.1.0";
-
 /** Parses a short or full status. Returns null if the text is neither. */
 export function parseStoreStatus(text: string): StoreStatus | null {
   const fields = shortStatus.parse(text);
@@ -87,7 +83,7 @@ export function parseStoreStatus(text: string): StoreStatus | null {
 
 /** Returns null if a feature level is malformed. */
 function storeStatusOf({ role, ...fields }: ShortStatusFields): StoreStatus | null {
-  // Release 0.1.0 reports neither level, and a node that is repairing its journal omits `level`.
+  // A node that is repairing its journal omits `level`.
   const { level = firstLevel, supportedLevel = firstLevel } = fields;
   if (level === null || supportedLevel === null) return null;
   return {
@@ -96,7 +92,6 @@ function storeStatusOf({ role, ...fields }: ShortStatusFields): StoreStatus | nu
       const address = parseAddress(text);
       return address === null ? [] : { id, address };
     }),
-    release: fields.supportedLevel === undefined ? releaseWithoutLevels : fields.release,
     level,
     supportedLevel,
     revision: fields.store?.revision ?? null,

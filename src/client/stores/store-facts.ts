@@ -49,7 +49,7 @@ const clusterOf = ({ status, cluster }: StoreReport): number => cluster ?? statu
 
 /** Groups the reports by store. Nodes that were removed from their cluster are left out. */
 export function findStores(given: readonly StoreReport[]): readonly StoreFacts[] {
-  // Earlier releases do not report their cluster ID, and an observer of one cluster does not pass it.
+  // A status can lack the cluster ID, and an observer of one cluster does not pass it.
   const isOneCluster = given.some(
     ({ cluster, status }) => (cluster ?? status.cluster) === undefined,
   );

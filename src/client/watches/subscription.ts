@@ -10,7 +10,7 @@
  *
  * The subscription requests the common prefix of all its watches and then routes each event to the
  * matching watches. It also sends filters to the node, but only to reduce traffic. No event is
- * missed if the filters are lost or the node's release does not support filters.
+ * missed if the filters are lost.
  *
  * Watches can leave a subscription, but cannot join an existing subscription.
  */

@@ -23,7 +23,7 @@ const report = (id: number, rest: string): StatusResult => ({
   cluster: 0xabc,
   text:
     `(node ${id} ${rest} (commit 42) (durable 45) (log (first 1) (last 45)) ` +
-    "(members (voters 1 2 3)) (applied 41) (store (revision 38)))",
+    '(members (voters 1 2 3)) (applied 41) (store (revision 38)) (release "0.1.0"))',
 });
 const leader = (id: number, term = 7) => report(id, `(role leader) (term ${term}) (leader ${id})`);
 const follower = (id: number, leader: number | "none", term = 7) =>
@@ -84,7 +84,7 @@ describe("a node's status", () => {
       initialMembers: [],
       bootstrapsAlone: false,
       lostCommits: [],
-      release: "0.1.0",
+      release: null,
       level: 1,
       supportedLevel: 1,
     });

@@ -8,7 +8,7 @@ import {
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 
 const latest: number = latestLevel;
-const old = "";
+const old = '(release "0.1.0")';
 const recent = (level: number, supported = latest) =>
   `(release "0.2.0") (supported-level ${supported}) (level ${level})`;
 

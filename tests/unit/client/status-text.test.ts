@@ -12,39 +12,12 @@ import {
 } from "../../../src/client/status/cluster-status.ts";
 import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { shortStatus } from "../../../src/protocol/status.ts";
-import recorded from "../../support/fixtures/statuses.json";
 
 const needed = ["(role leader)", "(term 3)", "(commit 40)", "(log (last 42))"];
 const textWith = (...fields: string[]) => `(node 2 ${[...needed, ...fields].join(" ")})`;
 const noMembers = { voters: [], outgoing: [], learners: [], isChanging: false };
 const unreported = { unheard: [], isLevelSettled: false, awaitsRestore: false, identity: null };
 const at = (id: number | null, port: number) => ({ id, address: { host: "db", port } });
-
-test.each([
-  ["f6f3598a", "0.1.0", 1, null],
-  ["10694993", "0.2.0", 2, null],
-  ["8616dc7d", "0.3.0", 3, { id: 0x1f11447a4c82, parent: 0, unnamedUntil: 1, restoreMark: null }],
-])("the statuses recorded from commit %s can be parsed", (commit, release, level, identity) => {
-  const { short, full } = recorded[commit];
-  const addresses = [{ id: 1, address: { host: "127.0.0.1", port: expect.any(Number) } }];
-  const expected = {
-    id: 1,
-    addresses,
-    release,
-    level,
-    supportedLevel: level,
-    revision: 2,
-    identity,
-  };
-  expect(parseStoreStatus(short)).toEqual({
-    ...unreported,
-    ...expected,
-    slowdown: null,
-    isReplaying: false,
-    store: expect.objectContaining({ revision: 2, keys: 1 }),
-  });
-  expect(parseNodeStatus(full)).toMatchObject({ ...expected, role: "leader" });
-});
 
 test("the short status survives a round trip through formatting and parsing", () => {
   const addresses = [{ id: 3, address: "db:3" }];
@@ -75,13 +48,13 @@ test.each([
   expect(parseNodeStatus(textWith(field))).toBeNull();
 });
 
-test("a status with only the required fields is attributed to release 0.1.0", () => {
+test("a status with only the required fields gets the defaults", () => {
   expect(parseNodeStatus(textWith())).toMatchObject({
     ...{ id: 2, role: "leader", term: 3, commit: 40, applied: 40, last: 42, leader: null },
     ...{ revision: null, contentHash: null, snapshot: 0, snapshotBytes: 0, members: noMembers },
     ...{ addresses: [], secrets: [], unconfirmedBy: [], rejectedBy: [], gatewayProblems: [] },
     ...{ isDiskStalled: false, isLoading: false, isCatchingUp: false, space: null, backup: null },
-    ...{ release: "0.1.0", level: 1, supportedLevel: 1 },
+    ...{ release: null, level: 1, supportedLevel: 1 },
   });
 });
 
