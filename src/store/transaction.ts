@@ -334,7 +334,7 @@ class TransactionView implements QueueView {
     const earlier = this.writes.get(key);
     if (earlier === null) this.#deletedKeys?.remove(key);
     if (earlier === null) this.messages?.delete(key);
-    const stored = earlier ?? this.committed.peek(key);
+    const stored = earlier ?? this.committed.headerOf(key);
     if (stored === undefined && earlier === undefined) {
       if (this.#orderedNewKeys === null) this.#unorderedNewKeys.push(key);
       else this.#orderedNewKeys.add(key);
@@ -579,7 +579,8 @@ type Writes = ReadonlyMap<string, StoredValue | null>;
 function changeBytes({ writes, messages, limits }: TransactionView): number {
   let bytes = writes.size * limits.changeHeaderBytes;
   for (const [key, write] of writes) bytes += key.length + (write?.value.length ?? 0);
-  for (const [key, value] of messages ?? [])
+  if (messages === null) return bytes;
+  for (const [key, value] of messages)
     bytes += limits.changeHeaderBytes + key.length + value.length;
   return bytes;
 }

@@ -18,18 +18,23 @@ import { cacheIntervals } from "./range-sizes.ts";
 const changesPerKey = 32;
 
 /** Returns the current number of keys in a range, without a scan. */
-export function countInRange(table: KeyTable, range: KeyRange): number {
-  const { prefix, to } = range;
+export const countInRange = (table: KeyTable, range: KeyRange): number =>
+  table.countBetween(firstKey(range), endOfRange(range));
+
+function endOfRange({ prefix, to }: KeyRange): string {
   // Keys are binary strings, so U+0100 sorts after every byte that a key can contain.
   const last = `${prefix}\u0100`;
-  return table.countBetween(firstKey(range), to !== "" && to < last ? to : last);
+  return to !== "" && to < last ? to : last;
 }
 
 export function countKeys(table: KeyTable, view: KeyView, operation: CountOperation): Reply {
   const { prefix, from, to, after } = operation;
   const range = { prefix, from: after !== "" && after >= from ? `${after}\0` : from, to };
   const current = countInRange(table, range);
-  const added = addedSince(table, view, range, Math.min(current, table.limits.countKeysMax));
+  // A scan also passes the deleted keys, and a busy queue has many. Replicas may estimate their
+  // number differently, but then the scan fits into one page, and both methods give the same reply.
+  const scanned = current + table.countDeletedBetween(firstKey(range), endOfRange(range));
+  const added = addedSince(table, view, range, Math.min(scanned, table.limits.countKeysMax));
   if (added === null) return countPage(view, range);
   return { kind: "counted", revision: view.revision, keys: current - added, continueAfter: null };
 }

@@ -102,7 +102,8 @@ export class TransactionLeases {
   prepare(attached: ReadonlyMap<LeaseId, readonly string[]>): boolean {
     const leases = this.#leases;
     const { owner, time: now } = this.#entry;
-    const needed = [...this.#ordinaryByTtl].filter(([, id]) => attached.has(id));
+    const needed: (readonly [ttlMs: number, id: LeaseId])[] = [];
+    for (const entry of this.#ordinaryByTtl) if (attached.has(entry[1])) needed.push(entry);
     if (needed.length > 0 && leases.byId.size + needed.length > leases.limits.leasesMax)
       return false;
     for (const [ttlMs, id] of needed) createLease(leases, { id, owner, origin: "put", ttlMs, now });

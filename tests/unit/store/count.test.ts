@@ -67,6 +67,20 @@ test("a count equals the list's length at every revision, and needs only one req
   }
 });
 
+test("a count at a recent revision does not scan the range's deleted keys", () => {
+  const store = createStore();
+  const keys = Array.from({ length: 1000 }, (_, at) => `k${at}`);
+  for (const key of keys)
+    putValue(store, key, new Uint8Array(), { revision: revision(2), lease: 0 });
+  for (const key of keys.slice(2)) deleteKey(store, key, revision(3));
+  for (const key of keys.slice(0, 2)) deleteKey(store, key, revision(4));
+  const { lookups } = store.keys;
+  const range = { prefix: "k", from: "", to: "", after: "" };
+  const counted = readStore(store, { kind: "count", ...range, revision: revision(3) });
+  expect(counted).toMatchObject({ keys: 2, continueAfter: null });
+  expect(store.keys.lookups - lookups).toBeLessThan(10);
+});
+
 test("a lease's keys are listed in sorted order across pages", () => {
   const store = createStore({ listBytesMax: 12 });
   createLease(store.leases, { id: 7, origin: "grant", ttlMs: 1000, now: millis(0) });
