@@ -4,7 +4,7 @@
  */
 
 import type { Operation } from "./command.ts";
-import { canChangeStore } from "./declarations.ts";
+import { stepsOf, writesOnly } from "./declarations.ts";
 import { isRunningKey } from "./queues/queue-keys.ts";
 
 const lockKey = /^(?:lock|elect|semaphore)\//;
@@ -23,21 +23,18 @@ export function isCoordination(operation: Operation): boolean {
       return true;
     case "put":
       return operation.expiry?.kind === "lease" || lockKey.test(operation.key);
-    case "txn": {
-      const writes = [...operation.success, ...operation.failure].filter(canChangeStore);
-      const endsRun = writes.some((one) => one.kind === "delete" && isRunningKey(one.key));
-      return endsRun || (writes.length > 0 && writes.every(isCoordination));
-    }
+    case "txn":
+      return stepsOf(operation).some(endsRun) || writesOnly(operation, isCoordination);
     default:
       return false;
   }
 }
+
+const endsRun = (step: Operation): boolean => step.kind === "delete" && isRunningKey(step.key);
 
 export const isRenewal = ({ kind }: Operation): boolean =>
   kind === "lease-keep-alive" || kind === "leases-keep-alive";
 
 /** Returns the number of steps in an operation. For a transaction, both branches are counted. */
 export const countSteps = (operation: Operation): number =>
-  operation.kind === "txn"
-    ? [...operation.success, ...operation.failure].reduce((sum, one) => sum + countSteps(one), 0)
-    : 1;
+  operation.kind === "txn" ? stepsOf(operation).reduce((sum, one) => sum + countSteps(one), 0) : 1;

@@ -247,8 +247,24 @@ export const canChangeStore = (operation: Operation): boolean =>
 export function isUpkeep(operation: Operation): boolean {
   if (operation.kind === "sweep" && operation.action === "retry") return false;
   if (operation.kind !== "txn") return upkeepKinds.has(operation.kind);
-  const writes = [...operation.success, ...operation.failure].filter(canChangeStore);
-  return writes.length > 0 && writes.every(isUpkeep);
+  return writesOnly(operation, isUpkeep);
+}
+
+type Transaction = Extract<Operation, { kind: "txn" }>;
+
+/** Returns the steps of both branches. */
+export const stepsOf = ({ success, failure }: Transaction): readonly TxnOperation[] =>
+  failure.length === 0 ? success : success.concat(failure);
+
+/** Returns true if the transaction has steps that write, and all of them pass the test. */
+export function writesOnly(transaction: Transaction, test: (step: Operation) => boolean): boolean {
+  let hasWrite = false;
+  for (const step of stepsOf(transaction)) {
+    if (!canChangeStore(step)) continue;
+    if (!test(step)) return false;
+    hasWrite = true;
+  }
+  return hasWrite;
 }
 
 export const isTxnOperation = (operation: Operation): operation is TxnOperation => {
@@ -303,10 +319,15 @@ function targetsOfJob({ prefix, unique, group }: Extract<Operation, { kind: "sch
 }
 
 export function keysComparedBy(compare: Compare): Keys {
-  if ("keys" in compare) return [compare.keys];
-  return "operand" in compare
-    ? keysComparedBy(compare.operand)
-    : compare.operands.flatMap(keysComparedBy);
+  const all: Keys[number][] = [];
+  addComparedKeys(all, compare);
+  return all;
+}
+
+function addComparedKeys(all: Keys[number][], compare: Compare): void {
+  if ("keys" in compare) all.push(compare.keys);
+  else if ("operand" in compare) addComparedKeys(all, compare.operand);
+  else for (const operand of compare.operands) addComparedKeys(all, operand);
 }
 
 const failedJobsOf = (prefix: string): KeyRange => ({

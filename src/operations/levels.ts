@@ -49,7 +49,7 @@ import {
   ownExpiryOf,
   type StoreCommand,
 } from "./command.ts";
-import { operationLevels } from "./declarations.ts";
+import { operationLevels, stepsOf } from "./declarations.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
 import type { QueueQuery } from "./queues/queue-operations.ts";
 import {
@@ -144,7 +144,7 @@ function levelIn(table: LevelTable, operation: Operation, levelMin = 1): number 
 function levelOfParts(table: LevelTable, operation: Operation): number {
   let level = Math.max(table.operations[operation.kind], levelOfFields(operation));
   if (operation.kind !== "txn") return level;
-  for (const inner of [...operation.success, ...operation.failure])
+  for (const inner of stepsOf(operation))
     level = Math.max(level, levelOfParts(table, inner), ownExpiryOf(inner) === null ? 1 : 2);
   return level;
 }

@@ -22,7 +22,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
-import { isTxnOperation } from "./declarations.ts";
+import { isTxnOperation, stepsOf } from "./declarations.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
 import { isGroupOfSchedule, queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
@@ -331,17 +331,17 @@ function validateTransaction(
     depth <= limits.compareDepthMax &&
     comparisons.push(compare) <= limits.compareNodesMax &&
     operandsOf(compare).every((operand) => addCompare(operand, depth + 1));
-  const addTransaction = ({ compare, success, failure }: Transaction, depth: number): boolean =>
+  const addTransaction = (nested: Transaction, depth: number): boolean =>
     depth <= limits.txnDepthMax &&
-    addCompare(compare, 1) &&
-    [...success, ...failure].every(
+    addCompare(nested.compare, 1) &&
+    stepsOf(nested).every(
       (operation) =>
         operations.push(operation) <= limits.txnOperationsMax &&
         (operation.kind !== "txn" || addTransaction(operation, depth + 1)),
     );
   if (!addTransaction(transaction, 1)) return "transaction-too-large";
   let totalBytes = 0;
-  for (const part of [...comparisons, ...operations]) {
+  for (const part of (comparisons as Part[]).concat(operations)) {
     const problem = validatePart(part, limits);
     if (problem !== null) return problem;
     totalBytes += payloadBytes(part, limits);

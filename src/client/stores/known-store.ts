@@ -7,6 +7,7 @@
  */
 import { noRevision, noStore, type StoreId } from "../../base/ids.ts";
 import type { Compare, Operation } from "../../operations/command.ts";
+import { stepsOf } from "../../operations/declarations.ts";
 import type { StoreTag } from "../../operations/identity.ts";
 import { jumpedRevisionMin } from "../../operations/revision-jump.ts";
 import { operandsOf } from "../../operations/validation.ts";
@@ -161,10 +162,7 @@ export class StoreTracker {
  */
 export function refersToStore(operation: Operation): boolean {
   if (operation.kind === "txn")
-    return (
-      comparesNumbers(operation.compare) ||
-      [...operation.success, ...operation.failure].some(refersToStore)
-    );
+    return comparesNumbers(operation.compare) || stepsOf(operation).some(refersToStore);
   if (operation.kind === "put" || operation.kind === "update")
     return operation.condition.kind === "revision" || operation.expiry?.kind === "lease";
   if (operation.kind === "history") return operation.before > 1;

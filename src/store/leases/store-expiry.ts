@@ -6,11 +6,11 @@ import type { LogIndex, Millis } from "../../base/ids.ts";
 import type { MachineExpiry } from "../../machine/state-machine.ts";
 import {
   type LeaseId,
-  type Operation,
   type ReadOperation,
   type StoreCommand,
   setsPastExpiry,
 } from "../../operations/command.ts";
+import { countSteps } from "../../operations/coordination-writes.ts";
 import { encodeCommand } from "../../operations/encoding.ts";
 import { expiryTtlsMax } from "../../operations/limits.ts";
 import type { Store } from "../store.ts";
@@ -83,8 +83,3 @@ export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
     return encodeCommand({ kind: "expire", leases: ids.sort((a, b) => a - b) });
   }
 }
-
-const countSteps = (operation: Operation): number =>
-  operation.kind === "txn"
-    ? [...operation.success, ...operation.failure].reduce((sum, step) => sum + countSteps(step), 0)
-    : 1;
