@@ -93,6 +93,18 @@ export class PackedEntries {
     return { index, term, time: addMs(time, delays[position]!), kind: "command", body };
   }
 
+  /**
+   * Returns the length of the body of the entry at `offset` without copying it, or null if the
+   * entry is unpacked.
+   */
+  bodyBytesAt(offset: number): number | null {
+    const at = offset + this.#droppedCount;
+    const position = at % this.entriesPerBlock;
+    const { ends, unpacked } = this.#blockOf(at);
+    if (unpacked.has(position)) return null;
+    return ends[position]! - (position === 0 ? 0 : ends[position - 1]!);
+  }
+
   addBlock(entries: readonly Entry[]): void {
     assert(entries.length === this.entriesPerBlock, "a block is full");
     const first = entries[0]!;
