@@ -10,7 +10,16 @@ export type ByteRange = { readonly bytes: Uint8Array; readonly from: number; rea
 
 export const emptyBytes: Uint8Array = new Uint8Array(0);
 
-export const encodeUtf8 = (text: string): Uint8Array => encoder.encode(text);
+/** Matches a character that takes more than one byte in UTF-8. */
+export const beyondAscii = /[^\0-\x7f]/;
+
+/** V8 keeps an array of up to this size on its heap, which is ten times as fast to allocate. */
+const heapArrayBytesMax = 64;
+
+export const encodeUtf8 = (text: string): Uint8Array =>
+  text.length <= heapArrayBytesMax && !beyondAscii.test(text)
+    ? fromBinaryString(text)
+    : encoder.encode(text);
 
 export function decodeUtf8(bytes: Uint8Array): string | null {
   try {

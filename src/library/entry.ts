@@ -3,7 +3,7 @@
  * values are bytes, strings or JSON.
  */
 
-import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
+import { beyondAscii, encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { describeValue } from "../base/describe-value.ts";
 import { type KeyTimes, type KeyVersion, storeLimits } from "../operations/command.ts";
 import { type Argument, checkValue, fieldError, tagOf, tooLongError } from "./arguments.ts";
@@ -105,8 +105,6 @@ const valueLimit: JsonLimit = {
   rule: `at most ${valueBytesMax} bytes long`,
 };
 
-const beyondAscii = /[^\0-\x7f]/;
-
 function keyTypeError(key: unknown, argument: Argument): BoatError {
   const isBulkRead = Array.isArray(key) && ["get", "tx.get"].includes(argument.call);
   const advice = isBulkRead
@@ -161,7 +159,7 @@ function toBytes(value: Value, argument: Argument): Uint8Array {
   if (bytes === null) return encodeUtf8(toJson(value, argument, valueLimit));
   if (bytes.length > valueBytesMax) throw valueError(argument, `${bytes.length} bytes`);
   // Copy the bytes, because the caller may modify them before the request is retried.
-  return bytes.slice();
+  return new Uint8Array(bytes);
 }
 
 /**
@@ -169,6 +167,8 @@ function toBytes(value: Value, argument: Argument): Uint8Array {
  * because `Buffer.slice` does not copy.
  */
 function viewOf(value: object): Uint8Array | null {
+  // Reading `buffer` would make V8 move a small array off its heap.
+  if (value instanceof Uint8Array) return value;
   if (ArrayBuffer.isView(value))
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
   const tag = tagOf(value);
@@ -231,8 +231,9 @@ export function toListed(page: {
       ? withTimes({ key: decodeKey(item.key), revision: item.revision }, item)
       : entryOf(item as KeyVersion & { value: Uint8Array }),
   );
-  const fields = { revision: { value: page.revision }, hasMore: { value: page.hasMore } };
-  return Object.defineProperties(items, fields) as Listed<ListedKey>;
+  // Two calls take half as long as one of `Object.defineProperties`.
+  Object.defineProperty(items, "revision", { value: page.revision });
+  return Object.defineProperty(items, "hasMore", { value: page.hasMore }) as Listed<ListedKey>;
 }
 
 /** @internal */

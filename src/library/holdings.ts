@@ -70,6 +70,8 @@ export class Holdings {
   readonly #calls: Calls;
   /** Shared by all locks, because a new generator fetches a whole pool of random bytes. */
   readonly #random: Random;
+  /** The name of this process. Reading the host name is a system call. */
+  readonly #holder: string;
   readonly #services: LockServices;
   /** Every lock that is currently held or being waited for. */
   readonly #locks = new Set<Lock>();
@@ -86,6 +88,7 @@ export class Holdings {
   constructor(calls: Calls) {
     this.#calls = calls;
     this.#random = calls.machine.random();
+    this.#holder = holderOf(calls.machine);
     const { client, connection } = calls;
     this.#nested = new NestedLocks(client.clock);
     this.#services = lockServicesOf({
@@ -214,9 +217,11 @@ export class Holdings {
   }
 
   async #hold<T>(
-    { limit = 1, candidate = "", ...name }: LockName & { limit: number; candidate: string },
+    wanted: LockName & { limit: number; candidate: string },
     rest: HoldArguments<T>,
   ): Promise<T | Lock> {
+    const { limit = 1, candidate = "" } = wanted;
+    const name: LockName = { kind: wanted.kind, name: wanted.name };
     const { options, work } = parseHoldArguments(rest, name.kind);
     checkLockName(name, name.kind);
     if (!Number.isSafeInteger(limit) || limit < 1) {
@@ -229,7 +234,7 @@ export class Holdings {
       "`candidate` must be a string",
       name.kind,
     );
-    const holder = name.kind === "elect" ? candidate : holderOf(this.#calls.machine);
+    const holder = name.kind === "elect" ? candidate : this.#holder;
     const value = encodeValue(holder, { call: "elect", name: "candidate" });
     this.#calls.checkCall(options);
     if (this.#isDisposing) throw closedError();

@@ -32,7 +32,11 @@ export class Latches {
    * deadlock.
    */
   join(names: ReadonlySet<string>): Latch {
-    const earlier = new Set([...names].flatMap((name) => this.#lasts.get(name) ?? []));
+    const earlier = new Set<Promise<boolean>>();
+    for (const name of names) {
+      const last = this.#lasts.get(name);
+      if (last !== undefined) earlier.add(last);
+    }
     let onEnded = (_releasesAll: boolean): void => undefined;
     const ended = new Promise<boolean>((resolve) => (onEnded = resolve));
     for (const name of names) this.#lasts.set(name, ended);

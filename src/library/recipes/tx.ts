@@ -316,7 +316,7 @@ export class Tx {
 
   /** @internal Returns the written keys, including their namespace prefix. */
   writtenKeys(): string[] {
-    return Array.from(this.#writes.keys(), (key) => this.#host.prefix + key);
+    return [...this.#writes.keys()].map((key) => this.#host.prefix + key);
   }
 
   /**

@@ -1,9 +1,15 @@
-/** Tests how much memory stays allocated for received bytes and slices of them. */
+/** Tests UTF-8 encoding, and how much memory stays allocated for received bytes and their slices. */
 import { expect, test } from "bun:test";
-import { freeBytes, freedBytesMin, sliceForKeeping } from "../../../src/base/bytes.ts";
+import { encodeUtf8, freeBytes, freedBytesMin, sliceForKeeping } from "../../../src/base/bytes.ts";
 
 const retainedBytes = (all: number, length: number): number =>
   sliceForKeeping(new Uint8Array(all), 7, 7 + length).buffer.byteLength;
+
+test("text is encoded as UTF-8, whether or not it is short and ASCII", () => {
+  for (const end of ["", "\0", "\x7f", "\x80", "\xff", "€", "\ud800"])
+    for (const text of [end, "a".repeat(63) + end, "a".repeat(64) + end])
+      expect(encodeUtf8(text)).toEqual(new TextEncoder().encode(text));
+});
 
 test("a long slice of a datagram is a view, but a short slice is a copy", () => {
   expect(retainedBytes(60_000, 1000)).toBe(60_000);
