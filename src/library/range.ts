@@ -41,6 +41,14 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
  * `undefined`. A missing or undefined bound would select more keys than the caller intended.
  */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
+  const unset = rangeFields.find((name) => name in Object(range) && range[name] === undefined);
+  if (unset !== undefined) {
+    const field = path === "" ? unset : `${path}.${unset}`;
+    throw argumentError(
+      `\`${field}\` is undefined; pass a string, so that the range is not wider than you intend`,
+      call,
+    );
+  }
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
   checkValue(
     range,

@@ -195,8 +195,15 @@ export class Tx {
   }
 
   /** Deletes a key when the transaction commits. */
-  delete(key: string): void {
+  delete(key: string): void;
+  delete(key: string, surplus?: unknown): void {
     this.#checkRuns("delete");
+    // A callback of `forEach` also receives an index, which is harmless.
+    checkArgument(
+      typeof surplus !== "object" || surplus === null,
+      "there are no options. To delete the key only at some revision, compare the `revision` that `tx.get` returns",
+      "tx.delete",
+    );
     checkedKey(key, { call: "tx.delete", name: "key" });
     this.#write(key, { delete: key }, "tx.delete");
   }
@@ -230,8 +237,19 @@ export class Tx {
   }
 
   /** Adds a job to a queue when the transaction commits. Returns the job's ID. */
-  add<Data>(queue: QueueOf<Data>, data: NoInfer<Data>, options: TxJobOptions = {}): string {
+  add<Data>(queue: QueueOf<Data>, data: NoInfer<Data>, options?: TxJobOptions): string;
+  add<Data>(
+    queue: QueueOf<Data>,
+    data: Data,
+    options: TxJobOptions = {},
+    ...surplus: unknown[]
+  ): string {
     this.#checkRuns("add");
+    checkArgument(
+      surplus.length === 0,
+      "expected at most three arguments. To name a job, call `tx.add(queue, data, { name, ...options })`",
+      "tx.add",
+    );
     return this.jobs.add(queue, data, options);
   }
 

@@ -219,6 +219,7 @@ test.each([
 const lease = { id: 1 };
 const explicit =
   "must be a key or a range with only the string fields `prefix`, `from` and `to`, not";
+const unsetBound = "is undefined; pass a string, so that the range is not wider than you intend";
 const keepLease = "put: `keepLease` excludes `ifAbsent`, `ttlMs`, `expiresAt` and `lease`";
 const noLease = "must be a lease returned by `await boat.lease({ ttlMs })`, not";
 const quota = (quotaBytes) => () => boat.createKey("a", { write: "", quotaBytes });
@@ -245,9 +246,16 @@ test.each(
       `delete: \`keys\` ${explicit} an object with the field "from"`,
       () => boat.delete({ from: "" }),
     ],
+    [`delete: \`to\` ${unsetBound}`, () => boat.delete({ prefix: "a", to: undefined })],
+    [`delete: \`prefix\` ${unsetBound}`, () => boat.delete({ prefix: undefined })],
+    [`txn: \`do[0].delete.prefix\` ${unsetBound}`, () => step({ delete: { prefix: undefined } })],
     [
-      `delete: \`keys\` ${explicit} an object with the fields "prefix", "to"`,
-      () => boat.delete({ prefix: "a", to: undefined }),
+      "tx.delete: there are no options. To delete the key only at some revision, compare the `revision` that `tx.get` returns",
+      () => inTx((tx) => tx.delete("k", { ifRevision: 1 })),
+    ],
+    [
+      "tx.add: expected at most three arguments. To name a job, call `tx.add(queue, data, { name, ...options })`",
+      () => inTx((tx) => tx.add(boat.queue("q"), "welcome", { id: "7" }, { delayMs: 1000 })),
     ],
     [`delete: \`keys\` ${explicit} undefined`, () => boat.delete(undefined)],
     [`txn: \`do[0].delete\` ${explicit} an object`, () => step({ delete: {} })],
