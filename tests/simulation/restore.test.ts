@@ -193,8 +193,12 @@ test("a revision inside a revision jump is rejected, while those on either side 
       `for the Unix time 2026-12-26T18:50:39.000Z: --at @${number}`,
     );
   expect(old.content()).toContain("later=1");
-  expect([await at(after + 1), await at(after), await at(before)]).toEqual([null, null, null]);
-  expect(old.content()).not.toContain("later=1");
+  expect(await at(after + 1)).toBeNull();
+  for (const number of [after, before]) {
+    await old.put("later", "1");
+    expect(await at(number)).toBeNull();
+    expect(old.content()).not.toContain("later=1");
+  }
 });
 
 test("small files are read in parallel, but not all at once [slow]", async () => {

@@ -80,7 +80,7 @@ export type RestoreOptions = DestinationOptions & {
    * command, these flags are added to it.
    */
   readonly choiceFlags?: CommandOptions;
-  /** Restore only the keys with this prefix. Defaults to all keys. */
+  /** Restore only the keys with this prefix, which must match some key. Defaults to all keys. */
   readonly prefix?: string | undefined;
   /** Restore only this key. It must be in the backup. */
   readonly key?: string | undefined;
@@ -275,6 +275,8 @@ class Restore {
       const [skipped] = [...(live?.warnings ?? []), ...work.writer.expiry.warnings];
       throw keyNotRestoredError(loaded, this.#selection.prefix, skipped);
     }
+    if (!this.#isWhole && isEmpty(loaded.copy) && !work.store.hasKeys)
+      throw unknownPrefixError(loaded, this.#selection.prefix);
   }
 
   /**
@@ -787,8 +789,20 @@ const notEmptyError = ({ target, choiceFlags }: RestoreOptions): OperatorError =
   });
 
 /** `skipped` is the reason why a key that is in the backup cannot be written. */
+const isEmpty = (copy: KeyCopy): boolean => copy.pages().next().done === true;
+
+const unknownPrefixError = ({ copy }: Loaded, prefix: string): OperatorError =>
+  new OperatorError({
+    code: "not-in-backup",
+    message: `cannot restore the prefix ${formatInterval(keyInterval(prefix))}`,
+    reason: `no key had this prefix at revision ${copy.revision}, and none has it now`,
+    suggestions: ["check the prefix", "choose a time at which its keys existed with --at"],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
 function keyNotRestoredError({ copy }: Loaded, key: string, skipped?: string): OperatorError {
-  const isSkipped = skipped !== undefined && copy.pages().next().done !== true;
+  const isSkipped = skipped !== undefined && !isEmpty(copy);
   return new OperatorError({
     code: "not-in-backup",
     message: `cannot restore the key ${formatInterval(keyInterval(key))}`,

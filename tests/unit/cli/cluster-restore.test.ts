@@ -124,6 +124,16 @@ test.each(["k100", "k1000x"])("--key %s fails, because the backup lacks that key
   expect(cluster.store.keys.size).toBe(2);
 });
 
+test("--prefix fails if it matches no key in the backup or in the cluster", async () => {
+  const cluster = clusterInUse();
+  for (const flags of [[], ["--dry-run"], ["--overwrite"]]) {
+    const { exit, stderr } = await restore(cluster, "--prefix", "j", ...flags);
+    expect([exit, stderr]).toEqual([1, expect.stringContaining('cannot restore the prefix "j"')]);
+  }
+  const { stdout } = await restore(cluster, "--prefix", "k1000x", "--overwrite");
+  expect(stdout).toContain("0 added, 0 changed, 1 deleted");
+});
+
 test("--prefix names the keys that it would change or delete, and needs --overwrite for them", async () => {
   const cluster = clusterInUse();
   const { revision: before } = cluster.store.keys;
