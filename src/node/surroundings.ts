@@ -66,14 +66,14 @@ export function findBuildOutput(folder: string): string | null {
 }
 
 /** Throws if a new store would be created in build output. A store that is there still opens. */
-export function checkNewStoreFolder(folder: string): void {
+export function checkNewStoreFolder(folder: string, flag = "--data"): void {
   const output = findBuildOutput(folder);
   if (output === null || nodesInFolder(listFolder(folder)).length > 0) return;
   throw new OperatorError({
     code: "folder-in-build-output",
     message: `cannot create a store in ${folder}`,
     reason: `the folder is inside ${output}, which the next build or installation will delete`,
-    suggestions: [`pass an absolute path outside ${output} as --data`],
+    suggestions: [`pass an absolute path outside ${output} as ${flag}`],
     exitCode: exitCodes.usage,
     effect: "nothing was changed",
   });

@@ -232,4 +232,12 @@ describe("the recovered cluster", () => {
     expect(stderr).toContain("is not empty");
     expect(readdirSync(out.path)).toEqual(["notes"]);
   });
+
+  test("is not written to build output", async () => {
+    using old = Folder.of(logOf(1, membersOf([1, 2])));
+    using out = new Folder();
+    const { exit, stderr } = await recover(old, "--from", "1", "--out", out.file(".next/data"));
+    expect([exit, readdirSync(out.path)]).toEqual([2, []]);
+    expect(stderr).toMatch(/folder-in-build-output.* as --out/s);
+  });
 });

@@ -173,6 +173,13 @@ describe("the cluster plan", () => {
     expect(planCluster({ ...options(folder), clusterId: 7 }).file.clusterId).toBe(7);
   });
 
+  test("refuses a folder in build output before it writes a file", async () => {
+    const folder = newFolder();
+    const words = ["cluster", "up", "--data", join(folder, ".next"), "--accept-copied-data"];
+    expect((await runArgv(rootCommand, words)).stderr).toContain("folder-in-build-output");
+    expect(readdirSync(folder)).toEqual([]);
+  });
+
   test("suggests a command that works for node IDs above 31 if cluster.json is missing", async () => {
     const folder = newFolder();
     for (const id of [2, 33, 40]) writeFileSync(join(folder, `node${id}.log`), "");

@@ -18,6 +18,7 @@ import {
   siblingNotices,
   withRescueAdvice,
 } from "../../../node/rescue-advice.ts";
+import { checkNewStoreFolder } from "../../../node/surroundings.ts";
 import { emptyRevision } from "../../../operations/command.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { isExportedPipe } from "../../../platform/input-file.ts";
@@ -146,6 +147,7 @@ function planRecoveredCluster(args: RecoverFlags, source: ReadableCandidate): Cl
       suggestions: [`--out ${freeRecoveryFolder()}`],
     });
   }
+  checkNewStoreFolder(out, "--out");
   const old = readClusterFile(args.data);
   const members = source.configuration.voters.length;
   const nodes = args.size ?? old?.nodes.length ?? Math.max(1, members);

@@ -30,6 +30,7 @@ import { convertClusterFiles } from "../../../node/convert-files.ts";
 import { FolderClaim } from "../../../node/data-folder.ts";
 import { executableLocks } from "../../../node/executable-claim.ts";
 import { checkLogNotLost } from "../../../node/lost-log-guard.ts";
+import { checkNewStoreFolder } from "../../../node/surroundings.ts";
 import { spawnProgram } from "../../../platform/child-process.ts";
 import { loopbackHost } from "../../../platform/local-hosts.ts";
 import {
@@ -197,6 +198,7 @@ function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
  */
 async function planUnlessInUse(args: UpFlags): Promise<ClusterPlan> {
   const options = parseUpFlags(args);
+  checkNewStoreFolder(options.dataFolder);
   try {
     return planCluster(options);
   } catch (error) {
