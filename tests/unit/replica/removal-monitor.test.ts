@@ -89,6 +89,16 @@ test.each(["follower", "leader", "follower that was down", "follower that restar
   },
 );
 
+test("a leader that has removed itself names a member to a client that knows no other node", () => {
+  const { cluster, leader, resultOf, write, change, clientOf } = start();
+  change({ kind: "remove", id: leader.id });
+  write("new");
+  const read = clientOf(leader).submit(getOperation("k"));
+  cluster.clock.advance(10);
+  leader.kill();
+  expect(decodeUtf8(resultOf(read).reply.value)).toBe("new");
+});
+
 test.each(["before", "after"])(
   "a watch that starts %s its server is removed moves to a remaining member",
   (when) => {
