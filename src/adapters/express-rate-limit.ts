@@ -82,10 +82,12 @@ export class RateLimitStore {
 
 /**
  * Returns a hash that is the same on all instances of an application. A function counts as its source
- * text. Objects are left out, because a logger or a message can hold what differs between processes.
+ * text, and the message as the JSON that it is sent as. Other objects are left out, because a logger
+ * can hold what differs between processes.
  */
-function hashSettings(options: object): string {
-  const settings = Object.entries(options)
+function hashSettings(options: { readonly windowMs: number; readonly message?: unknown }): string {
+  const message = JSON.stringify(options.message) ?? options.message;
+  const settings = Object.entries({ ...options, message })
     .filter(([, value]) => value !== undefined && typeof value !== "object")
     .map(([name, value]) => `${name}=${String(value)}`)
     .sort();

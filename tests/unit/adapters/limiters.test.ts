@@ -64,6 +64,7 @@ describe.each([
     { max: 1 },
     { max: () => 2 },
     { message: "Too many logins" },
+    { message: { error: "Too many logins" } },
     { skipSuccessfulRequests: true },
     { keyGenerator: (request) => request.user ?? "ann" },
   ])("without a prefix, a limiter with %p has its own counters", async (options) => {
@@ -71,6 +72,14 @@ describe.each([
     for (let at = 0; at < 2; at++) await serve(limiter);
     expect((await serve(limiterOf(t.boat, options))).status).toBe(200);
     expect((await serve(limiterOf(t.other, { message: undefined }))).status).toBe(429);
+  });
+
+  test("limiters whose JSON messages differ have their own counters", async () => {
+    const limiterWith = (error) => limiterOf(t.boat, { max: 1, message: { error } });
+    const statuses = [];
+    for (const error of ["login", "signup", "login"])
+      statuses.push((await serve(limiterWith(error))).status);
+    expect(statuses).toEqual([200, 200, 429]);
   });
 
   test("limiters with the same prefix share their counters", async () => {
