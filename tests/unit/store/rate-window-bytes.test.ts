@@ -59,6 +59,13 @@ test.each([2, 3])("at level %i, any value is read and written as the format defi
   }
 });
 
+test("a value with far more admissions than a window keeps is written back whole", () => {
+  const text = `${Array(5000).fill("5:1").join(" ")}/${windowMs}`;
+  const step = { limit: 10, windowMs, cost: 0, mode: "refund" } as const;
+  const { value } = admit(step, { value: fromBinaryString(text), elapsedMs: 0 }, 3);
+  expect(toBinaryString(value!)).toBe(text);
+});
+
 test("the value for a queue starts with its limit, and windows beyond the maximum are dropped", () => {
   const windows = Array.from({ length: windowsMax + 1 }, (_, at) => `5:1/${windowMs + at}`);
   const stored = { value: fromBinaryString(`limit=3 ${windows.join("|")}`), elapsedMs: 0 };
