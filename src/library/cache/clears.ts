@@ -7,6 +7,8 @@
 /** @internal `isAtomic` says whether the first request has deleted all entries, and is null until its reply. */
 export type Clear = { readonly prefix: string; isAtomic: boolean | null };
 
+const noClears: readonly Clear[] = [];
+
 /** @internal */
 export class Clears {
   readonly #running = new Set<Clear>();
@@ -23,6 +25,7 @@ export class Clears {
 
   /** Returns the running calls that cover the key. */
   covering(key: string): readonly Clear[] {
+    if (this.#running.size === 0) return noClears;
     return [...this.#running].filter(({ prefix }) => key.startsWith(prefix));
   }
 }

@@ -66,7 +66,9 @@ export type Hit = Kept & { readonly text: string };
 /** A key that is kept or is being read. Once a slot is removed, its pending reads are not kept. */
 type Slot = {
   readonly key: string;
+  readonly keyInCache: string;
   readonly copy: Copy;
+  isRemoved: boolean;
   kept: Kept | null;
   /** The log index of the newest read. */
   index: LogIndex;
@@ -110,8 +112,6 @@ const closed: Window = { state: "closed" };
 /** The store's time is rounded down to a millisecond. */
 const expiryMaxOf = ({ unixMs }: GrantedWindow): number => unixMs + windowTiming.holdMs + 1;
 
-const prefixOf = (key: string): string => cachePrefixOf(cacheNameOf(key) ?? "");
-
 /** A string needs two bytes for each character unless it is ASCII. */
 function bytesOf(key: string, { stored: { value }, text }: Kept): number {
   const textBytes = text === null ? 0 : text.length * (text.length === value.length ? 1 : 2);
@@ -131,6 +131,7 @@ export class LocalCopies {
   #hitsAtInstant = 0;
   #pool = new Uint8Array(0);
   #poolUsed = 0;
+  #lastPrefix: string | null = null;
 
   constructor(bytesMax: number, clocks: Clocks) {
     this.#bytesMax = bytesMax;
@@ -194,8 +195,10 @@ export class LocalCopies {
    * that has had no window may lack the right to check the whole cache.
    */
   cacheToCheck(key: string): string | null {
-    const slot = this.#slotOf(key);
-    return slot?.copy.window.state === "open" && this.#needsWindow(slot) ? slot.copy.prefix : null;
+    const copy = this.#copies.get(this.#prefixOf(key));
+    if (copy?.window.state !== "open") return null;
+    const slot = copy.slots.get(key.slice(copy.prefix.length));
+    return slot !== undefined && this.#needsWindow(slot) ? copy.prefix : null;
   }
 
   /**
@@ -219,7 +222,7 @@ export class LocalCopies {
 
   /** Call it before a read is submitted, and `endRead` once it has ended. */
   beginRead(key: string): PendingRead {
-    const slot = this.#slotOf(key) ?? this.#addSlot(key);
+    const slot = this.#findOrAddSlot(key);
     const { copy } = slot;
     const kept = slot.kept?.stored ?? null;
     slot.readCount += 1;
@@ -233,7 +236,7 @@ export class LocalCopies {
   /** `outcome` is null if the read has failed, or if its result must not be kept. */
   endRead({ slot, request }: PendingRead, outcome: EntryRead | null): void {
     if (request !== null) this.#onChecked(slot.copy, request, outcome);
-    const current = this.#slotOf(slot.key);
+    const current = slot.isRemoved ? this.#slotOf(slot.key) : slot;
     if (outcome !== null && current !== undefined && outcome.index >= current.index) {
       // A check with a higher index may already have listed the key. If the slot has been replaced,
       // this client has written the key since. Either way, an older value must not outlive the read.
@@ -307,30 +310,42 @@ export class LocalCopies {
     }
   };
 
+  /** Most reads use the same cache as the last one, which saves building and hashing its prefix. */
+  #prefixOf(key: string): string {
+    if (this.#lastPrefix !== null && key.startsWith(this.#lastPrefix)) return this.#lastPrefix;
+    const name = cacheNameOf(key);
+    if (name === undefined) return cachePrefixOf("");
+    this.#lastPrefix = cachePrefixOf(name);
+    return this.#lastPrefix;
+  }
+
   #slotOf(key: string): Slot | undefined {
-    const prefix = prefixOf(key);
+    const prefix = this.#prefixOf(key);
     return this.#copies.get(prefix)?.slots.get(key.slice(prefix.length));
   }
 
-  #addSlot(key: string): Slot {
-    const prefix = prefixOf(key);
-    const copy = this.#copies.get(prefix) ?? {
-      prefix,
-      slots: new Map(),
-      index: noIndex,
-      window: closed,
-    };
-    const slot = {
+  #findOrAddSlot(key: string): Slot {
+    const prefix = this.#prefixOf(key);
+    const keyInCache = key.slice(prefix.length);
+    let copy = this.#copies.get(prefix);
+    if (copy === undefined) {
+      copy = { prefix, slots: new Map(), index: noIndex, window: closed };
+      this.#copies.set(prefix, copy);
+    }
+    const found = copy.slots.get(keyInCache);
+    if (found !== undefined) return found;
+    const slot: Slot = {
       key,
+      keyInCache,
       copy,
+      isRemoved: false,
       kept: null,
       index: noIndex,
       readCount: 0,
       previous: null,
       next: null,
     };
-    this.#copies.set(prefix, copy);
-    copy.slots.set(key.slice(prefix.length), slot);
+    copy.slots.set(keyInCache, slot);
     return slot;
   }
 
@@ -339,10 +354,11 @@ export class LocalCopies {
   }
 
   #remove(slot: Slot): void {
-    const { key, copy } = slot;
+    const { keyInCache, copy } = slot;
+    assert(!slot.isRemoved, "a slot is removed once");
     this.#keep(slot, null, slot.index);
-    const wasPresent = copy.slots.delete(key.slice(copy.prefix.length));
-    assert(wasPresent, "a slot is removed once");
+    slot.isRemoved = true;
+    copy.slots.delete(keyInCache);
     if (copy.slots.size === 0) this.#copies.delete(copy.prefix);
     assert(this.#copies.size > 0 || this.#bytes === 0, "only kept entries take up space");
   }
