@@ -195,6 +195,28 @@ test("a server whose named key is revoked reports it, and is left out", async ()
   await errorOf(b.ids());
 });
 
+test("a request fails at once if its server can no longer receive the replies", async () => {
+  const secret = await t.boat.createKey("chat", { write: ["socket.io#"] });
+  const [a, b] = [await start(t.boat, "a"), await start(await t.cluster.connect({ secret }), "b")];
+  a.io.on("never answered", () => undefined);
+  let failure = null;
+  b.io.serverSideEmitWithAck("never answered").catch((error) => (failure = error));
+  await t.cluster.advance("100ms");
+  await t.boat.revokeKey("chat");
+  await t.cluster.advance("20s");
+  expect(failure).toBeInstanceOf(Error);
+});
+
+test("a field named __proto__ arrives as plain data, and a foreign channel is ignored", async () => {
+  const [a, b] = await startTwo();
+  const text = '{"__proto__":{"isAdmin":true}}';
+  await t.boat.publish("socket.io#/unrelated", new Uint8Array([0xc1, 0xc1]));
+  a.io.emit("say", JSON.parse(text));
+  await t.cluster.advance("100ms");
+  // msgpackr renames the field.
+  expect([b.events, b.errors]).toEqual([[{ __proto_: { isAdmin: true } }], []]);
+});
+
 test("a new server accepts its first socket once it has a key, or after a second", async () => {
   const accepts = () => {
     const { sockets } = new Server({ adapter: createAdapter(t.other, { onError() {} }) });

@@ -1,6 +1,10 @@
 /** Tests that increments of counters keep to their shares of the quota and of the reserve. */
 import { describe, expect, test } from "bun:test";
-import { counterKeyOf, windowKeyOf } from "../../../src/operations/counter-keys.ts";
+import {
+  counterKeyOf,
+  isRateLimitKeyBytes,
+  windowKeyOf,
+} from "../../../src/operations/counter-keys.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { mustTrimCaches } from "../../../src/store/caches/eviction.ts";
 import {
@@ -243,4 +247,9 @@ describe("window counters", () => {
       expect(bench.write(txn({ ...put(windowKeyOf(`${at}`), 1), expiry })).kind).toBe("transacted");
     isJustBelow(windowCounterBytes(bench.store), 20_000);
   });
+});
+
+test("a key's bytes are not read beyond its end", () => {
+  const bytes = Buffer.from("rate-limit/name");
+  expect([10, 11].map((to) => isRateLimitKeyBytes({ bytes, from: 0, to }))).toEqual([false, true]);
 });
