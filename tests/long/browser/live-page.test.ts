@@ -168,7 +168,8 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
           ["Elect", "transfer", new RegExp(`^Node ${node} is the leader`)],
         ] as const) {
           await button(page, `${control} node ${node}`)
-            .and(page.locator(":enabled"))
+            // A button ignores a second press for half a second, as it does a double click.
+            .and(page.locator(":enabled:not([aria-disabled])"))
             .press("Enter");
           await page.locator(".command", { hasText: `rusty-boat cluster ${command}` }).waitFor();
           await headline(page, result);

@@ -155,7 +155,9 @@ function costOfTake(queue: Queue): number {
   const scans = spyOn(KeyTable.prototype, "keysFrom").mockImplementation(function* (from) {
     for (const key of original.call(this, from)) yield ++passed && key;
   });
-  const lookups = ["peek", "valueRangeOf"].map((method) => spyOn(KeyTable.prototype, method));
+  const lookups = ["peek", "headerOf", "valueRangeOf"].map((method) =>
+    spyOn(KeyTable.prototype, method),
+  );
   try {
     expect([queue.take(1).ids, queue.store.keys.has(free)]).toEqual([[-1], false]);
     return passed + lookups.flatMap((spy) => spy.mock.calls).length;
