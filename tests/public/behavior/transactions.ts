@@ -107,15 +107,16 @@ test.alone("a compaction between two reads is no conflict", async (t) => {
   for (const key of ["a", "list/1"]) await t.boat.put(key, "old");
   let runs = 0;
   const seen = await t.boat.transact(async (tx) => {
+    runs += 1;
+    if (runs > 1) return [];
     await Promise.all([tx.get("a"), tx.get("missing"), tx.list({ prefix: "list/" })]);
     const texts = [];
     for (const key of ["b", "c", "d"]) {
       await t.other.put(key, "new");
-      if (runs === 0) await compact(t);
+      await compact(t);
       const entries = await Promise.all([tx.get(key), tx.get("a")]);
       texts.push(entries.map((entry) => entry?.text()).join());
     }
-    runs += 1;
     tx.put("out", "");
     return texts;
   });
