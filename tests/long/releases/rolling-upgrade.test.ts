@@ -25,6 +25,13 @@ const logs = (cluster: Cluster, id: number, pattern: RegExp) =>
     60_000,
   );
 
+/** A node that has just started answers on UDP before its HTTP server listens. */
+const answersHttp = (address: string) =>
+  eventually(
+    `${address} is ready`,
+    async () => (await fetch(`http://${address}/readyz`).catch(() => null))?.ok || null,
+  );
+
 const makeLeader = (cluster: Cluster, id: number) =>
   eventually(`node ${id} leads`, async () =>
     (await cluster.run(executable, "cluster", "transfer", `${id}`)).exit === 0 ? true : null,
@@ -65,6 +72,7 @@ describe.skipIf(lacksRelease(lastRelease))("next to the last release", () => {
       };
       for (const nodes of [url, `ws://${http}`])
         await step(`through ${nodes}`, async () => {
+          await answersHttp(http);
           await using boat = await releases[ofClient].connect({ nodes, secretFile });
           await boat.put("large", megabyte);
           for (const count of [1, 3]) {
@@ -82,6 +90,7 @@ describe.skipIf(lacksRelease(lastRelease))("next to the last release", () => {
             expect(Bun.hash(bytes)).toBe(Bun.hash(megabyte));
             break;
           }
+          expect(await boat.lock("lock", ({ token }) => token)).toBeGreaterThan(revision);
         });
       await cluster.stopAll();
     },
