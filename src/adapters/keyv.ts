@@ -7,7 +7,7 @@
  * the keys, so existing values would be lost, and two Keyv instances that share a store would
  * overwrite each other's values.
  */
-import type { Boat } from "../library/boat.ts";
+import { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
 import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
@@ -33,10 +33,18 @@ export class KeyvBoat {
   /**
    * Creates a store. With `cache`, it keeps its values in the cache of that name, which evicts them.
    * Otherwise they are ordinary keys. All keys start with `prefix`, which defaults to `keyv/`, or to
-   * no prefix in a cache.
+   * no prefix in a cache. A prefix that ends in a letter or digit needs `widePrefixes`.
    */
-  constructor(boat: Boat, options: { readonly cache?: string; readonly prefix?: string } = {}) {
+  constructor(
+    boat: Boat,
+    options: {
+      readonly cache?: string;
+      readonly prefix?: string;
+      readonly widePrefixes?: boolean;
+    } = {},
+  ) {
     const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
+    Boat.checkWidePrefix(prefix, options, "KeyvBoat");
     this.#storage = keyStorageOf(boat, cache);
     this.#prefix = prefix;
   }

@@ -45,7 +45,12 @@ import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
-import { checkNamespace, type NamespaceOptions, namespacedRequests } from "./namespace.ts";
+import {
+  checkNamespace,
+  checkWidePrefix,
+  type NamespaceOptions,
+  namespacedRequests,
+} from "./namespace.ts";
 import type { QueueOptions } from "./queue/add-jobs.ts";
 import { Queue } from "./queue/queue.ts";
 import { queueNames } from "./queue/queue-admin.ts";
@@ -179,6 +184,8 @@ export class Boat {
    * exports of index.ts.
    */
   static readonly checkFields = checkFields;
+  /** @internal */
+  static readonly checkWidePrefix = checkWidePrefix;
   /** @internal */
   static readonly keysOfSecret = keysOfSecret;
   /** @internal */

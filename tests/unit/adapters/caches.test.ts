@@ -78,3 +78,13 @@ test("a value that exceeds the caches' share of a small quota causes a warning",
   expect(await t.boat.cache("small").put("k", "x".repeat(1 << 20))).toBe(false);
   expect(warnings).toMatchObject([{ code: "cache-failing" }]);
 });
+
+test.each([
+  ["KeyvBoat", (options) => new KeyvBoat(t.boat, options)],
+  ["boatDriver", (options) => boatDriver({ boat: t.boat, ...options })],
+])("%s refuses a prefix whose `clear` would delete its neighbors' keys", (name, create) => {
+  for (const cache of [undefined, "pages"]) {
+    expect(() => create({ cache, prefix: "app" })).toThrow(`${name}: the prefix "app" also covers`);
+    expect(create({ cache, prefix: "app", widePrefixes: true })).toBeDefined();
+  }
+});

@@ -92,6 +92,11 @@ test("an error goes to the callback, or else becomes a warning", async () => {
   ]);
 });
 
+test("a prefix whose `clear` would delete its neighbors' keys needs `widePrefixes`", () => {
+  expect(() => new BoatStore(t.boat, { prefix: "sess" })).toThrow('the prefix "sess" also covers');
+  expect(new BoatStore(t.boat, { prefix: "sess", widePrefixes: true })).toBeDefined();
+});
+
 test("bad arguments are rejected at once", () => {
   for (const boat of [undefined, { client: t.boat }, Promise.resolve(t.boat)])
     expect(() => new BoatStore(boat)).toThrow("BoatStore: the first argument must be a client");
