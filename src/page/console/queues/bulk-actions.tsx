@@ -4,16 +4,15 @@
  */
 import { useState } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../../base/duration.ts";
-import { type BulkChange, changeJobs, countSelected } from "../../../library/queue/bulk-changes.ts";
+import { changeJobs } from "../../../library/queue/bulk-changes.ts";
+import { confirmChange } from "../../../library/queue/bulk-confirmation.ts";
 import {
   type BulkCall,
-  checkSelector,
   type JobSelector,
   selectableStates,
 } from "../../../library/queue/job-selector.ts";
 import type { JobState } from "../../../library/queue/job-types.ts";
-import { keysOfQueue, presentRevision } from "../../../library/queue/jobs.ts";
-import { describeSelection } from "../../../library/queue/queue-texts.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import type { Question } from "../../components/confirmation.tsx";
 import { formatCount, upperFirst } from "../../format.ts";
 import { report, requireConfirmation, useAction } from "../controls.tsx";
@@ -51,32 +50,26 @@ export function BulkActions(props: {
     run(async () => {
       const { root } = writingCalls();
       const keys = keysOfQueue(queue);
-      const untilRevision = await presentRevision(root, keys.failed, {});
-      const startedAt = performance.now();
-      const selectorAfter = (elapsedMs: number): JobSelector => ({
+      const selector: JobSelector = {
         state,
         ...(group === undefined ? {} : { group }),
-        ...(typeof olderThanMs === "number" ? { olderThanMs: olderThanMs + elapsedMs } : {}),
-      });
-      // Jobs that are added, fail or become old enough while the question is open are left out.
-      const change = (): BulkChange => {
-        const selector = selectorAfter(Math.floor(performance.now() - startedAt));
-        return { call, selector, untilRevision };
+        ...(typeof olderThanMs === "number" ? { olderThanMs } : {}),
       };
-      const selection = checkSelector(selectorAfter(0), call);
-      // An older job can still enter the state, for example when its delay ends, so count again
-      // after each question.
-      for (let accepted = call === "retry" ? shownCount : 0; ; ) {
-        const count = await countSelected(root, keys, change());
-        if (count === 0) throw new Error("no jobs match");
-        if (count <= accepted) break;
-        const title = `${upperFirst(call)} ${describeSelection(selection, count)}?`;
-        await requireConfirmation({ title, ...questions[call] });
-        accepted = count;
-      }
+      const change = await confirmChange(
+        root,
+        keys,
+        { call, selector },
+        {
+          acceptedCount: call === "retry" ? shownCount : 0,
+          ask: (jobs) =>
+            requireConfirmation({ title: `${upperFirst(call)} ${jobs}?`, ...questions[call] }),
+          nowMs: () => performance.now(),
+        },
+      );
+      if (change === null) throw new Error("no jobs match");
       const describe = (count: number): string => `${formatCount(count, "job")} ${doneTexts[call]}`;
       const onProgress = (count: number): void => report(`${describe(count)} so far …`);
-      return `${describe(await changeJobs(root, keys, change(), { onProgress }))}.`;
+      return `${describe(await changeJobs(root, keys, change, { onProgress }))}.`;
     });
   const calls = (["retry", "discard", "cancel"] as const).filter((call) =>
     selectableStates[call].includes(state),
