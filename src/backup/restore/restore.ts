@@ -284,18 +284,30 @@ class Restore {
    * without the user's consent. Returns the work that the user has agreed to.
    */
   async #checkPartial(base: WorkBase): Promise<Work> {
-    const { confirm, skipsExistingQueues } = this.#options;
+    const { confirm } = this.#options;
+    // Clients can write while the question is open, so look again after each answer.
+    let accepted = { changed: 0, deleted: 0 };
+    for (;;) {
+      const affected = await this.#findAffected(base);
+      const [changed, deleted] = [affected.changed.count, affected.deleted.count];
+      if (confirm === undefined || (changed <= accepted.changed && deleted <= accepted.deleted)) {
+        const onlyAdds = confirm !== undefined && changed + deleted === 0;
+        return this.#createWork(base, { onlyAdds, isDryRun: false });
+      }
+      await confirm(affected);
+      accepted = { changed, deleted };
+    }
+  }
+
+  async #findAffected(base: WorkBase): Promise<AffectedKeys> {
     const preview = this.#createWork(base, { onlyAdds: false, isDryRun: true });
     const affected = { changed: new KeyExamples(), deleted: new KeyExamples() };
     await this.#preview(preview, ({ kind, version }) => {
       if (kind === "changed" || kind === "deleted") affected[kind].add(version.key);
     });
     this.#counts = noCounts();
-    if (skipsExistingQueues !== true) preview.live?.checkQueues();
-    const isHarmless = affected.changed.count + affected.deleted.count === 0;
-    if (!isHarmless) await confirm?.(affected);
-    const onlyAdds = isHarmless && confirm !== undefined;
-    return this.#createWork(base, { onlyAdds, isDryRun: false });
+    if (this.#options.skipsExistingQueues !== true) preview.live?.checkQueues();
+    return affected;
   }
 
   /** Throws if some of another store's keys would lose the protection of etcd's authentication. */

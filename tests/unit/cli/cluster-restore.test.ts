@@ -176,6 +176,15 @@ test.each(["KEY", "KEY_FILE", "RECIPIENT"])(
   },
 );
 
+test("an empty variable for the prefix does not turn into a restore of all keys", async () => {
+  const cluster = new FakeCluster();
+  cluster.write("new", "kept");
+  const options = { cluster, parent: "cluster", environment: { RUSTY_BOAT_PREFIX: "" } };
+  const { exit, stderr } = await client(["restore", folder, "--overwrite"], options);
+  expect([exit, stderr]).toEqual([2, expect.stringContaining("RUSTY_BOAT_PREFIX")]);
+  expect(keysWith(cluster, "kept")).toEqual(["new"]);
+});
+
 test("--verify fails for an unencrypted backup if it is given a key", async () => {
   const key = await (await import("age-encryption")).generateIdentity();
   for (const [parent, ...words] of [

@@ -128,6 +128,7 @@ export const restoreCommand = command({
     for (const other of ["--at", "--key", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", "--abandon", other]);
     pickExclusive(call, ["--key", "--prefix"]);
+    checkPrefixVariable(call);
     if (call.args.abandon === true) return withConnection(call, abandon);
     const { at, store, "backup-key-file": file } = call.args;
     const { key, warnings } = await loadKey(call.context, { file });
@@ -148,6 +149,19 @@ export const restoreCommand = command({
 });
 
 type RestoreArgs = CommandInput<typeof restoreArgs>["args"];
+
+/** The parser treats an empty variable as unset, which would turn this into a restore of all keys. */
+function checkPrefixVariable({ args, context }: CommandInput<typeof restoreArgs>): void {
+  if (context.environment["RUSTY_BOAT_PREFIX"] !== "" || (args.key ?? args.prefix) !== undefined)
+    return;
+  throw invalidValue({
+    source: "RUSTY_BOAT_PREFIX",
+    value: "",
+    expected: nonEmptyKeyType.expected,
+    problem: "to restore all keys, unset the variable",
+    example: "RUSTY_BOAT_PREFIX=user/",
+  });
+}
 
 const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as const;
 
