@@ -7,7 +7,7 @@ import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import { BoatError } from "../../library/errors.ts";
-import { getOperation, type StoredValue, storeLimits } from "../../operations/command.ts";
+import { getOperation, noLease, type StoredValue, storeLimits } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { formatNumber, upperFirst } from "../format.ts";
 import { expectReply } from "../model/reader.ts";
@@ -82,12 +82,17 @@ function useSettled(draft: Draft): Draft {
 const describeSave = (revision: Revision): string => `Saved at revision ${formatNumber(revision)}.`;
 
 /**
- * Returns the key's revision if the key has this value, and otherwise null. After a lost reply, the
- * browser or the user repeats the save, which then conflicts with its own first attempt.
+ * Returns the key's revision if the key has the value and the kind of expiry that a save would have
+ * given it, and otherwise null. After a lost reply, the browser or the user repeats the save, which
+ * then conflicts with its own first attempt.
  */
-async function revisionWithValue(name: string, value: Uint8Array): Promise<Revision | null> {
+async function revisionIfSaved(
+  name: string,
+  { value, expires }: { readonly value: Uint8Array; readonly expires: boolean },
+): Promise<Revision | null> {
   const reply = expectReply(await send(getOperation(name)), "found", "absent");
-  return reply.kind === "found" && bytesEqual(reply.value, value) ? reply.revision : null;
+  if (reply.kind !== "found" || !bytesEqual(reply.value, value)) return null;
+  return (reply.lease !== noLease) === expires ? reply.revision : null;
 }
 
 export function Editor(props: {
@@ -178,7 +183,8 @@ export function Editor(props: {
         if (error instanceof BoatError && error.applied === "unknown") setUnconfirmed(value);
         throw error;
       });
-      const revision = written ?? (await revisionWithValue(name, value));
+      const expires = expiry === undefined ? (over?.lease ?? noLease) !== noLease : expiry !== null;
+      const revision = written ?? (await revisionIfSaved(name, { value, expires }));
       if (revision === null && isNew)
         throw new Error(
           "a key with this name already exists; choose another name, or edit that key",

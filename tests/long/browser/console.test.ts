@@ -613,6 +613,10 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await page.getByText("are reserved for messages").waitFor();
     await name.press("Escape");
     await answer("Cancel");
+    await boat.put("expiring", "", { ttlMs: 600_000 });
+    await name.fill("expiring");
+    await name.press("Control+Enter");
+    await page.getByText("a key with this name already exists").waitFor();
     await name.fill("news");
     await name.press("Control+Enter");
     await page.getByRole("heading", { name: "news" }).waitFor();
