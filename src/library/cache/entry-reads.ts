@@ -80,13 +80,17 @@ export class EntryReads {
     return withStack(this.#sharedChecks!.read(prefix, { key, send, onSend: settings.onSend }));
   }
 
-  async #send(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
+  async #send(
+    key: string,
+    options: CallOptions,
+    settings: ReadSettings & { readonly isPlain?: true } = {},
+  ): Promise<EntryRead> {
     const calls = this.#calls;
     const clears = this.clears.covering(key);
     const replacedStores = this.#replacedStores;
-    const pending = this.copies?.beginRead(key) ?? null;
+    const pending = settings.isPlain ? null : (this.copies?.beginRead(key) ?? null);
     const operation = this.#operationFor(key, pending, settings);
-    // A check means nothing to another store, which may not even have the level for it.
+    // A check means nothing to another store.
     const isVoid = (): boolean =>
       operation.kind === "cache-check" && this.#replacedStores !== replacedStores;
     let read: EntryRead | null = null;
@@ -112,12 +116,14 @@ export class EntryReads {
       // The client's later writes have passed this read, and the value before them is gone.
       if (hasCode(error, "revision-unavailable"))
         return { found: null, index: noIndex, writtenAt: noIndex };
-      if (!isVoid() || !hasCode(error, "level-too-low")) throw withStackOfCall(error);
+      // A store of a lower level has replaced ours, and its refusal does not carry the store's ID.
+      if (operation.kind !== "cache-check" || !hasCode(error, "level-too-low"))
+        throw withStackOfCall(error);
     } finally {
       if (pending !== null)
         this.copies?.endRead(pending, this.support.state === "yes" ? read : null);
     }
-    return await this.#send(key, options);
+    return await this.#send(key, options, { isPlain: true });
   }
 
   #operationFor(key: string, pending: PendingRead | null, settings: ReadSettings): Operation {

@@ -36,7 +36,7 @@ type ReadResult = EntryRead | "timed-out";
 /** A loaded value as JSON, or undefined if the value is undefined. */
 type Json = string | undefined;
 
-/** Other calls stop waiting for a load after this time, because it may never end. */
+/** After this time, the calls that share a load start another, because it may never end. */
 const sharedMsMax = 30_000;
 const overdue = Symbol("overdue");
 
@@ -94,6 +94,8 @@ export class Loads {
     const group = this.#groups.get(key) ?? { key, callCount: 0, unsent: null, latest: null };
     this.#groups.set(key, group);
     group.callCount += 1;
+    // The loads that became overdue while this call waited for them. They can still end first.
+    const overdueLoads: Promise<Json>[] = [];
     try {
       for (;;) {
         const earlier = group.latest;
@@ -108,10 +110,15 @@ export class Loads {
         const isCurrent =
           latest !== null &&
           (latest !== earlier || (wasRunning && this.#isUnwritten(group, latest, read)));
-        const json = await (isCurrent && this.#calls.client.now < latest.overdueAt
-          ? this.#share(latest)
-          : this.#start(group, lookup, read));
+        const loaded =
+          isCurrent && this.#calls.client.now < latest.overdueAt
+            ? this.#share(latest)
+            : this.#start(group, lookup, read);
+        const json = await (overdueLoads.length === 0
+          ? loaded
+          : Promise.race([...overdueLoads, loaded]));
         if (json !== overdue) return json === undefined ? undefined : JSON.parse(json);
+        overdueLoads.push(latest!.json);
       }
     } finally {
       group.callCount -= 1;

@@ -205,6 +205,20 @@ test("calls wait 30 seconds for a load that never ends, and then share a new one
   expect([await waiting, load.mock.calls.length]).toEqual([["new", "new", "new"], 1]);
 });
 
+test("calls that have shared an overdue load still get its error", async () => {
+  const failed = gate();
+  const load = mock(() => new Promise(() => {})).mockImplementationOnce(async () => {
+    await failed.opened;
+    throw new Error("down");
+  });
+  const errors = [];
+  for (const call of times(5, () => read(load))) call.catch(({ message }) => errors.push(message));
+  await t.cluster.advance("35s");
+  failed.open();
+  await t.cluster.advance("1s");
+  expect(errors).toEqual(Array(5).fill("down"));
+});
+
 test("a load that is overdue is still stored", async () => {
   const { result, finish } = await startLoad();
   await t.cluster.advance("1m");

@@ -253,3 +253,16 @@ test("a value is not mistaken for one with the same revision in a new store", as
   await cache(writer).put("k", "2");
   expect([(await cache(writer).get("k")).revision, await textOf()]).toEqual([revision, "2"]);
 });
+
+test("reads that share a check succeed after a store of level 9 has replaced the store", async () => {
+  const servers = [];
+  await t.restart({ prepare: (server) => servers.push(server) });
+  await openWindow();
+  for (const server of servers) {
+    server.kill();
+    server.changeRelease(9);
+  }
+  t.cluster.reinstall();
+  await t.cluster.leader();
+  expect(await Promise.all(times(3, () => textOf()))).toEqual(times(3, () => undefined));
+});
