@@ -13,6 +13,7 @@ import { Loads } from "./cache/loads.ts";
 import { withStack } from "./call-stack.ts";
 import {
   abortError,
+  afterWrites,
   atOnce,
   type CallOptions,
   Calls,
@@ -190,6 +191,8 @@ export class Boat {
   static readonly keysOfSecret = keysOfSecret;
   /** @internal */
   static readonly atOnce = atOnce;
+  /** @internal */
+  static readonly afterWrites = afterWrites;
 
   /** @internal */
   static async open(

@@ -1,4 +1,5 @@
 /** Reads and deletes many keys with few requests, and without holding all values in memory. */
+import { Boat } from "../../library/boat.ts";
 import type { KeyStorage } from "../key-storage.ts";
 import type { Pair } from "./namespaces.ts";
 
@@ -9,7 +10,9 @@ import type { Pair } from "./namespaces.ts";
 export async function* pagesOf(storage: KeyStorage, prefix: string): AsyncGenerator<Pair[], void> {
   let from = prefix;
   for (;;) {
-    const pages = storage.entries().pages({ prefix, from })[Symbol.asyncIterator]();
+    // A value that this client is still writing must not outlive a later `clear`.
+    const options = from === prefix ? Boat.afterWrites : {};
+    const pages = storage.entries().pages({ prefix, from }, options)[Symbol.asyncIterator]();
     let next = await pages.next();
     while (next.done !== true && next.value.length === 0) next = await pages.next();
     await pages.return?.();

@@ -1,12 +1,11 @@
 /**
- * Tracks the Keyv instances that use one store. Each instance adds an error listener to the store.
- * Keyv 5 then also sets the store's `namespace`, which overwrites that of any other instance.
+ * Tracks the Keyv instances that use one store. Each instance adds an error listener to the store,
+ * and so can the application. Keyv 5 then also sets the store's `namespace`, which overwrites that of any other instance.
  */
 
 /** @internal */
 export class Instances {
   #count = 0;
-  #assignments = 0;
   #namespace: string | undefined;
   readonly #namespaces = new Set<string | undefined>();
 
@@ -15,7 +14,6 @@ export class Instances {
   }
 
   setNamespace(namespace: string | undefined): void {
-    this.#assignments += 1;
     this.#namespace = namespace;
     this.#namespaces.add(namespace);
   }
@@ -26,7 +24,7 @@ export class Instances {
   }
 
   get hasKeyv5(): boolean {
-    return this.#assignments > 0;
+    return this.#namespaces.size > 0;
   }
 
   get areAllKeyv6(): boolean {
@@ -35,8 +33,7 @@ export class Instances {
 
   /** Whether a call can come from an instance whose namespace is not `namespace`. */
   get isNamespaceAmbiguous(): boolean {
-    if (!this.hasKeyv5 || this.#count === 1) return false;
-    return this.#namespaces.size > 1 || this.#count > this.#assignments;
+    return this.#count > 1 && this.#namespaces.size > 1;
   }
 
   /** Returns whether the key starts with a namespace of Keyv 5. */
