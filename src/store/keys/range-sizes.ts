@@ -163,7 +163,8 @@ export class RangeSizes {
     for (const segment of this.#uncounted) {
       const end = this.#segments[this.#find(segment.from) + 1]?.from ?? afterAllKeys;
       const remaining = keys.keysFrom(segment.from);
-      Object.assign(segment, noSums);
+      // Earlier slices can still add to the sums, so reset them only after those have run.
+      slices.add(1, () => Object.assign(segment, noSums));
       slices.add(keys.countBetween(segment.from, end), () => {
         const key = remaining.next().value!;
         const { value, lease } = keys.peek(key)!;

@@ -36,6 +36,7 @@ function startLeader() {
       return heldMs(windows.commandHeldUntil(client));
     },
     read: (operation, client = "writer") => heldMs(windows.queryHeldUntil(operation, client)),
+    leaseOf: (key) => machine.query(getOperation(key), 0).lease,
     check(client = "reader", since = index) {
       const query = { kind: "cache-check", key: entry("k"), known: 0, since };
       const requester = { client, caller: { role: "client" }, unixMs: 0, time: 0 };
@@ -79,6 +80,16 @@ test("every reply about a changed entry waits for the windows that were open at 
   ]).toEqual(Array(5).fill(0));
   server.advance(111);
   expect(server.read(getOperation(entry("k")))).toBe(0);
+});
+
+test("a revocation waits only if it deletes an entry", () => {
+  const server = startLeader();
+  const expiry = { kind: "ttl", ttlMs: 60_000 };
+  for (const key of ["row", entry("e")])
+    server.write(putOperation(key, Uint8Array.of(1), { expiry }));
+  server.check();
+  const revoke = (key) => server.write({ kind: "lease-revoke", lease: server.leaseOf(key) });
+  expect([revoke(entry("e")), revoke("row")]).toEqual([11, 0]);
 });
 
 test("a client's write waits for the other clients' windows, however often it checks itself", () => {

@@ -77,6 +77,19 @@ test("errors that were stored at level 9 become droppable, as in a store that lo
   expect(factsOf(queue)).toEqual(raised);
 });
 
+test("a raise from level 5 to 10 that takes several slices counts the droppable errors once", () => {
+  const queue = new Queue(5);
+  createKey(queue, "app", ["queue/"], 1e9);
+  for (const page of times(3, (page) => page))
+    queue.run(...times(700, (at) => putJob(`${keys.failed}${page}-${at}`, { errors })));
+  queue.setLevel(10);
+  const { keys: table, access, queues, slices } = queue.store;
+  while (slices.hasWork) slices.advance();
+  expect(queues.droppable.bytes).toBeGreaterThan(0);
+  const { intervals } = access.byName.get("app").quota;
+  expect(table.sizes.droppableBytesIn(intervals)).toBe(queues.droppable.bytes);
+});
+
 test("a sweep that has begun still includes a job whose errors are then dropped", () => {
   const queue = new Queue();
   queue.run(putJob(`${keys.failed}a`, { failures: 1, errors }));

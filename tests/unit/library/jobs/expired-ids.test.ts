@@ -75,6 +75,19 @@ test("a later worker does not take the ID away from the new job", async () => {
   expect(await q.add("again", { id: "a" })).toEqual({ id: "a", added: false });
 });
 
+test("nothing is left of a shared commit after some of its jobs were discarded", async () => {
+  const q = t.boat.queue("q");
+  await q.addMany(times(8, (at) => ({ data: 0, group: `${at % 4}` })));
+  const worker = await q.work(() => undefined, { concurrency: 8 });
+  await t.cluster.advance("1s");
+  await worker.stop();
+  expect(await q.discard({ state: "completed", group: "0" })).toBe(2);
+  const notes = async () => (await t.boat.list()).filter(({ key }) => /:(recent|done)\//.test(key));
+  expect(await notes()).not.toEqual([]);
+  await t.cluster.skip("6m");
+  expect(await notes()).toEqual([]);
+});
+
 test("a job that completes in a full store frees its ID too", async () => {
   const capacity = { memoryBytes: 200_000, diskBytes: 200_000, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
