@@ -241,7 +241,7 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         if (slowdown === undefined) continue;
         return {
           ...timeout(reason.kind, formatSlowdown(slowdown)),
-          advice: slowdownAdvice(slowdown),
+          advice: slowdownAdvice,
         };
       }
       return timeout(

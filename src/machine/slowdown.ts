@@ -1,7 +1,6 @@
 /**
- * Defines the reasons why a leader throttles writes (replica/snapshots/backlog.ts), and a message
- * for each reason. The leader logs the current reason and also reports it to clients in the node
- * status. The same goes for followers that are too slow to catch up.
+ * Defines how a leader throttles writes (replica/snapshots/backlog.ts), and the message that it logs
+ * and reports to clients in the node status. The same goes for followers that are too slow to catch up.
  */
 import { formatBytes } from "../base/byte-size.ts";
 
@@ -16,24 +15,16 @@ export const slowedWrites = {
 } as const;
 
 export type Slowdown = {
-  /**
-   * The reason for throttling: "snapshot" if `node` is writing a snapshot, or "lag" if `node` is a
-   * follower that is catching up. Only leaders up to release 0.7.0 report "lag".
-   */
-  readonly cause: "snapshot" | "lag";
+  /** The leader throttles writes because `node` is writing a snapshot. */
+  readonly cause: "snapshot";
   readonly node: number;
 };
 
-export function formatSlowdown({ cause, node }: Slowdown): string {
-  const until = cause === "lag" ? "has caught up" : "has written its snapshot";
-  const space = cause === "lag" ? "space" : "memory";
-  return `writes are throttled until node ${node} ${until}, because the ${space} that holds them is nearly used up`;
-}
+export const formatSlowdown = ({ node }: Slowdown): string =>
+  `writes are throttled until node ${node} has written its snapshot, because the memory that holds them is nearly used up`;
 
-export const slowdownAdvice = ({ cause }: Slowdown): string =>
-  cause === "lag"
-    ? "that node needs a faster link or disk, or the leader more free disk space; `rusty-boat cluster doctor` shows if the node is too slow"
-    : "this resolves itself; more memory, a smaller store, or a faster disk and network on that node make it less frequent";
+export const slowdownAdvice =
+  "this resolves itself; more memory, a smaller store, or a faster disk and network on that node make it less frequent";
 
 /** A follower that receives data more slowly than clients write it. */
 export type SlowFollower = {

@@ -15,7 +15,7 @@ const batchLimits = { elementsMax: 4096 } as const;
  *
  * Elements that exceed `bodyBytesMax` are packed into separate bodies of up to `largeBodyBytes`. An
  * element that exceeds even `largeBodyBytes` gets a body of its own. The caller must send these
- * large bodies through the channel's stream or in chunks.
+ * large bodies through the channel's stream.
  */
 export function packBatch<Element>(
   elements: readonly Element[],

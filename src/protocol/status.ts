@@ -362,7 +362,7 @@ const rows = {
   /** Whether the node is still missing entries that were committed before it started. */
   isCatchingUp: flag("catching-up"),
   /** Why writes are being throttled. Null unless the node is a leader that is throttling them. */
-  slowdown: nullable("slows-writes", struct({ cause: oneOf("snapshot", "lag"), node: integer })),
+  slowdown: nullable("slows-writes", struct({ cause: oneOf("snapshot"), node: integer })),
   /**
    * The size of the undelivered replies that the node holds for all its clients before it drops some.
    * The full status omits it.

@@ -131,7 +131,7 @@ export class LogThrottle {
     const { now, settings } = this.#state;
     if (now < addMs(since, throttleLimits.reportAfterMs) || now < this.#reportAt) return;
     this.#reportAt = addMs(now, throttleLimits.reportMs);
-    const text = `n${settings.me}: ${formatSlowdown(slowdown)}; ${slowdownAdvice(slowdown)}`;
+    const text = `n${settings.me}: ${formatSlowdown(slowdown)}; ${slowdownAdvice}`;
     reportEvent(this.#state, "writes-slowed", text);
   }
 }

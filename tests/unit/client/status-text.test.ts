@@ -21,7 +21,7 @@ const at = (id: number | null, port: number) => ({ id, address: { host: "db", po
 
 test("the short status survives a round trip through formatting and parsing", () => {
   const addresses = [{ id: 3, address: "db:3" }];
-  for (const slowdown of [null, { cause: "lag", node: 3 }, { cause: "snapshot", node: 2 }]) {
+  for (const slowdown of [null, { cause: "snapshot", node: 2 }]) {
     for (const release of [null, "1.2.3"]) {
       const status = {
         id: 2,
@@ -109,7 +109,7 @@ test.each([
   ],
   ["(disk stalled)", { isDiskStalled: true, disk: "stalled" }],
   ["(disk fine)", {}],
-  ["(slows-writes lag 3)", { slowdown: { cause: "lag", node: 3 } }],
+  ["(slows-writes snapshot 3)", { slowdown: { cause: "snapshot", node: 3 } }],
   ["(slows-writes weather 3)", {}],
   ["(slows-writes lag x)", {}],
   ['(gateway-problems "(level 9)")', { gatewayProblems: ["(level 9)"] }],

@@ -15,7 +15,7 @@ function throttleAt(firstStep: number) {
   const world = { step: firstStep };
   const state = { now: millis(0), settings: { me: 1 }, effects: { events: [] } };
   const throttle = new LogThrottle(state as unknown as RaftState, () =>
-    world.step === 0 ? null : { step: world.step, cause: "lag", node: 2 },
+    world.step === 0 ? null : { step: world.step, cause: "snapshot", node: 2 },
   );
   /** Offers 20 writes per millisecond for `ms` milliseconds, and returns how many were admitted. */
   const admitted = (ms: number, bytes: number, kind: WriteKind = {}): number => {
@@ -56,7 +56,7 @@ test("sustained throttling is logged at most once a minute", () => {
   admitted(900, mib);
   expect(events).toEqual([]);
   admitted(10_000, mib);
-  expect(events).toMatchObject([{ text: expect.stringContaining("until node 2 has caught up") }]);
+  expect(events).toMatchObject([{ text: expect.stringContaining("until node 2 has written") }]);
 });
 
 test("only small upkeep and coordination writes have priority", () => {
