@@ -1,6 +1,7 @@
 /** Store for express-rate-limit. Each client of the application has one counter (counters.ts). */
 import { createHash } from "node:crypto";
 import type { Boat } from "../library/boat.ts";
+import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
 import { type Count, Counters, checkIsObject } from "./counters.ts";
 
@@ -55,7 +56,7 @@ export class RateLimitStore {
 
   /** Returns the hits, or undefined if no window has started. */
   async get(key: string): Promise<RateLimitHits | undefined> {
-    const count = await this.#counters.get(this.#nameOf(key));
+    const count = await this.#counters.get(this.#existingNameOf(key, "get"));
     return count === null ? undefined : hitsOf(count);
   }
 
@@ -72,7 +73,16 @@ export class RateLimitStore {
 
   /** Forgets the hits. */
   async resetKey(key: string): Promise<void> {
-    await this.#counters.delete(this.#nameOf(key));
+    await this.#counters.delete(this.#existingNameOf(key, "resetKey"));
+  }
+
+  /** Throws if the store cannot know which limiter's counter is meant. */
+  #existingNameOf(key: string, call: string): string {
+    if (this.#hasOwnPrefix || this.#settingsPrefix !== "") return this.#nameOf(key);
+    throw new BoatError(
+      `RateLimitStore.${call}: this store belongs to no limiter; use the limiter's store, or give both stores the same \`prefix\``,
+      { code: "invalid-argument", applied: "no" },
+    );
   }
 
   #nameOf(key: string): string {

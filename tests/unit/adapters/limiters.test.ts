@@ -104,6 +104,15 @@ describe("the store for express-rate-limit", () => {
     return store;
   };
 
+  test("a store without a limiter needs a prefix to read or reset a counter", async () => {
+    await storeOf(t.boat, { prefix: "login:" }).increment("ann");
+    for (const call of ["get", "resetKey"])
+      expect((await errorOf(new RateLimitStore(t.boat)[call]("ann"))).message).toContain(
+        "`prefix`",
+      );
+    expect((await new RateLimitStore(t.boat, { prefix: "login:" }).get("ann")).totalHits).toBe(1);
+  });
+
   test("`get` and `decrement` do not start a window", async () => {
     const store = storeOf();
     await store.decrement("a");
