@@ -84,7 +84,7 @@ export const accepted: readonly Accepted[] = [
   {
     pattern:
       /^type .*(from type 'Job<.*: isLastAttempt, snoozes|Pick<(Queue, "cancel"|Boat, "dispose")>)/,
-    step: "If a typed mock",
+    step: "If a typed mock no longer compiles",
   },
   {
     pattern: anyOf(
@@ -146,7 +146,7 @@ export const accepted: readonly Accepted[] = [
       fields("cluster doctor", ".bootstrapping"),
       sexprFields("cluster show", "bootstraps-alone supervised"),
     ),
-    step: "Remove the alert `RustyBoatBootstrapsAlone`",
+    step: "remove the alert `RustyBoatBootstrapsAlone`",
   },
 ];
 
